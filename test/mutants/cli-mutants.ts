@@ -62,7 +62,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     file: 'cli/import/tables.ts',
     from: "fields[column] ?? ''",
     to: "fields[column]?.trim() ?? ''",
-    test: ['cli/import/keys.test.ts', 'is read exactly'],
+    test: ['cli/import/keys.test.ts', 'yields the keys'],
   }),
   mutant('cli-import-skips-binary-redis-key', {
     rule: 'no counter is skipped for its encoding',

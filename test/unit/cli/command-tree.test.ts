@@ -15,7 +15,8 @@ describe('pathOf', () => {
     ['--help lease set', 'lease set'],
     ['--context dev', ''],
   ] as const) {
-    it(`finds '${path}' in '${line}'`, () => expect(pathOf(line.split(' ')).join(' ')).to.equal(path));
+    it(`returns the command '${path}' for the arguments '${line}'`, () =>
+      expect(pathOf(line.split(' ')).join(' ')).to.equal(path));
   }
 
   it("accepts 'member list -o id' when the value of --context is also a command name", async () => {

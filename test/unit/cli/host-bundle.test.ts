@@ -81,7 +81,8 @@ describe('init --release', () => {
     [{ hosts: 'a,b,c', adopt: 'c'.repeat(32) }, 'with one machine'],
     [{ hosts: 'a', adopt: 'prod' }, '32 hex digits'],
   ] as const) {
-    it(`rejects ${JSON.stringify(flags)} and writes nothing`, async () => {
+    const title = `rejects the flags ${JSON.stringify(flags)} with an error containing "${words}", and writes nothing`;
+    it(title, async () => {
       const attempt = async (): Promise<number> => run(parseLayout(flags));
       expect(await attempt().catch(messageOf)).to.include(words);
       expect(existsSync(out)).to.equal(false);

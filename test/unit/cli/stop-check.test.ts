@@ -283,9 +283,12 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ],
 ];
 
-describe('checkStop returns the expected verdicts and obstacles:', () => {
+describe('checkStop:', () => {
   for (const [title, situation, expected] of ROWS) {
-    it(title, () => {
+    const verdicts = Object.entries(expected).map(([names, verdict]) =>
+      verdict === 'yes' ? `allows stopping ${names}` : `refuses to stop ${names} (${verdict})`,
+    );
+    it(`${title}: ${verdicts.join('; ')}`, () => {
       const actual = Object.keys(expected).map((names) => {
         const { canStop, obstacles } = checkStop(names.split(' '), factsOf(situation));
         return [names, canStop ? 'yes' : obstacles.map(({ kind, node }) => `${kind} ${node ?? ''}`.trim()).join(', ')];

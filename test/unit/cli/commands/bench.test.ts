@@ -167,7 +167,7 @@ describe('seqctl check perf', () => {
       ['throughput', 'p50', 'p99.9', 'slowest'],
     ],
   ] as const) {
-    it(`gives the expected verdict for a run with ${what}`, () => {
+    it(`${failing.length === 0 ? 'passes' : `fails the checks [${failing.join(', ')}] of`} a run with ${what}`, () => {
       const verdict = evaluatePerf({ ...good, ...change }, parseLoad('m'));
       expect(verdict.checks.filter(({ isPassed }) => !isPassed).map(({ name }) => name)).to.deep.equal(failing);
       expect(verdict.isPassed).to.equal(failing.length === 0);

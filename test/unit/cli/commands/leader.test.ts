@@ -43,7 +43,7 @@ describe('planTransfer', () => {
     ['store-5', 'UNAVAILABLE', 'store-5 cannot persist'],
     ['store-9', 'INVALID_ARGUMENT', 'unknown member store-9'],
   ] as const) {
-    it(`throws ${code} if ${message}`, () => {
+    it(`throws ${code} with "${message}" for the target ${name}`, () => {
       expect(() => plan(name))
         .to.throw(SeqError, message)
         .with.property('code', code);

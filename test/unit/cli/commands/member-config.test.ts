@@ -92,7 +92,7 @@ describe("a node's admin address", () => {
     ['s1:7071', '127.0.0.1:7171', undefined],
     ['s1:7071', undefined, undefined],
   ] as const) {
-    it(`is ${dialled} if ${address} reports ${adminAddress}`, () => {
+    it(`resolves to ${dialled} if the node at ${address} reports the adminAddress ${adminAddress}`, () => {
       const status = { name: '', clusterId, version: '', pid: 1, uptimeMs: 0n, alarms: [], adminAddress };
       expect(adminAddressOf({ address, status, error: '' })).to.equal(dialled);
     });

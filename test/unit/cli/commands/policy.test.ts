@@ -1,3 +1,4 @@
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import {
   changedLease,
@@ -46,7 +47,7 @@ describe('policy set', () => {
     [{ silentShare: '101' }, 'got 101'],
   ];
   for (const [flags, words] of wrong) {
-    it(`refuses ${JSON.stringify(flags)}`, () => {
+    it(`throws an error containing "${words}" for the invalid flags ${inspect(flags)}`, () => {
       expect(() => changedPolicy(DEFAULT_POLICY, { ...NO_FLAGS, ...flags })).to.throw(words);
     });
   }

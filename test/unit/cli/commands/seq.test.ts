@@ -1,3 +1,4 @@
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { tail, untilKnown } from '../../../../src/cli/commands/seq.js';
@@ -116,7 +117,8 @@ describe('--key', () => {
     [{ key: 'caf\ufffd' }, 'well-formed UTF-8'],
     [{ ca: 'ca.crt', cert: 'ada.crt', key: 'ada.key' }, '--tls-key'],
   ] as const) {
-    it(`refuses ${JSON.stringify(flags)}`, () => expect(() => parseCounterArgs(flags)).to.throw(SeqError, rule));
+    it(`parseCounterArgs throws an error containing "${rule}" for the arguments ${inspect(flags)}`, () =>
+      expect(() => parseCounterArgs(flags)).to.throw(SeqError, rule));
   }
 });
 

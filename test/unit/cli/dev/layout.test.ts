@@ -84,7 +84,7 @@ describe('dev layout', () => {
   });
 
   for (const damaged of ['', '{', 'null', '[]', '{"version":2}', '{"version":1,"clusterId":"x"}']) {
-    it(`refuses a cluster.json of ${JSON.stringify(damaged)}`, () => {
+    it(`parseRecord throws with the path for a cluster.json with the invalid content '${damaged}'`, () => {
       expect(() => parseRecord(damaged, '/d/cluster.json')).to.throw(SeqError, '/d/cluster.json');
     });
   }
@@ -99,15 +99,15 @@ describe('dev layout', () => {
   });
 
   for (const stores of [0, 2, 7, 1.5, Number.NaN]) {
-    it(`refuses ${stores} stores`, () =>
+    it(`newRecord rejects ${stores} stores, because the count must be 1, 3 or 5`, () =>
       expect(() => newRecord({ clusterId: CLUSTER_ID, stores })).to.throw(SeqError, `1, 3 or 5, got ${stores}`));
   }
   for (const port of [-1, 65_536, 1.5, Number.NaN]) {
-    it(`refuses port ${port}`, () =>
+    it(`checkPort rejects ${port}, because a port must be a whole number in [0, 65535]`, () =>
       expect(() => checkPort(port)).to.throw(SeqError, `--port must be a whole number in [0, 65535], got ${port}`));
   }
   for (const allocs of [0, -1, 17, 2.5, Number.NaN]) {
-    it(`refuses ${allocs} AllocSvrs`, () =>
+    it(`rejects ${allocs} AllocSvrs, because the count must be a whole number in [1, 16]`, () =>
       expect(() => layOut({ stores: 3, allocs })).to.throw(SeqError, `[1, 16], got ${allocs}`));
   }
 });

@@ -69,7 +69,7 @@ describe('pid file', () => {
   });
 
   for (const half of ['', '{"pid":', 'null', '{"pid":-5}', '{"pid":"x"}']) {
-    it(`takes over a file with ${JSON.stringify(half)} in it`, () => {
+    it(`acquire overwrites a file with the invalid content '${half}'`, () => {
       writeFileSync(path, half);
       PidFile.acquire(path);
       expect(JSON.parse(readFileSync(path, 'utf8')).pid).to.equal(process.pid);

@@ -97,7 +97,9 @@ const DAMAGED_KEYS = [
 describe('a table of keys', () => {
   for (const [text, expected, origin = 'unknown'] of TABLES) {
     const shown = JSON.stringify(text.toString());
-    it(`${typeof expected === 'string' ? 'is refused' : 'is read exactly'}: ${shown}`, async () => {
+    const outcome =
+      typeof expected === 'string' ? `is rejected with "${expected}"` : `yields the keys ${JSON.stringify(expected)}`;
+    it(`with the content ${shown} and origin '${origin}' ${outcome}`, async () => {
       const pairs = await Readable.from(pairsOf({ chunks: Readable.from([text]), name: 'list', keys: origin }))
         .toArray()
         .catch((error: unknown) => error);

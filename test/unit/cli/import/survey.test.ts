@@ -69,7 +69,10 @@ describe('the forecast of an import', () => {
     [2n ** 31n, 2n ** 40n, []],
     [100n, 2n ** 53n, ['2^31', '2^53']],
   ] as const) {
-    it(`warns of ${warnings.join(' and ') || 'nothing'} for a lift from ${from} to ${to}`, () => {
+    const title =
+      `${warnings.length === 0 ? 'does not warn' : `warns about passing ${warnings.join(' and ')}`} ` +
+      `if a crash could lift other counters from ${from} to ${to}`;
+    it(title, () => {
       const [first, ...others] = forecastOf([{ lifts: [{ from, to }] }], to);
       expect(first).to.include(`a crash could lift other counters to about ${to}`);
       expect(others.map((line) => /^warning: .* past (2\^\d+)/.exec(line)?.[1])).to.deep.equal(warnings);

@@ -231,7 +231,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
 
 describe('a table of uids and numbers', () => {
   for (const [what, text, comes] of TABLES) {
-    it(`${typeof comes === 'string' ? 'is read' : 'is refused'} with ${what}`, async () => {
+    it(`${typeof comes === 'string' ? 'is parsed' : 'is rejected with INVALID_ARGUMENT'} given ${what}`, async () => {
       const bytes = Buffer.from(text);
       // Wherever a chunk ends; a long one only in large pieces, or it would take a while.
       for (const size of bytes.length > 10_000 ? [65_536] : [1, 3, 65_536]) {
