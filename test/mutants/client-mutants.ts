@@ -128,7 +128,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/table.ts',
     from: 'if (!isNewer(table.version, this.version) && !isOtherGateway) return false;',
     to: '',
-    test: ['client/routing/table.test.ts', 'drops an older version'],
+    test: ['client/routing/table.test.ts', 'ignores a table of an older version'],
   }),
   mutant('table-of-another-cluster', {
     rule: 'H34: a table of another geometry is of another cluster',

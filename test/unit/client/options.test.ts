@@ -1,3 +1,4 @@
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { parseCallOptions, parseClientOptions, parseUids } from '../../../src/client/options.js';
 
@@ -63,7 +64,10 @@ describe('client/options', () => {
     },
     { options: { endpoints: ENDPOINTS, retry: { tries: 3 } }, rule: /unknown key 'tries'/ },
   ]) {
-    it(`refuses ${JSON.stringify(options)} with the value and the rule`, () => {
+    const title =
+      'parseClientOptions throws INVALID_ARGUMENT with the violated rule ' +
+      `for ${inspect(options, { breakLength: Infinity })}`;
+    it(title, () => {
       expect(() => parseClientOptions(options as never))
         .to.throw(rule)
         .with.property('code', 'INVALID_ARGUMENT');
@@ -76,7 +80,7 @@ describe('client/options', () => {
   });
 
   for (const options of [5, null, [], { timeoutMs: -1 }, { timeoutMs: 1.5 }, { signal: 'stop' }, { deadline: 3 }]) {
-    it(`refuses the call options ${JSON.stringify(options)}`, () => {
+    it(`parseCallOptions throws INVALID_ARGUMENT for the options ${inspect(options)}`, () => {
       expect(() => parseCallOptions(options as never, DEFAULTS))
         .to.throw()
         .with.property('code', 'INVALID_ARGUMENT');
@@ -84,7 +88,7 @@ describe('client/options', () => {
   }
 
   for (const uids of [5, '42', [-1], [1.5], ['x'], [2n ** 64n], [null]]) {
-    it(`refuses ${String(uids)} (${typeof uids}) as the uids of a nextMany`, () => {
+    it(`parseUids throws INVALID_ARGUMENT for ${inspect(uids)}, which is not an array of valid uids`, () => {
       expect(() => parseUids(uids as never))
         .to.throw()
         .with.property('code', 'INVALID_ARGUMENT');

@@ -47,7 +47,10 @@ describe('a client bound to a cluster id, with a node that ignores identity head
     [7, 1n],
     [99, 5_001n],
   ] as const) {
-    it(`${expected === 1n ? 'accepts' : 'refuses'} 0.1.0 generation ${generation} when its own is 7`, async () => {
+    const title =
+      `${expected === 1n ? 'accepts' : 'discards'} a number from a 0.1.0 node of generation ${generation} ` +
+      "if the client's table has generation 7";
+    it(title, async () => {
       cluster.table = { ...own, foundingId: undefined };
       cluster.script = [
         { seq: 1n, epoch: 5n, routing: tableOf(5, ['a:1'], generation) },

@@ -21,7 +21,10 @@ describe('client/route-refresh', () => {
     [200, [], 1],
     [200, ['a:1'], 3],
   ] as const) {
-    it(`asks ${askedCount} of 3 slow seeds after a ${stallMs} ms stall, knowing ${known.length} nodes`, async () => {
+    const title =
+      `refresh() queries ${askedCount} of 3 slow seeds after an event loop stall of ${stallMs} ms, ` +
+      `${known.length === 0 ? 'without' : 'with'} nodes from a routing table`;
+    it(title, async () => {
       const fixture = new Fixture(['a:1', 'b:1', 'c:1'], { delayMs: 2_000, known });
       const refresh = fixture.route.refresh();
       fixture.clock.stall(stallMs);

@@ -22,11 +22,11 @@ describe('RoutingCache', () => {
   });
 
   for (const { title, generation, version, isTaken } of [
-    { title: 'takes a newer version', generation: 7, version: 6, isTaken: true },
-    { title: 'drops the same version', generation: 7, version: 5, isTaken: false },
-    { title: 'drops an older version', generation: 7, version: 4, isTaken: false },
-    { title: 'takes a small version of a higher generation', generation: 8, version: 1, isTaken: true },
-    { title: 'drops a large version of a lower generation', generation: 6, version: 99, isTaken: false },
+    { title: 'apply accepts a table of a newer version', generation: 7, version: 6, isTaken: true },
+    { title: 'apply ignores a table of the same version', generation: 7, version: 5, isTaken: false },
+    { title: 'apply ignores a table of an older version', generation: 7, version: 4, isTaken: false },
+    { title: 'apply accepts a lower version of a higher generation', generation: 8, version: 1, isTaken: true },
+    { title: 'apply ignores a higher version of a lower generation', generation: 6, version: 99, isTaken: false },
   ]) {
     it(title, () => {
       const cache = new RoutingCache();
