@@ -58,7 +58,7 @@ describe('GatewayList', () => {
     [{ calls: { servedCount: 0, refusedCount: -1, waitingCount: 0 } }, 'got -1'],
   ];
   for (const [fields, message] of malformed) {
-    it(`rejects a malformed ${Object.keys(fields).join()}: ${message}`, () => {
+    it(`record throws an error containing "${message}" if the field ${Object.keys(fields).join()} is invalid`, () => {
       expect(() => new GatewayList(new VirtualClock()).record({ ...G1, ...fields })).to.throw(message);
     });
   }

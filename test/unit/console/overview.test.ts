@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { topText } from '../../../src/cli/commands/top.js';
@@ -62,7 +63,9 @@ describe('the console overview', () => {
     ['Alarm', 'NOSPACE', 'bad', { status: { alarms } }],
   ];
   for (const [title, value, verdict, options] of rows) {
-    it(`reports "${title}: ${value}" as ${verdict}`, async () => {
+    const changes = inspect(options, { depth: 3, compact: true, breakLength: Infinity });
+    const sample = changes === '{}' ? 'a healthy cluster' : `a cluster with ${changes}`;
+    it(`shows the check "${title}: ${value}" with the verdict '${verdict}' for ${sample}`, async () => {
       expect((await overviewAfter(options)).checks.find((check) => check.title === title)).to.include({
         value,
         verdict,
