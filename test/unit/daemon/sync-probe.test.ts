@@ -24,7 +24,7 @@ describe('SyncProbe', () => {
     ['ENOENT', 0],
     ['EMFILE', 0],
   ] as const) {
-    it(`${fatalCount === 1 ? 'ends' : 'does not end'} the store when a sync fails with ${code}`, async () => {
+    it(`${fatalCount === 1 ? 'calls' : 'does not call'} onFatal when a sync fails with ${code}`, async () => {
       const clock = new VirtualClock();
       const errors: unknown[] = [];
       const sync = () => Promise.reject(Object.assign(new Error(code), { code }));
