@@ -30,10 +30,15 @@ describe('the Redis port of a standby whose balancer prefers another node', () =
   const IOREDIS = 'CLIENT SETINFO LIB-NAME ioredis';
 
   for (const [title, commands, balancer, isClosed] of [
-    ['closes the connection of a library that resends', [IOREDIS, 'INCR a'], '127.0.0.1', true],
+    ['closes the connection of ioredis, which resends commands', [IOREDIS, 'INCR a'], '127.0.0.1', true],
     ['closes the connection of a subscriber', ['SUBSCRIBE stable:key:a'], '127.0.0.1', true],
-    ['keeps a direct connection', [IOREDIS, 'INCR a'], '10.0.0.9', false],
-    ['keeps a library that would report an error', ['CLIENT SETINFO LIB-NAME jedis', 'INCR a'], '127.0.0.1', false],
+    ['keeps a connection that bypasses the balancer', [IOREDIS, 'INCR a'], '10.0.0.9', false],
+    [
+      'keeps a Jedis connection, which would not resend',
+      ['CLIENT SETINFO LIB-NAME jedis', 'INCR a'],
+      '127.0.0.1',
+      false,
+    ],
     ['keeps a subscriber that also makes calls', ['HELLO 3', 'INCR a', 'SUBSCRIBE stable:key:a'], '127.0.0.1', false],
     ['keeps a connection that only polls INFO', [IOREDIS, 'INFO'], '127.0.0.1', false],
     ['keeps a connection with an open MULTI', [IOREDIS, 'INCR a', 'MULTI'], '127.0.0.1', false],

@@ -287,7 +287,7 @@ describe('subscriptions on the Redis port', () => {
     ['PSUBSCRIBE stable:*', /PSUBSCRIBE is not supported/],
     ['PUBLISH stable:key:a 5', /PUBLISH is not supported/],
   ] as const) {
-    it(`refuses ${command}`, async () => {
+    it(`replies with an error and starts no watch for the unsupported command '${command}'`, async () => {
       const { redis } = await open();
       expect(await redis.say(command)).to.match(error);
       expect(watches.size).to.equal(0);

@@ -62,7 +62,7 @@ describe('CommandParser', () => {
     [`*${WORDS_MAX + 1}\r\n$4\r\nINCR\r\n`, `at most ${WORDS_MAX} words`],
     [`*1\r\n$${COMMAND_BYTES_MAX}\r\n`, `at most ${COMMAND_BYTES_MAX} bytes`],
   ] as const) {
-    it(`rejects ${JSON.stringify(input.slice(0, 30))} without waiting for more`, () => {
+    it(`rejects the invalid input ${JSON.stringify(input.slice(0, 30))} without waiting for more bytes`, () => {
       const [first, error, ...others] = parse(encode('A'), input);
       expect([first, others]).to.deep.equal([['A'], []]);
       expect(error).to.include(rule);
