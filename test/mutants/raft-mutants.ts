@@ -232,7 +232,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/election.ts',
     from: '(raft.votedFor === undefined && raft.leaderId === undefined)',
     to: '(raft.leaderId === undefined)',
-    test: ['raft/paper.test.ts', 'first come, first served'],
+    test: ['raft/paper.test.ts', 'votes for one candidate per term'],
     isForSim: true,
   }),
   mutant('last-vote-answer-counts', {
@@ -247,7 +247,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/election.ts',
     from: 'canVote && raft.log.isUpToDate({ index: message.lastIndex, term: message.lastTerm })',
     to: 'canVote',
-    test: ['raft/paper.test.ts', 'Raft 5.4.1: a voter with the log'],
+    test: ['raft/paper.test.ts', 'Raft 5.4.1: a node with log terms'],
     isForSim: true,
   }),
   mutant('old-term-vote-counts', {
@@ -341,7 +341,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/log.ts',
     from: 'other.term > last.term || (other.term === last.term && other.index >= last.index)',
     to: 'other.index >= last.index',
-    test: ['raft/log.test.ts', 'a log ending in term 1 at 9 is behind term 2 at 3'],
+    test: ['raft/log.test.ts', 'returns false for index 9 in term 1'],
     isForSim: true,
   }),
   mutant('follower-commits-past-what-it-compared', {
@@ -407,7 +407,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/quorum.ts',
     from: 'const other = voteResult(outgoing, vote);',
     to: 'const other = one;',
-    test: ['raft/quorum.test.ts', 'votes y and n are lost'],
+    test: ['raft/quorum.test.ts', 'incoming votes [yes] and the outgoing votes [no]'],
   }),
   mutant('commit-by-a-minority', {
     rule: 'hazard 21: a commit needs a majority',

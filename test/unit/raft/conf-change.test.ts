@@ -83,11 +83,11 @@ describe('ConfChange', () => {
     const path = leaves
       ? 'leaves a joint configuration'
       : autoLeave === undefined
-        ? 'is simple'
+        ? 'needs no joint configuration'
         : autoLeave
-          ? 'is joint and left automatically'
-          : 'is joint until it is left';
-    it(`${transition} with the steps '${steps}' ${path}`, () => {
+          ? 'enters a joint configuration with autoLeave'
+          : 'enters a joint configuration without autoLeave';
+    it(`a change of ${steps.split(' ').filter(Boolean).length} step(s) with transition '${transition}' ${path}`, () => {
       const change = changeOf(steps, transition);
       expect([jointAutoLeave(change), leavesJoint(change)]).to.deep.equal([autoLeave, leaves]);
     });

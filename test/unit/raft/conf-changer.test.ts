@@ -48,7 +48,7 @@ describe('conf-changer', () => {
     },
     { why: 'ignores removing an unknown node', from: { voters: [1] }, steps: 'r9', to: '1' },
     { why: 'ignores an update step', from: { voters: [1, 2] }, steps: 'u2', to: '1 2' },
-    { why: 'ignores node 0', from: { voters: [1, 2] }, steps: 'v0', to: '1 2' },
+    { why: 'ignores a step for node id 0', from: { voters: [1, 2] }, steps: 'v0', to: '1 2' },
     { why: 'adds the first voter to an empty configuration', from: {}, steps: 'v1', to: '1' },
     { why: 'rejects a learner as the first member', from: {}, steps: 'l1', to: 'removedAllVoters' },
     {
@@ -64,28 +64,33 @@ describe('conf-changer', () => {
       steps: 'v3',
       to: 'isJoint',
     },
-    { why: 'enters joint', from: { voters: [1, 2, 3] }, steps: 'v4 r1', to: '2 3 4&1 2 3 *' },
     {
-      why: 'enters joint implicitly with one step',
+      why: 'enters a joint configuration to replace a voter',
+      from: { voters: [1, 2, 3] },
+      steps: 'v4 r1',
+      to: '2 3 4&1 2 3 *',
+    },
+    {
+      why: 'enters a joint configuration with autoLeave for one step if the transition is implicit',
       from: { voters: [1] },
       steps: 'v2',
       transition: 'implicit',
       to: '1 2&1 *',
     },
     {
-      why: 'enters joint explicitly, without autoLeave',
+      why: 'enters a joint configuration without autoLeave if the transition is explicit',
       from: { voters: [1] },
       steps: 'v2',
       transition: 'explicit',
       to: '1 2&1',
     },
     {
-      why: 'keeps the vote of a demoted voter until joint is left',
+      why: 'keeps the vote of a demoted voter until the joint configuration is left',
       from: { voters: [1, 2] },
       steps: 'l2 v3',
       to: '1 3&1 2 >2 *',
     },
-    { why: 'adds learners immediately in joint', from: { voters: [1] }, steps: 'l2 l3', to: '1&1 ~2 ~3 *' },
+    { why: 'adds learners immediately in a joint change', from: { voters: [1] }, steps: 'l2 l3', to: '1&1 ~2 ~3 *' },
     {
       why: 'uses the last of several steps for one node',
       from: { voters: [1] },
@@ -93,25 +98,35 @@ describe('conf-changer', () => {
       transition: 'explicit',
       to: '1&1 ~2',
     },
-    { why: 'demotes and promotes again within joint', from: { voters: [1, 2] }, steps: 'l2 v2', to: '1 2&1 2 *' },
-    { why: 'removes a voter that it just demoted', from: { voters: [1, 2] }, steps: 'l2 r2', to: '1&1 2 *' },
     {
-      why: 'does not enter joint twice',
+      why: 'keeps a voter that one change demotes and promotes again',
+      from: { voters: [1, 2] },
+      steps: 'l2 v2',
+      to: '1 2&1 2 *',
+    },
+    {
+      why: 'removes a voter that the same change has demoted',
+      from: { voters: [1, 2] },
+      steps: 'l2 r2',
+      to: '1&1 2 *',
+    },
+    {
+      why: 'rejects a joint change in a joint configuration',
       from: { voters: [1], votersOutgoing: [2] },
       steps: 'v3 v4',
       to: 'alreadyJoint',
     },
-    { why: 'rejects entering joint without voters', from: {}, steps: 'v1 v2', to: 'noVoters' },
+    { why: 'rejects a joint change of an empty configuration', from: {}, steps: 'v1 v2', to: 'noVoters' },
     { why: 'rejects removing all voters', from: { voters: [1, 2] }, steps: 'r1 r2', to: 'removedAllVoters' },
     { why: 'replaces all voters', from: { voters: [1, 2] }, steps: 'r1 r2 v3', to: '3&1 2 *' },
     {
-      why: 'leaves joint',
+      why: 'leaves a joint configuration on an empty change, and makes learnersNext learners',
       from: { voters: [1, 3], votersOutgoing: [1, 2], learnersNext: [2], autoLeave: true },
       steps: '',
       to: '1 3 ~2',
     },
     {
-      why: 'drops removed voters on leaving joint',
+      why: 'drops removed voters on leaving a joint configuration',
       from: { voters: [1, 3], votersOutgoing: [1, 2] },
       steps: '',
       to: '1 3',
@@ -119,7 +134,7 @@ describe('conf-changer', () => {
     { why: 'rejects leaving a non-joint configuration', from: { voters: [1] }, steps: '', to: 'notJoint' },
   ];
   for (const { why, from, steps, transition, to } of rows) {
-    it(`${why}: '${textOfConf(membersOf(from))}' with '${steps}' becomes '${to}'`, () => {
+    it(`applyChange ${why}`, () => {
       expect(resultOf(applyChange(trackedOf(from), changeOf(steps, transition), MADE))).to.equal(to);
     });
   }

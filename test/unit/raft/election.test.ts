@@ -4,6 +4,7 @@ import type { RaftRole } from '../../../src/raft/types.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { Cluster } from '../../harness/fixtures/raft-cluster.js';
 import { candidate, type Heard, leading, TestNode } from '../../harness/fixtures/raft-node.js';
+import { describeVotes } from './describe-votes.js';
 
 const asLeader = { previousIndex: 0, previousTerm: 0, commitIndex: 0, entries: [] };
 
@@ -145,7 +146,7 @@ describe('election', () => {
       { size: 5, votes: 'yynn', role: 'leader' },
     ];
     for (const { size, votes, role } of rounds) {
-      it(`of ${size} nodes, the others answer '${votes}': the candidate is a ${role}`, () => {
+      it(`a candidate among ${size} nodes ends as ${role} if its peers reply ${describeVotes(votes)}`, () => {
         const node = candidate({ voters: Array.from({ length: size }, (_, offset) => offset + 1) });
         votes.split('').forEach((vote, offset) => {
           if (vote !== '-') node.hear({ from: offset + 2, term: 1, type: 'voteReply', granted: vote === 'y' });
@@ -197,7 +198,7 @@ describe('election', () => {
       { votedFor: 1, from: 3, granted: false },
     ];
     for (const { votedFor, from, granted } of rows) {
-      it(`a node that voted for ${votedFor ?? 'nobody'} ${granted ? 'grants' : 'refuses'} ${from} its vote`, () => {
+      it(`a node ${granted ? 'grants' : 'refuses'} node ${from} its vote if votedFor is ${votedFor}`, () => {
         const node = new TestNode({ hardState: { term: 1, votedFor } });
         node.hear(voteFrom(from, 1));
         expect(node.sent('voteReply')).to.deep.equal([{ from: 1, to: from, term: 1, type: 'voteReply', granted }]);
@@ -310,7 +311,10 @@ describe('election', () => {
     ];
     for (const type of ['vote', 'preVote'] as const) {
       for (const { terms, lastIndex, lastTerm, granted } of rows) {
-        it(`log ${terms.join('')} ${granted ? 'grants' : 'refuses'} a ${type} to ${lastTerm}/${lastIndex}`, () => {
+        const title =
+          `a node with log terms [${terms.join()}] ${granted ? 'grants' : 'refuses'} a ${type} ` +
+          `to a candidate whose log ends at index ${lastIndex} in term ${lastTerm}`;
+        it(title, () => {
           const node = new TestNode({ terms, hardState: { term: 2 } });
           node.hear({ from: 2, term: 3, type, lastIndex, lastTerm, isTransfer: false });
           expect(node.sent().map((message) => 'granted' in message && message.granted)).to.deep.equal([granted]);
@@ -366,7 +370,7 @@ describe('election', () => {
 
   describe('in a cluster', () => {
     for (const size of [1, 2, 3, 5]) {
-      it(`of ${size}, exactly one leader is elected and all other nodes follow it`, () => {
+      it(`of size ${size}, exactly one leader is elected and all other nodes follow it`, () => {
         const cluster = new Cluster({ size });
         const leader = cluster.awaitLeader();
         cluster.tick(5);

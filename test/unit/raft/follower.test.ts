@@ -45,22 +45,27 @@ describe('a follower', () => {
     type Row = { why: string; previous: [Index, Term]; answer: object; hint?: [Index, Term] };
     // Its log is 1, 2, 2; entry 1 is committed.
     const rows: readonly Row[] = [
-      { why: 'accepts at the very beginning', previous: [0, 0], answer: { index: 1, rejected: false } },
-      { why: 'accepts at a committed entry', previous: [1, 1], answer: { index: 1, rejected: false } },
-      { why: 'accepts at its last entry', previous: [3, 2], answer: { index: 3, rejected: false } },
+      { why: 'accepts a previousIndex of 0', previous: [0, 0], answer: { index: 1, rejected: false } },
+      { why: 'accepts them if they match a committed entry', previous: [1, 1], answer: { index: 1, rejected: false } },
+      { why: 'accepts them if they match its last entry', previous: [3, 2], answer: { index: 3, rejected: false } },
       {
-        why: 'rejects an earlier term at that index',
+        why: 'rejects a previousTerm below the term of its entry',
         previous: [2, 1],
         answer: { index: 2, rejected: true },
         hint: [1, 1],
       },
       {
-        why: 'rejects a later term at that index',
+        why: 'rejects a previousTerm above the term of its entry',
         previous: [3, 3],
         answer: { index: 3, rejected: true },
         hint: [3, 2],
       },
-      { why: 'rejects an index past its end', previous: [9, 3], answer: { index: 9, rejected: true }, hint: [3, 2] },
+      {
+        why: 'rejects a previousIndex beyond its log',
+        previous: [9, 3],
+        answer: { index: 9, rejected: true },
+        hint: [3, 2],
+      },
     ];
     for (const { why, previous, answer, hint = [0, 0] } of rows) {
       it(why, () => {

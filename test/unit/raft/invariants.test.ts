@@ -1,3 +1,4 @@
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { checkInvariants, type RaftView } from '../../harness/fixtures/raft-invariants.js';
 
@@ -24,7 +25,7 @@ describe('checkInvariants', () => {
     { why: 'one leader per term', now: { leaderId: 3 } },
   ];
   for (const { why, now } of rows) {
-    it(`throws '${why}' for ${JSON.stringify(now)}`, () => {
+    it(`throws '${why}' if a valid state changes to ${inspect(now)}`, () => {
       expect(() => checkInvariants({ ...good, ...now }, good)).to.throw(why);
     });
   }

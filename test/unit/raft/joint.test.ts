@@ -18,7 +18,7 @@ describe('joint consensus (Raft 6)', () => {
       { from: [2, 3, 4, 5], isEnough: true },
     ];
     for (const { from, isEnough } of rows) {
-      const who = `1 and [${from.join()}]`;
+      const who = `nodes [${[1, ...from].join()}] of the new voters [1,4,5] and the old voters [1,2,3]`;
       it(`for a vote: ${who} ${isEnough ? 'are' : 'are not'} enough`, () => {
         const node = candidate(JOINT);
         for (const id of from) node.hear({ from: id, term: 1, type: 'voteReply', granted: true });
@@ -102,7 +102,7 @@ describe('joint consensus (Raft 6)', () => {
       ['implicit', 'v4', 'implicit'],
       ['auto with several steps', 'v4 r3', 'auto'],
     ] as const) {
-      it(`${name}: the leader leaves as soon as the change is applied`, () => {
+      it(`the leader leaves the joint configuration once the change is applied (transition: ${name})`, () => {
         const cluster = new Cluster({ size: 3, joiners: 1 });
         const leader = cluster.elect(1);
         leader.change(steps, transition);

@@ -81,7 +81,10 @@ describe('a leader', () => {
       { size: 5, from: [2, 3, 4, 5], isCommitted: true },
     ];
     for (const { size, from, isCommitted } of acknowledgements) {
-      it(`of ${size} nodes, with itself and [${from.join()}] ${isCommitted ? 'commits' : 'does not commit'}`, () => {
+      const title =
+        `${isCommitted ? 'commits' : 'does not commit'} an entry in a cluster of ${size} ` +
+        `after its own write and acknowledgements from nodes [${from.join()}]`;
+      it(title, () => {
         const leader = leading({ voters: Array.from({ length: size }, (_, offset) => offset + 1) });
         leader.propose('a');
         for (const id of from) acknowledge(leader, { from: id });
@@ -145,7 +148,7 @@ describe('a leader', () => {
       { acknowledged: 3, committed: 3 },
     ];
     for (const { acknowledged, committed } of rows) {
-      it(`with terms 1 and 2 before its no-op 3 and ${acknowledged} on a majority commits ${committed}`, () => {
+      it(`has commitIndex ${committed} if a majority has index ${acknowledged} and its term starts at index 3`, () => {
         const leader = leading({ terms: [1, 2], hardState: { term: 2 } });
         acknowledge(leader, { from: 2, index: acknowledged });
         expect([leader.core.log.commitIndex, leader.applied.length]).to.deep.equal([committed, committed]);
@@ -203,7 +206,10 @@ describe('a leader', () => {
       { leader: [4, 4, 4, 4], follower: [1, 1, 2, 2, 3, 3], asks: [4, 0] },
     ];
     for (const { leader: terms, follower, asks } of rows) {
-      it(`${follower.join('') || 'an empty log'} matches ${terms.join('')} after probes at ${asks.join()}`, () => {
+      const title =
+        `probes indexes [${asks.join()}] to repair a follower with log terms [${follower.join()}] ` +
+        `if its own are [${terms.join()}]`;
+      it(title, () => {
         const { asked, ends } = reconcile(terms, follower);
         expect(asked).to.deep.equal(asks);
         expect(ends).to.deep.equal([...terms, 10]);

@@ -62,7 +62,7 @@ describe('RaftLog', () => {
       { from: 4, to: 3, maxBytes: 1e9, found: [] },
     ];
     for (const { from, to, maxBytes, found } of rows) {
-      it(`in [${from}, ${to}] and ${maxBytes} bytes, from disk and memory, are [${found.join(', ')}]`, () => {
+      it(`returns indexes [${found.join(', ')}] for the range ${from}..${to} with maxBytes ${maxBytes}`, () => {
         const { log } = logOf([1, 1], [1, 1]);
         expect(log.entries(from, to, maxBytes).map(({ index }) => index)).to.deep.equal(found);
       });
@@ -78,7 +78,7 @@ describe('RaftLog', () => {
       { index: 9, term: 1, isUpToDate: false },
     ];
     for (const { index, term, isUpToDate } of rows) {
-      it(`a log ending in term ${term} at ${index} is ${isUpToDate ? 'as complete as' : 'behind'} term 2 at 3`, () => {
+      it(`returns ${isUpToDate} for index ${index} in term ${term} if the log ends at index 3 in term 2`, () => {
         expect(logOf([1, 1, 2]).log.isUpToDate({ index, term })).to.equal(isUpToDate);
       });
     }
@@ -141,7 +141,15 @@ describe('RaftLog', () => {
         log: [1, 2, 3],
         committed: 1,
       },
-      { why: 'appends', previous: [3, 3], terms: [4, 4], commit: 4, lastNew: 5, log: [1, 2, 3, 4, 4], committed: 4 },
+      {
+        why: 'appends new entries after the last one',
+        previous: [3, 3],
+        terms: [4, 4],
+        commit: 4,
+        lastNew: 5,
+        log: [1, 2, 3, 4, 4],
+        committed: 4,
+      },
       {
         why: 'does not truncate for a stale append',
         previous: [1, 1],
@@ -216,7 +224,7 @@ describe('RaftLog', () => {
       { log: [1, 2, 3, 4], index: 3, term: 9, at: 3 },
     ];
     for (const { log, index, term, at } of rows) {
-      it(`in ${log.join('')} up to ${index} finds term ${term} or less at ${at}`, () => {
+      it(`returns ${at} as the last index <= ${index} with a term <= ${term} for log terms [${log.join()}]`, () => {
         expect(logOf(log).log.findConflictByTerm(index, term).index).to.equal(at);
       });
     }

@@ -12,6 +12,7 @@ import {
   TestNode,
   type TestNodeOptions,
 } from '../../harness/fixtures/raft-node.js';
+import { describeVotes } from './describe-votes.js';
 
 /** Plain Raft as the paper has it: no pre-votes, and nobody is refused for a lease. */
 const PLAIN = { preVote: false, checkQuorum: false } as const;
@@ -88,7 +89,7 @@ describe('conformance to the Raft paper', () => {
     [5, 'ny--', 'candidate'],
   ];
   for (const [size, votes, role] of rounds) {
-    it(`Raft 5.2: a candidate among ${size} that is answered '${votes}' in its round is a ${role}`, () => {
+    it(`Raft 5.2: a candidate among ${size} nodes ends as ${role} if its peers reply ${describeVotes(votes)}`, () => {
       const node = candidate({ ...PLAIN, voters: votersOf(size) });
       votes.split('').forEach((vote, offset) => {
         if (vote !== '-') node.hear({ from: offset + 2, term: 1, type: 'voteReply', granted: vote === 'y' });
@@ -105,7 +106,10 @@ describe('conformance to the Raft paper', () => {
     [2, 3, false],
     [3, 2, false],
   ] as const) {
-    it(`Raft 5.2: first come, first served: after ${votedFor ?? 'none'}, ${from} gets a vote: ${granted}`, () => {
+    const title =
+      'Raft 5.2: a node votes for one candidate per term, ' +
+      `so it ${granted ? 'grants' : 'refuses'} node ${from} its vote if votedFor is ${votedFor}`;
+    it(title, () => {
       const node = new TestNode({ ...PLAIN, hardState: { term: 1, votedFor } });
       node.hear({ from, term: 1, type: 'vote', lastIndex: 0, lastTerm: 0, isTransfer: false });
       expect(node.sent('voteReply').map((reply) => [reply.to, reply.granted])).to.deep.equal([[from, granted]]);
@@ -138,7 +142,7 @@ describe('conformance to the Raft paper', () => {
       expect([...seen].sort((one, other) => one - other)).to.deep.equal([10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
     });
 
-    it(`Raft 5.2: among five, the two ${role}s that time out first seldom do so together`, () => {
+    it(`Raft 5.2: five ${role}s tie for the shortest election timeout in fewer than 30 % of rounds`, () => {
       const random = new SeededRandom(1);
       let conflicts = 0;
       for (let round = 0; round < 1_000; round += 1) {
@@ -196,7 +200,10 @@ describe('conformance to the Raft paper', () => {
     [5, [2, 3, 4, 5], true],
   ];
   for (const [size, from, isCommitted] of ackers) {
-    it(`Raft 5.3: an entry on the leader and [${from.join()}] of ${size} is committed: ${isCommitted}`, () => {
+    const title =
+      `Raft 5.3: a leader ${isCommitted ? 'commits' : 'does not commit'} an entry in a cluster of ${size} ` +
+      `after acknowledgements from nodes [${from.join()}]`;
+    it(title, () => {
       const leader = settled({ ...PLAIN, voters: votersOf(size) });
       leader.propose('a');
       for (const id of from) acknowledge(leader, { from: id });
@@ -205,7 +212,7 @@ describe('conformance to the Raft paper', () => {
   }
 
   for (const terms of [[], [2], [1, 2], [1]]) {
-    it(`Raft 5.3: with its own entry a leader commits the terms [${terms.join()}] before it, in order`, () => {
+    it(`Raft 5.3: committing a new entry also commits earlier entries of terms [${terms.join()}], in order`, () => {
       const leader = leading({ ...PLAIN, terms, hardState: { term: 2 } });
       leader.propose('a');
       acknowledge(leader, { from: 2 });
@@ -232,7 +239,10 @@ describe('conformance to the Raft paper', () => {
     [3, 3, 3, true],
   ];
   for (const [previousIndex, previousTerm, index, rejected] of checks) {
-    it(`Raft 5.3: terms 1, 2 ${rejected ? 'reject' : 'accept'} an append at ${previousTerm}/${previousIndex}`, () => {
+    const title =
+      `Raft 5.3: a follower with log terms [1,2] ${rejected ? 'rejects' : 'accepts'} an append ` +
+      `with previousIndex ${previousIndex} and previousTerm ${previousTerm}`;
+    it(title, () => {
       const hardState = { term: 2, commitIndex: previousIndex === 1 && previousTerm === 2 ? 0 : 1 };
       const node = new TestNode({ ...PLAIN, terms: [1, 2], hardState });
       node.hear(append(2, { previousIndex, previousTerm }));
@@ -253,7 +263,10 @@ describe('conformance to the Raft paper', () => {
     [0, 0, [3], [3], [3]],
   ];
   for (const [previousIndex, previousTerm, terms, log, unstable] of merges) {
-    it(`Raft 5.3: a follower with terms 1, 2 given ${terms.join()} after ${previousIndex} has ${log.join()}`, () => {
+    const title =
+      `Raft 5.3: appending entries of terms [${terms.join()}] after index ${previousIndex} ` +
+      `to a follower with log terms [1,2] results in [${log.join()}]`;
+    it(title, () => {
       const node = new TestNode({ ...PLAIN, terms: [1, 2], hardState: { term: 2 }, isDiskSlow: true });
       node.hear(append(4, { previousIndex, previousTerm, entries: entriesOf(terms, previousIndex + 1) }));
       expect(node.terms).to.deep.equal(log);
@@ -285,7 +298,7 @@ describe('conformance to the Raft paper', () => {
   });
 
   for (const terms of [[1], [1, 2]]) {
-    it(`Raft 5.4.1: vote requests carry the last index and term of the log ${terms.join()}`, () => {
+    it(`Raft 5.4.1: vote requests carry the last index and term of a log with terms [${terms.join()}]`, () => {
       const node = new TestNode({ ...PLAIN, terms });
       node.timeOut();
       const last = [terms.length, terms.at(-1)];
@@ -308,7 +321,10 @@ describe('conformance to the Raft paper', () => {
     [[2, 1], 1, 1, false],
   ];
   for (const [terms, lastTerm, lastIndex, granted] of voters) {
-    it(`Raft 5.4.1: a voter with the log ${terms.join()} votes for ${lastTerm}/${lastIndex}: ${granted}`, () => {
+    const title =
+      `Raft 5.4.1: a node with log terms [${terms.join()}] ${granted ? 'grants' : 'refuses'} a vote ` +
+      `to a candidate whose log ends at index ${lastIndex} in term ${lastTerm}`;
+    it(title, () => {
       const node = new TestNode({ ...PLAIN, terms });
       node.hear({ from: 2, term: 3, type: 'vote', lastIndex, lastTerm, isTransfer: false });
       expect(node.sent('voteReply').map((reply) => reply.granted)).to.deep.equal([granted]);
@@ -320,7 +336,10 @@ describe('conformance to the Raft paper', () => {
     [2, 0],
     [3, 3],
   ] as const) {
-    it(`Raft 5.4.2: with ${index} of the terms 1, 2, 3 on a majority, term 3 commits ${commitIndex}`, () => {
+    const title =
+      `Raft 5.4.2: a leader whose term starts at index 3 has commitIndex ${commitIndex} ` +
+      `if a majority has index ${index}`;
+    it(title, () => {
       const leader = leading({ ...PLAIN, terms: [1, 2], hardState: { term: 2 } } satisfies TestNodeOptions);
       acknowledge(leader, { from: 2, index });
       expect(leader.core.log.commitIndex).to.equal(commitIndex);

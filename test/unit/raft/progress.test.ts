@@ -156,7 +156,7 @@ describe('Progress', () => {
     },
   ];
   for (const { why, progress, rejected, hint, isNews, next } of rows) {
-    it(`handles a rejection of ${rejected} (hint ${hint}) when ${why}`, () => {
+    it(`handles a rejected append at index ${rejected} (hint ${hint}) when ${why}`, () => {
       expect([progress.refused(rejected, hint), progress.next]).to.deep.equal([isNews, next]);
       expect(progress.match).to.be.below(progress.next);
     });

@@ -10,6 +10,7 @@ import {
   type VoteResult,
 } from '../../../src/raft/quorum.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
+import { describeVotes } from './describe-votes.js';
 
 describe('quorum', () => {
   it('majorityOf returns the smallest count above half', () => {
@@ -31,7 +32,7 @@ describe('quorum', () => {
       { match: [10, 9, 100], committed: 10 },
     ];
     for (const { match, committed } of rows) {
-      it(`of ${match.join(', ')} is ${committed}`, () => {
+      it(`returns ${committed} if the voters have the match indexes [${match.join(', ')}]`, () => {
         const voters = match.map((_, offset) => offset + 1);
         expect(committedIndex(voters, (voter) => match[voter - 1]!)).to.equal(committed);
       });
@@ -68,7 +69,7 @@ describe('quorum', () => {
       { votes: 'nnn--', result: 'lost' },
     ];
     for (const { votes, result } of rows) {
-      it(`of ${votes} is ${result}`, () => {
+      it(`returns '${result}' for the votes ${describeVotes(votes)}`, () => {
         const voters = votes.split('').map((_, offset) => offset + 1);
         expect(voteResult(voters, (voter) => ({ y: true, n: false })[votes[voter - 1]!])).to.equal(result);
       });
@@ -96,7 +97,10 @@ describe('quorum', () => {
       ['yy-', 'nn-', 'lost'],
     ];
     for (const [incoming, outgoing, result] of results) {
-      it(`votes ${incoming} and ${outgoing} are ${result}`, () => {
+      const title =
+        `jointVoteResult returns '${result}' for the incoming votes ${describeVotes(incoming)} ` +
+        `and the outgoing votes ${describeVotes(outgoing)}`;
+      it(title, () => {
         const votes = incoming + outgoing;
         const ids = votes.split('').map((_, offset) => offset + 1);
         const vote = (voter: number): boolean | undefined => ({ y: true, n: false })[votes[voter - 1]!];
