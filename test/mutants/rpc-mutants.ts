@@ -35,7 +35,7 @@ export const RPC_MUTANTS: readonly Mutant[] = [
     file: 'rpc/auth/access.ts',
     from: 'if (isCertifiedFor(principal.name, allocId))',
     to: 'if (allocId !== undefined)',
-    test: ['rpc/auth/access.test.ts', "does not take the certificate of 'a1' for AllocSvr 'a2'"],
+    test: ['rpc/auth/access.test.ts', "denies Register as AllocSvr 'a2'"],
   }),
   mutant('http-counted-by-its-own-word', {
     rule: 'only a node is believed that it has counted its callers',

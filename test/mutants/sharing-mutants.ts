@@ -66,7 +66,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'rpc/server/listener.ts',
     from: '|| this.#nodeAddresses.has(from)',
     to: '',
-    test: ['rpc/auth/tls.test.ts', 'never blocks the address'],
+    test: ['rpc/auth/tls.test.ts', 'still serves a caller with the role'],
   }),
   mutant('budget-without-shares', {
     rule: 'each shared budget has shares',

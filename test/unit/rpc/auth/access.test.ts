@@ -84,7 +84,7 @@ describe('access rules', () => {
     ['a1-1', 'a1', false],
     ['a1', '', false],
   ] as const) {
-    it(`${isAllowed ? 'takes' : 'does not take'} the certificate of '${name}' for AllocSvr '${allocId}'`, () => {
+    it(`${isAllowed ? 'allows' : 'denies'} Register as AllocSvr '${allocId}' with the certificate of '${name}'`, () => {
       const ask = (): void =>
         authorizeRequest('/seqsvr.v1.StoreService/Register', { role: 'alloc', name }, { allocId });
       if (isAllowed) ask();

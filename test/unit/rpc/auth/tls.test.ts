@@ -169,7 +169,10 @@ describe('a gRPC port with TLS', () => {
     ['alloc', false],
     ['client', true],
   ] as const) {
-    it(`${isBlocked ? 'blocks' : 'never blocks'} the address of a ${role} for its neighbour's faults`, async () => {
+    const title =
+      `${isBlocked ? 'blocks' : 'still serves'} a caller with the role ${role} ` +
+      'after another caller at its IP address floods PING frames';
+    it(title, async () => {
       const server = await serve();
       const certificate = await leaf({ role, name: 'a' });
       await route(dial(server.address, certificate));

@@ -50,7 +50,7 @@ const messages: readonly FramedMessage[] = [
 
 describe('raft codec', () => {
   for (const message of messages) {
-    it(`round-trips a ${message.type} message of term ${message.term}`, () => {
+    it(`round-trips a message of type ${message.type} and term ${message.term}`, () => {
       const bytes = deliverRequest.encode({ frame: { $case: 'messages', value: { messages: [raftToWire(message)] } } });
       const { frame } = deliverRequest.verifyAndDecode(bytes);
       const back = frame?.$case === 'messages' ? raftFromWire(frame.value.messages[0]!) : undefined;

@@ -308,7 +308,7 @@ describe('limiters of a gRPC server', () => {
     channel.close();
   });
 
-  for (const [what, missing] of Object.entries({ 'are not whole': 1, 'are whole, on streams without an end,': 0 })) {
+  for (const [what, missing] of Object.entries({ 'are incomplete': 1, 'are complete, on streams left open,': 0 })) {
     it(`ends the oldest call when requests that ${what} exceed RECEIVE_BUDGET_BYTES`, async () => {
       // Node's own client sends no more than one of them on a connection.
       const part = Buffer.alloc(4 * 1024 * 1024 - 1);

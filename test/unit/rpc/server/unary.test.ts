@@ -135,7 +135,7 @@ describe('UnaryFastPath', () => {
     expect([countOf(status.RESOURCE_EXHAUSTED), countOf(status.OK)]).to.deep.equal([1, 0]);
   });
 
-  for (const when of ['at once', 'later']) {
+  for (const when of ['synchronously', 'later']) {
     it(`returns INTERNAL and calls onBug for an unencodable response returned ${when}`, async () => {
       const none = { sets: { version: 'no number', sets: 3 } } as unknown as GetRouteResponse;
       answer = () => (when === 'later' ? Promise.resolve(none) : none);
