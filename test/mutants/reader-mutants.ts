@@ -134,7 +134,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'store/state/write-timeout.ts',
     from: 'writeTimeoutMs < writeTimeoutMsOf(cluster)',
     to: 'false',
-    test: ['store/state/write-timeout.test.ts', 'keeps the wait through a small raise'],
+    test: ['store/state/write-timeout.test.ts', 'keeps the old wait for readers'],
     isForSim: true,
   }),
   mutant('lowering-without-consent', {

@@ -38,7 +38,7 @@ describe('Handshake', () => {
     ['the certificate and name of another store', 's3', { name: 's3' }, 'otherName'],
     ['a certificate without a principal', undefined, {}, 'otherName'],
   ] as const) {
-    it(`${decision === 'accepted' ? 'takes' : 'refuses'} a hello from a peer that presents ${why}`, () => {
+    it(`${decision === 'accepted' ? 'accepts' : 'refuses'} a hello from a peer that presents ${why}`, () => {
       const principal = certified && ({ role: 'store', name: certified } as const);
       expect(judged(memberWith(UUID_OF_2), said, { principal })).to.equal(decision);
     });

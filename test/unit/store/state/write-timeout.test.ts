@@ -43,9 +43,17 @@ describe('lowering the write timeout', () => {
     ["shortens only the writers' time at first", [lower(1_000)], [1_000, 10_000]],
     ["shortens the readers' wait on settleWriteTimeout", [lower(1_000), settle(1)], [1_000, 1_000]],
     ['is not restarted by a repeated request', [lower(1_000), lower(1_000), settle(1)], [1_000, 1_000]],
-    ['keeps the wait through a small raise', [lower(1_000), raise(5_000)], [5_000, 10_000]],
-    ['ends at the value of a small raise', [lower(1_000), raise(5_000), settle(1)], [5_000, 5_000]],
-    ['is cancelled by a large raise', [lower(1_000), raise(20_000)], [20_000, 20_000]],
+    [
+      'keeps the old wait for readers after a raise below the old timeout',
+      [lower(1_000), raise(5_000)],
+      [5_000, 10_000],
+    ],
+    [
+      'settles at the value of a later raise below the old timeout',
+      [lower(1_000), raise(5_000), settle(1)],
+      [5_000, 5_000],
+    ],
+    ['is cancelled by a raise above the old timeout', [lower(1_000), raise(20_000)], [20_000, 20_000]],
   ];
   for (const [what, commands, times] of ROWS)
     it(what, () => expect(timesOf(storeAfter(commands).state)).to.deep.equal(times));

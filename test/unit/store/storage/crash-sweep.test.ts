@@ -49,10 +49,10 @@ describe('a disk that fails once', function () {
   });
 
   for (const [failure, code, what] of [
-    ['before', 'EIO', 'with an I/O error, before it did anything'],
-    ['after', 'EIO', 'with an I/O error, although the bytes are on disk'],
-    ['before', 'ENOSPC', 'because it is full'],
-    ['short', 'ENOSPC', 'because it is full after a part of a file'],
+    ['before', 'EIO', 'EIO before any byte is written'],
+    ['after', 'EIO', 'EIO after the bytes are written'],
+    ['before', 'ENOSPC', 'ENOSPC before any byte is written'],
+    ['short', 'ENOSPC', 'ENOSPC after a partial write'],
   ] as const) {
     it(`ends the process before it acknowledges a write that is not durable: ${what}`, async () => {
       const tally = { runs: 0, acknowledged: 0, lost: 0, notEnded: 0 };

@@ -41,7 +41,7 @@ describe('DiskStorage, opening', () => {
     ['db', /^MANIFEST/],
     ['db', /\.log$/],
   ] as const) {
-    it(`findDeletedFile detects that ${String(file)} was deleted from an open storage`, async () => {
+    it(`findDeletedFile detects that a file matching ${String(file)} was deleted from an open storage`, async () => {
       const { storage } = await DiskStorage.open(await openDataDir(path, NODE), { type: 'joining' }, fail);
       try {
         expect(await findDeletedFile(path)).to.equal(undefined);

@@ -122,15 +122,15 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
     describe('reading a range', () => {
       const size = sizeOf(entriesOf([1])[0]!);
       const rows: readonly { from: Index; to: Index; maxBytes: number; found: readonly Index[]; why: string }[] = [
-        { from: 1, to: 5, maxBytes: 1e6, found: [1, 2, 3, 4, 5], why: 'all that was asked for' },
-        { from: 2, to: 4, maxBytes: 1e6, found: [2, 3, 4], why: 'both ends included' },
-        { from: 5, to: 5, maxBytes: 1e6, found: [5], why: 'the last one' },
-        { from: 1, to: 5, maxBytes: size * 2, found: [1, 2], why: 'as many as fit exactly' },
-        { from: 1, to: 5, maxBytes: size * 3 - 1, found: [1, 2], why: 'none that does not fit' },
-        { from: 3, to: 5, maxBytes: 0, found: [3], why: 'at least one, however small the limit' },
+        { from: 1, to: 5, maxBytes: 1e6, found: [1, 2, 3, 4, 5], why: 'every entry of the log' },
+        { from: 2, to: 4, maxBytes: 1e6, found: [2, 3, 4], why: 'the entries of an inclusive range' },
+        { from: 5, to: 5, maxBytes: 1e6, found: [5], why: 'only the last entry' },
+        { from: 1, to: 5, maxBytes: size * 2, found: [1, 2], why: 'the entries that fill the limit exactly' },
+        { from: 1, to: 5, maxBytes: size * 3 - 1, found: [1, 2], why: 'no entry beyond the limit' },
+        { from: 3, to: 5, maxBytes: 0, found: [3], why: 'one entry, however small the limit' },
       ];
       for (const { from, to, maxBytes, found, why } of rows) {
-        it(`gives ${why}: [${from}, ${to}] in ${maxBytes} bytes`, async () => {
+        it(`returns ${why} (indexes ${from}..${to}, maxBytes ${maxBytes})`, async () => {
           await append(storage, [1, 1]);
           await append(storage, [1, 1, 1], 3);
           await nowAndLater(() =>
@@ -149,7 +149,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         { why: 'at the last entry', first: 6, terms: [2, 3], log: ['1@1', '2@1', '3@1', '4@1', '5@1', '6@2', '7@3'] },
       ];
       for (const { why, first, terms, log } of rows) {
-        it(`${why} replaces everything from there on, shorter or longer`, async () => {
+        it(`${why} replaces all entries from the conflicting index on`, async () => {
           await append(storage, [1, 1, 1]);
           await append(storage, [1, 1, 1], 4);
           await append(storage, terms, first);
