@@ -1,3 +1,4 @@
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { operationToLine, type RecordedOperation } from '../../../src/verify/history.js';
@@ -121,7 +122,10 @@ describe('parseHistory', () => {
     [{ fault: 'x', fromNs: 5, toNs: 4 }, 'toNs must be at least 5, got 4'],
   ];
   for (const [changes, rule] of rows) {
-    it(`refuses ${JSON.stringify(changes)} with file, line, value and rule`, () => {
+    const title =
+      `rejects a line with ${inspect(changes, { breakLength: Infinity })}, ` +
+      `reporting the file, the line number and "${rule}"`;
+    it(title, () => {
       const line = JSON.stringify({ ...(JSON.parse(GOOD) as object), ...changes });
       expect(errorOf(`${GOOD}\n${line}\n`))
         .to.match(/^run\.jsonl:2: /)
