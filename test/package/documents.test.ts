@@ -54,7 +54,7 @@ describe('the code blocks in the documentation', function () {
 
   for (const block of found) {
     if (!RUN.includes(block.language) || block.reason !== undefined) continue;
-    it(`run: ${block.page}:${block.line}`, async function () {
+    it(`run without an error: the block at ${block.page}:${block.line}`, async function () {
       // Every other command of a block comes with the package, or with a shell.
       const tools = block.text.match(/(?<=^ *)(curl|redis-cli)(?= )/gm) ?? [];
       if (tools.some((tool) => spawnSync(tool, ['--version']).error !== undefined))
