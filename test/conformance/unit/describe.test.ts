@@ -28,7 +28,7 @@ describe('goQuote', () => {
     [bytes('\ufffd'), '"\ufffd"'],
   ];
   for (const [given, quoted] of rows)
-    it(`quotes ${Buffer.from(given).toString('hex') || 'nothing'} as ${quoted}`, () =>
+    it(`quotes the hex bytes [${Buffer.from(given).toString('hex')}] as ${quoted}`, () =>
       expect(goQuote(given)).to.equal(quoted));
 });
 
