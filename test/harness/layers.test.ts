@@ -28,7 +28,7 @@ describe('the folders of the tests', () => {
     ['compat/a.ts', '../harness/b.js', true],
     ['harness/a.ts', '../../src/b.js', true],
   ] as const) {
-    it(`${isAllowed ? 'allow' : 'forbid'} ${path} in ${file}`, () => {
+    it(`${isAllowed ? 'allow' : 'forbid'} an import of ${path} in ${file}`, () => {
       expect(crossingsOf(file, `import { b } from '${path}';`)).to.have.length(isAllowed ? 0 : 1);
     });
   }
