@@ -246,7 +246,7 @@ for (const database of DATABASES) {
     });
 
     for (const lock of database.weakLocks) {
-      it(`misses the record with ${lock || 'no lock'}`, async () => {
+      it(`misses the record if the writer reads the mark with ${lock || 'no lock'}`, async () => {
         expect(await readerInBetween({ ...right, lock: released.lock.replace(database.shareLock, lock) })).to.equal(
           'missed',
         );
