@@ -28,7 +28,7 @@ describe('npm run model', () => {
     [['--skew'], /an option and its value are wanted, got --skew/],
     [['--speed', '1'], /there is no option --speed/],
   ] as const) {
-    it(`refuses ${args.join(' ')}`, () => {
+    it(`throws RangeError for the arguments ${args.join(' ')}`, () => {
       expect(() => parseArgs(args)).to.throw(RangeError, why);
     });
   }
