@@ -339,7 +339,7 @@ describe('the transcript of the whole command tree', function () {
   const at = (line: string): string[] => (isOffline(line) ? [] : ['--endpoints', cluster.address]);
 
   for (const { line, codes = [0], kind, says, isByContext } of STEPS) {
-    it(`seqctl ${line}`, async () => {
+    it(`seqctl ${line} exits with ${codes.join(' or ')} and prints ${kind ?? 'no result'}`, async () => {
       const { code, out, talk } = await run(line, ...(isByContext === true ? [] : at(line)), '-o', 'json');
       expect(codes, `${out}${talk}`).to.include(code);
       if (says !== undefined) expect(talk).to.include(says.replace('FOLDER', cluster.folder));
