@@ -242,7 +242,8 @@ describe('chart:', function () {
     const [oldId, last] = [await idOf(), BigInt(await seqctl('seq next 42'))];
     const [remove = '', install = ''] = stepsOf('Restore');
     const listing = await cluster.run(`${remove}\n${install}`);
-    const FILE = listing.match(/\/backup\/\S+/g)!.at(-1)!;
+    // The newest comes first. The hourly job may have added an older one during an earlier case.
+    const [FILE] = /\/backup\/\S+\.snap/.exec(listing)!;
     for (const step of stepsOf('Restore', { FILE }).slice(2)) await cluster.run(step);
     expect(await idOf()).not.to.equal(oldId);
     expect(BigInt(await seqctl('seq next 42')) - last > 1_000_000n, 'the bump lifts the counter').to.equal(true);
