@@ -64,6 +64,8 @@ export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/c
 const ATTEMPT_TIMEOUT_MS = 250;
 /** When a renewal reports its connection as silent. A new connection must replace a dropped one within the lease. */
 const RENEWAL_SILENT_MS = 1_000;
+/** A store that sends retry hints stays the target for this long after its last reply as the leader. */
+const BUSY_LEADER_MS = 1_500;
 /** Total timeout for one further page of windows. It outlasts an election. */
 const PAGE_TIMEOUT_MS = 3_000;
 
@@ -424,8 +426,10 @@ export class StoreClient {
       this.#leader.redirect({ from: address, to, sentAtMs });
     } else if (error.code === 'TIMEOUT') {
       this.#leader.silent(address, sentAtMs);
-    } else if (isRetryable(error) && error.retryAfterMs === undefined) {
-      // A store that sends a retry hint stays the target. Without a hint, try the next one.
+    } else if (error.retryAfterMs !== undefined) {
+      // A busy leader stays the target. A store that waits to join sends hints too, for any length of time.
+      this.#leader.silent(address, sentAtMs - BUSY_LEADER_MS);
+    } else if (isRetryable(error)) {
       this.#leader.fail(address);
     }
   }

@@ -10,6 +10,7 @@ import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { untilTrue } from '../../../harness/until.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const ME = { allocId: 'a' as AllocId, incarnation: 'ab'.repeat(16) as Incarnation };
 const REGISTER = { ...ME, address: 'a:1', zone: '', clusterId: '' };
@@ -300,10 +301,34 @@ describe('StoreClient', () => {
     });
   });
 
-  it('retries the same store if its error has retryAfterMs', async () => {
-    const leader = await node(new SeqError('UNAVAILABLE', 'ask again', { definite: true, retryAfterMs: 20 }));
+  const askAgain = new SeqError('UNAVAILABLE', 'ask again', { definite: true, retryAfterMs: 20 });
+
+  it('registers with the leader although a joining store keeps sending retryAfterMs', async () => {
+    const [joining, leader] = [await node(askAgain), await node()];
+    connectTo([joining.address, leader.address]);
+    await client.register(REGISTER, { timeoutMs: 2000 });
+    expect(askedCounts[1]).to.equal(1);
+  });
+
+  it('renews with the new leader although the former one keeps sending retryAfterMs', async () => {
+    const [former, leader] = [await node(), await node()];
+    const virtual = new VirtualClock();
+    connectTo([former.address, leader.address], { clock: virtual });
+    const renew = () => client.renewOnce({ ...ME, routingVersion: undefined }, { timeoutMs: 5000, moveOnAfterMs: 200 });
+    await renew();
+    refusals[0] = askAgain;
+    virtual.advance(2000);
+    await errorOf(renew());
+    await renew();
+    expect(askedCounts).to.deep.equal([2, 1]);
+  });
+
+  it('retries a leader that has just answered if its error has retryAfterMs', async () => {
+    const leader = await node();
     const follower = await node(noLeader);
     connectTo([leader.address, follower.address]);
+    await client.load(ME, { timeoutMs: 2000 });
+    refusals[0] = askAgain;
     clock.after(50, () => {
       refusals[0] = undefined;
     });
