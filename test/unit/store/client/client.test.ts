@@ -313,6 +313,8 @@ describe('StoreClient', () => {
   it('renews with the new leader although the former one keeps sending retryAfterMs', async () => {
     const [former, leader] = [await node(), await node()];
     const virtual = new VirtualClock();
+    // gRPC compares deadlines with the real date.
+    virtual.jumpWall(clock.wallMs() - virtual.wallMs());
     connectTo([former.address, leader.address], { clock: virtual });
     const renew = () => client.renewOnce({ ...ME, routingVersion: undefined }, { timeoutMs: 5000, moveOnAfterMs: 200 });
     await renew();
