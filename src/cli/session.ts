@@ -180,7 +180,9 @@ export async function fetchSections(finder: StoreFinder, allocId = ''): Promise<
  * Throws INVALID_ARGUMENT, naming the stores that do not support `level`. An old leader could not explain that itself.
  */
 export async function requireStoresKnow(finder: StoreFinder, level: number, what: string): Promise<void> {
-  const behind = (await finder.search()).filter(({ status }) => (status.knownLevel ?? 0) < level);
+  // A quarantined store reports no level, and applies no entries.
+  const stores = (await finder.search()).filter(({ store }) => store.quarantine === undefined);
+  const behind = stores.filter(({ status }) => (status.knownLevel ?? 0) < level);
   if (behind.length === 0) return;
   const names = [...new Set(behind.map(({ status }) => `${status.name} (${status.version})`))].sort().join(', ');
   throw new SeqError(
