@@ -19,6 +19,8 @@ const BUSY_START_WAITS = { timeoutMs: 4_000, hedgeMs: 3_000 };
 const FETCH_INTERVAL_MIN_MS = 50;
 /** The maximum number of nodes from the table that one refresh queries in addition to the seeds. */
 const KNOWN_NODES_MAX = 8;
+/** One fetch in this many ignores failures. The only node that has not failed may be cut off, with an old table. */
+const RETRY_FAILING_EVERY = 4;
 
 export interface RouteRefreshOptions {
   readonly clock: Clock;
@@ -28,7 +30,7 @@ export interface RouteRefreshOptions {
   readonly seeds: () => readonly string[];
   /** The addresses in the cached table. */
   readonly known: () => readonly string[];
-  /** Failing nodes are queried last. */
+  /** Failing nodes are usually queried last. */
   readonly isFailing: (address: string) => boolean;
   /** Called when no node returned a table. */
   readonly onFailure: () => void;
@@ -150,9 +152,10 @@ export class RouteRefresh {
     });
   }
 
-  /** Returns all seeds and some nodes from the table in random order, with failing nodes last. */
+  /** Returns all seeds and some nodes from the table in random order, usually with failing nodes last. */
   #candidates(): string[] {
-    const { seeds, known, isFailing, random } = this.#options;
+    const { seeds, known, random } = this.#options;
+    const isFailing = this.count % RETRY_FAILING_EVERY === 0 ? (): boolean => false : this.#options.isFailing;
     const some = shuffle(random, known()).sort((one, other) => Number(isFailing(one)) - Number(isFailing(other)));
     const all = shuffle(random, [...new Set([...some.slice(0, KNOWN_NODES_MAX), ...seeds()])]);
     return all.sort((one, other) => Number(isFailing(one)) - Number(isFailing(other)));

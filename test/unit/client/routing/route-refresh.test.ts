@@ -103,6 +103,15 @@ describe('client/route-refresh', () => {
     }
   });
 
+  it('eventually asks a node that failed, although another keeps answering with its old table', async () => {
+    const fixture = new Fixture(['a:1'], { known: ['a:1', 'b:1', 'c:1'], failing: ['b:1', 'c:1'] });
+    for (let count = 0; count < 40; count++) {
+      await fixture.route.refresh();
+      await fixture.clock.elapse(50);
+    }
+    expect(fixture.asked.filter((address) => address !== 'a:1').length).to.be.within(1, 10);
+  });
+
   it('uses the nodes of the routing table if all seeds are down', async () => {
     const fixture = new Fixture(['a:1'], { dead: ['a:1'], known: ['x:1', 'y:1'] });
     expect(await fixture.route.refresh()).to.equal(undefined);
