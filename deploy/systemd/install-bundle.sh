@@ -8,6 +8,7 @@ umask 022
 ETC=/etc/seqsvr
 DATA=/var/lib/seqsvr
 UNITS=/etc/systemd/system
+LISTEN_WAIT_S=30
 
 stop() {
   echo "install.sh: $2" >&2
@@ -33,6 +34,19 @@ add() {
     install -D "$@" "$from" "$to.part"
     mv -T "$to.part" "$to"
   fi
+}
+
+# Waits until the store's port accepts connections, and warns if it does not. systemd reports a start before that.
+await_store() {
+  address=$(setting listen "$ETC/store.yaml")
+  port=${address##*:}
+  case $port in '' | *[!0-9]*) return 0 ;; esac
+  for _ in $(seq "$LISTEN_WAIT_S"); do
+    # The kernel lists ports in hexadecimal, and 0A is the state LISTEN.
+    if grep -qsE "$(printf ':%04X 0+:0000 0A ' "$port")" /proc/net/tcp /proc/net/tcp6; then return 0; fi
+    sleep 1
+  done
+  echo "install.sh: nothing listens on port $port after $LISTEN_WAIT_S s; see journalctl -u 'seqsvr*'" >&2
 }
 
 case "$*" in
@@ -122,4 +136,5 @@ done
 
 systemctl daemon-reload
 systemctl enable --quiet ${now:+"$now"} -- "$@"
+if [ -n "$now" ] && [ -e "$ETC/store.yaml" ]; then await_store; fi
 echo "enabled${now:+ and started}:" "$@"

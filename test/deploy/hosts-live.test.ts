@@ -158,6 +158,7 @@ describe('a node that another user started by hand', function () {
     expect(() => run(install!)).to.throw("stop 'seqsvr serve' first");
     machine(1).run('systemctl stop by-hand');
     run(install!);
+    expect(machine(1).run('ss -Hltn sport 7071'), 'install.sh waits for the store').to.include(':7071');
     for (const command of commandsOf(ADD)) for (const number of [2, 3]) run(forMachine(number, command));
     await expectCluster([1, 2, 3]);
     expect(run('seqctl seq next 42')).to.equal('2');
