@@ -41,7 +41,7 @@ const LEFT_OUT = [
   'ends with DEADLINE_EXCEEDED at its grpc-timeout, and a late response is discarded',
   'a message above the gRPC size limit',
   // Nothing counts PING frames.
-  "for its neighbour's faults",
+  'blocks a caller with the role client after another caller at its IP address floods PING frames',
   // It is over at once.
   'keeps a stream open whose grpc-timeout is',
   // It is.
