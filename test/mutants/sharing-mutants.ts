@@ -34,7 +34,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     rule: 'a caller that leaves ends only its own wait',
     file: 'gateway/backend.ts',
     from: 'signal: undefined, timeoutMs: Math.max(',
-    to: 'timeoutMs: Math.max(',
+    to: 'signal, timeoutMs: Math.max(',
     test: ['gateway/backend.test.ts', 'keeps a forwarded advance running when its caller aborts or times out'],
   }),
   mutant('short-advance-is-reset', {
