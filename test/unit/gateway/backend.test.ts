@@ -189,10 +189,11 @@ describe("a gateway's backend", () => {
     try {
       const call = callOf('ada', { timeoutMs: 600_000 });
       await backend.forward<'next'>(next('a'), call);
+      const retriesAtStart = structuredClone(backend.core.metrics().retries);
       const error = await errorOf(backend.forward<'next'>(next('a', 9n), call));
       expect(error).to.include({ code: 'UNAVAILABLE', definite: true, retryAfterMs: undefined });
       expect(error.message).to.include('the caller has seen 9');
-      expect(backend.core.metrics().retries).to.deep.equal([]);
+      expect(backend.core.metrics().retries).to.deep.equal(retriesAtStart);
       expect(await backend.forward<'next'>(next('a'), call)).to.include({ first: 2n, epoch: 1 });
     } finally {
       await backend.close();
