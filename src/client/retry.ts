@@ -127,7 +127,8 @@ class CallRecovery {
       case 'follow':
         return decision.address;
       case 'giveUp':
-        this.leaveGroup(!error.retryable);
+        // A refusal of this call alone, such as of a wrong floor, shows that the owner serves again.
+        this.leaveGroup(!error.retryable || !this.#isGroupFailure(error));
         throw this.#failures.exhausted(error);
       case 'wait':
         if (decision.refresh) await this.#waitForOwner(error, decision.waitMs);
@@ -168,6 +169,10 @@ class CallRecovery {
     throw this.#failures
       .exhausted(wrongCluster)
       .with({ message: `this is not the cluster that this client began with: ${wrongCluster.message}` });
+  }
+
+  #isGroupFailure(error: SeqError): boolean {
+    return this.#group !== undefined && this.#group.cause === this.#deps.waiting.causeOf(this.#errorsOf(error));
   }
 
   #joinGroup(error: SeqError): WaitingGroup | undefined {

@@ -59,7 +59,7 @@ export class WaitingCalls {
   join(scope: WaitingScope, errors: readonly SeqError[], beganMs: number): WaitingGroup | undefined {
     // The next attempt may go to another node.
     if (beganMs < this.#routesChangedAtMs) return undefined;
-    const cause = [...new Set(errors.map((error) => this.#causeOf(error)))].sort().join('\n');
+    const cause = this.causeOf(errors);
     let group = this.#groups.get(cause);
     if (group === undefined) {
       const addresses = [...new Set(errors.map(({ endpoint }) => endpoint))];
@@ -67,6 +67,11 @@ export class WaitingCalls {
       this.#groups.set(cause, group);
     }
     return group;
+  }
+
+  /** Returns a text that is equal for attempts that failed in the same way. */
+  causeOf(errors: readonly SeqError[]): string {
+    return [...new Set(errors.map((error) => this.#describe(error)))].sort().join('\n');
   }
 
   /** Waits until the call may retry or is stopped. Resolves with true if `limitMs` has passed instead. */
@@ -111,7 +116,7 @@ export class WaitingCalls {
     for (const group of this.#groups.values()) if (group.addresses.includes(address)) this.#resume(group);
   }
 
-  #causeOf({ endpoint, code, message }: SeqError): string {
+  #describe({ endpoint, code, message }: SeqError): string {
     if (endpoint === undefined) return code;
     // A refusal may concern the node, a section or one call, so only identical ones are grouped.
     return this.#options.isFailing(endpoint) ? endpoint : `${endpoint} ${code} ${message}`;

@@ -6,6 +6,9 @@ import { SET_CALLS_WAITING_MAX } from '../../../src/client/options.js';
 import { RESUMED_PER_TURN, ROUTE_POLL_MS, WaitingCalls } from '../../../src/client/waiting-calls.js';
 import { CallScope } from '../../../src/client/retry.js';
 import { RouteRefresh } from '../../../src/client/routing/route-refresh.js';
+import { NEXT } from '../../../src/client/transport/operations.js';
+import { sharedCore } from '../../../src/gateway/backend.js';
+import { floorRefusal } from '../../../src/model/operation.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
 import { expectIdle } from '../../harness/idle.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
@@ -58,6 +61,35 @@ describe('SeqClient with an unavailable owner', () => {
     expect(await cluster.after(first, 1_000)).to.include({ code: 'TIMEOUT' });
     owner.fault = undefined;
     expect(await cluster.after(calls, 600)).to.have.length(10);
+  });
+
+  for (const [reason, error] of [
+    ['a wrong floor', floorRefusal(9n, 'the counter stands at 0')],
+    ['a rate limit', new SeqError('RESOURCE_EXHAUSTED', 'too fast', { retryAfterMs: 10_000 })],
+  ] as const) {
+    it(`resumes all calls of a gateway when the recovered owner rejects the probing call for ${reason}`, async () => {
+      const { cluster, clock } = await start(NO_LEASE);
+      const { calls } = sharedCore(cluster.options);
+      await cluster.after(calls.one(100, NEXT, {}), 1);
+      // These calls have the most time left, so each would become the probe before the valid call does.
+      const wrong = Array.from({ length: 100 }, () => calls.one(2, NEXT, { floor: 9n, timeoutMs: 9_000 }));
+      void Promise.allSettled(wrong);
+      await clock.elapse(1);
+      const valid = calls.one(1, NEXT, {});
+      await clock.elapse(200);
+      cluster.answer = ({ frame, at }) =>
+        frame.uids[at] === 1n ? { seq: 7n } : { seq: 0n, error: errorToDetail(error) };
+      expect(await cluster.after(valid, 600)).to.equal(7n);
+    });
+  }
+
+  it('keeps the other calls suspended when the probing call gives up on the same refusal', async () => {
+    const error = new SeqError('UNAVAILABLE', 'no lease', { definite: true, retryAfterMs: 100 });
+    const { cluster, client, call } = await start({ seq: 0n, error: errorToDetail(error) });
+    const first = client.next(1, { timeoutMs: 190 });
+    void call(300);
+    expect(await cluster.after(first, 500)).to.include({ code: 'UNAVAILABLE' });
+    expect(cluster.ops.length).to.be.below(320);
   });
 
   it('does not hold back a call or an item of a batch that failed for another reason', async () => {
