@@ -202,12 +202,15 @@ export class World {
    * member. True when that was needed.
    */
   async mend(store: string): Promise<boolean> {
-    const { quarantine } = await until(`${store} says how it is`, WHOLE_LIMIT_MS, () =>
-      this.cluster.storeStatus(store),
-    );
-    if (quarantine === undefined) return false;
+    if (!(await this.isQuarantined(store))) return false;
     await this.seqctl('member', 'replace', store, '--yes');
     return true;
+  }
+
+  /** Asks until the store answers, because one that has just started may be too busy for the first request. */
+  async isQuarantined(store: string): Promise<boolean> {
+    const status = await until(`${store} reports its status`, WHOLE_LIMIT_MS, () => this.cluster.storeStatus(store));
+    return status.quarantine !== undefined;
   }
 
   /** A command of an operator that must work. It may meet an election, so it is given three times. */

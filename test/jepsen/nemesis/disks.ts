@@ -81,10 +81,8 @@ export const powerLoss: Nemesis = {
       const lost = world.stores.map((name) => world.diskOf(name).losePower(random));
       await pause(downMs);
       await Promise.all(victims.map((name) => world.revive(name)));
-      const quarantined = await Promise.all(
-        world.stores.map(async (name) => ((await world.cluster.storeStatus(name)).quarantine === undefined ? 0 : 1)),
-      );
-      const count = quarantined.reduce<number>((sum, one) => sum + one, 0);
+      const quarantined = await Promise.all(world.stores.map((name) => world.isQuarantined(name)));
+      const count = quarantined.filter(Boolean).length;
       if (count > 0)
         throw new BrokenGuarantee(`an honest loss of power quarantined ${count} stores\n${world.cluster.lastWords()}`);
       return {
