@@ -102,6 +102,8 @@ export interface SeqErrorOptions {
   readonly superseded?: boolean;
   /** True with UNAVAILABLE if the caller's floor is above the counter. Internal. */
   readonly floorRefused?: boolean;
+  /** True with UNAVAILABLE if the owner's unexpired lease needs one renewal after a stall or clock jump. Internal. */
+  readonly leaseSuspended?: boolean;
   /** How this process's own connection failed. It is never sent to another process. Internal. */
   readonly connectionFault?: ConnectionFault;
 }
@@ -142,6 +144,8 @@ export class SeqError extends Error {
   declare readonly superseded?: true;
   /** True with UNAVAILABLE if the caller's floor is above the counter. Internal. */
   declare readonly floorRefused?: true;
+  /** True with UNAVAILABLE if the owner's unexpired lease needs one renewal after a stall or clock jump. Internal. */
+  declare readonly leaseSuspended?: true;
   /** How this process's own connection failed, if that is known. Internal. */
   declare readonly connectionFault?: ConnectionFault;
   /** The version of the responding node's routing table, if the node reported it. */
@@ -163,6 +167,7 @@ export class SeqError extends Error {
     this.misdirected = options.misdirected;
     if (options.superseded === true) this.superseded = true;
     if (options.floorRefused === true) this.floorRefused = true;
+    if (options.leaseSuspended === true) this.leaseSuspended = true;
     if (options.connectionFault !== undefined) this.connectionFault = options.connectionFault;
     this.seenVersion = options.seenVersion;
     this.endpoint = options.endpoint;
@@ -200,6 +205,7 @@ export class SeqError extends Error {
       ...optional('misdirected', options.misdirected ?? this.misdirected),
       ...optional('superseded', options.superseded ?? this.superseded),
       ...optional('floorRefused', options.floorRefused ?? this.floorRefused),
+      ...optional('leaseSuspended', options.leaseSuspended ?? this.leaseSuspended),
       ...optional('connectionFault', options.connectionFault ?? this.connectionFault),
       ...optional('endpoint', options.endpoint ?? this.endpoint),
     };

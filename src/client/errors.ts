@@ -51,6 +51,7 @@ export function atAddress(error: SeqError, address: string): SeqError {
     ...optional('seenVersion', seenVersion),
     ...optional('misdirected', misdirected),
     ...optional('floorRefused', error.floorRefused),
+    ...optional('leaseSuspended', error.leaseSuspended),
     ...optional('connectionFault', error.connectionFault),
     ...optional('redirect', redirect !== undefined && isDialable(redirect.address) ? redirect : undefined),
   });

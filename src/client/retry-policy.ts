@@ -78,7 +78,8 @@ export class RetryPolicy {
     this.#attemptCount++;
     this.#redirectCount = 0;
     // Overload does not suggest that the routing table is stale.
-    return { type: 'wait', waitMs: Math.max(jitterMs, retryAfterMs), refresh: error.code !== 'RESOURCE_EXHAUSTED' };
+    const isOverload = error.code === 'RESOURCE_EXHAUSTED' || error.leaseSuspended === true;
+    return { type: 'wait', waitMs: Math.max(jitterMs, retryAfterMs), refresh: !isOverload };
   }
 }
 

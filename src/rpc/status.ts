@@ -129,6 +129,7 @@ export function errorToDetail(error: SeqError, routingVersion?: Version): ErrorD
     message: error.message,
     ...optional('superseded', error.superseded),
     ...optional('floorRefused', error.floorRefused),
+    ...optional('leaseSuspended', error.leaseSuspended),
     ...optional('misdirected', error.misdirected),
   };
 }
@@ -149,6 +150,7 @@ export function errorFromDetail(detail: ErrorDetail): SeqError {
       superseded: detail.superseded ?? (detail.code === 'NOT_OWNER' && detail.message.startsWith('superseded: ')),
       // Nodes before 0.5.0 do the same for a refused floor.
       floorRefused: detail.floorRefused ?? (detail.code === 'UNAVAILABLE' && detail.message.startsWith(FLOOR_REFUSAL)),
+      ...optional('leaseSuspended', detail.leaseSuspended),
       ...optional('retryAfterMs', detail.retryAfterMs === 0 ? undefined : detail.retryAfterMs),
       ...optional(
         'redirect',

@@ -88,6 +88,11 @@ export class LeaseKeeper {
     return this.#lease.leftMsAt(now) <= 0;
   }
 
+  /** Whether the lease has time left, and is invalid only until the renewal that requireFresh() has sent succeeds. */
+  isSuspendedAt(now: Instant): boolean {
+    return !this.#isStopped && !this.isValidAt(now) && !this.hasExpiredAt(now);
+  }
+
   /** Invalidates the lease and all renewals in flight after a clock anomaly, and renews immediately. */
   requireFresh(): void {
     this.#freshFrom = this.#attempt + 1;

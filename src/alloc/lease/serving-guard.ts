@@ -56,6 +56,7 @@ export class ServingGuard {
     return new SeqError('UNAVAILABLE', `AllocSvr '${this.#options.id}' ${reason}`, {
       definite: true,
       retryAfterMs: RETRY_AFTER_MS,
+      leaseSuspended: this.#options.lease.isSuspendedAt(now),
     });
   }
 

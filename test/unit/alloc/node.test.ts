@@ -262,6 +262,15 @@ describe('AllocNode', () => {
       }
     });
 
+    it('is reported as leaseSuspended after a stall, but only until it expires', async () => {
+      await started(0);
+      store.held.add('renew');
+      clock.stall(500);
+      expect(refusal(0)).to.include({ code: 'UNAVAILABLE', leaseSuspended: true });
+      await clock.elapse(3_000);
+      expect(refusal(0)).to.include({ code: 'UNAVAILABLE' }).and.not.to.have.property('leaseSuspended');
+    });
+
     it('is not made longer by a date that was set back by an hour', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);

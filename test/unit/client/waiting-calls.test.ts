@@ -83,6 +83,20 @@ describe('SeqClient with an unavailable owner', () => {
     });
   }
 
+  it('retries each call by itself and keeps its room if the lease is only suspended', async () => {
+    const error = new SeqError('UNAVAILABLE', 'no lease', { definite: true, retryAfterMs: 100, leaseSuspended: true });
+    const { cluster, clock } = await start({ seq: 0n, error: errorToDetail(error) });
+    const { calls } = sharedCore(cluster.options);
+    await cluster.after(calls.one(100, NEXT, {}), 1);
+    void Promise.allSettled([calls.one(2, NEXT, { strict: true })]);
+    await clock.elapse(1);
+    const valid = calls.one(1, NEXT, {});
+    await clock.elapse(1);
+    expect(calls.waitingCount).to.equal(0);
+    cluster.answer = ({ frame, at }) => (frame.uids[at] === 1n ? { seq: 7n } : 'lost');
+    expect(await cluster.after(valid, 150)).to.equal(7n);
+  });
+
   it('keeps the other calls suspended when the probing call gives up on the same refusal', async () => {
     const error = new SeqError('UNAVAILABLE', 'no lease', { definite: true, retryAfterMs: 100 });
     const { cluster, client, call } = await start({ seq: 0n, error: errorToDetail(error) });

@@ -251,6 +251,7 @@ const NO_DETAIL = {
   misdirected: undefined,
   superseded: undefined,
   floorRefused: undefined,
+  leaseSuspended: undefined,
 };
 
 function ones(count: number): bigint[] {
@@ -330,6 +331,7 @@ function randomReply(random: SeededRandom) {
     misdirected: undefined,
     superseded: undefined,
     floorRefused: undefined,
+    leaseSuspended: undefined,
     routingVersion: undefined,
     message: 'no',
   };

@@ -250,7 +250,14 @@ export interface ErrorDetail {
    * True with UNAVAILABLE if the caller's floor is above the counter. Nodes before 0.5.0 neither send nor read this
    * field: for them the message begins with `the caller has seen`.
    */
-  floorRefused?: boolean | undefined;
+  floorRefused?:
+    | boolean
+    | undefined;
+  /**
+   * True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a stall or a clock jump.
+   * Nodes before 0.5.0 neither send nor read this field.
+   */
+  leaseSuspended?: boolean | undefined;
 }
 
 /** A key slot that may hand out numbers above the max_seq of its section. Requires cluster level 3. */
@@ -1425,6 +1432,7 @@ function createBaseErrorDetail(): ErrorDetail {
     misdirected: undefined,
     superseded: undefined,
     floorRefused: undefined,
+    leaseSuspended: undefined,
   };
 }
 
@@ -1459,6 +1467,9 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
     }
     if (message.floorRefused !== undefined) {
       writer.uint32(80).bool(message.floorRefused);
+    }
+    if (message.leaseSuspended !== undefined) {
+      writer.uint32(88).bool(message.leaseSuspended);
     }
     return writer;
   },
@@ -1554,6 +1565,14 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
             }
 
             message.floorRefused = reader.bool();
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.leaseSuspended = reader.bool();
             continue;
           }
         }
