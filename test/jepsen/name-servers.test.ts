@@ -52,8 +52,10 @@ describe('a cluster whose nodes address each other by host name', function () {
   });
 
   it('transfers leadership to each store and serves a new client while every DNS lookup fails', async () => {
+    // The first leader comes last, because a transfer to the current leader is rejected.
+    const leader = await cluster.leader();
     setDns({ isFailing: true });
-    for (const name of cluster.storeNames) {
+    for (const name of [...cluster.storeNames.filter((store) => store !== leader), leader]) {
       const endpoints = cluster.storeEndpoints;
       writeFileSync(cluster.path('healthy.json'), '{}');
       await run([process.execPath, PROGRAM, 'leader', 'transfer', name, '--endpoints', endpoints], {
