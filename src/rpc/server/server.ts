@@ -4,11 +4,11 @@ import { TLSSocket } from 'node:tls';
 import { Server, ServerCredentials, type ServerOptions } from '@grpc/grpc-js';
 import { nextTurn } from '../../base/clock.js';
 import type { Observer } from '../../base/observer.js';
-import { FairQueue } from '../../base/scheduler.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { AuditEvent } from '../auth/audit.js';
 import type { Authenticator } from '../auth/authenticator.js';
 import { RESPONSE_BYTES_MAX } from '../limits.js';
+import { AdmissionQueue } from './admission.js';
 import { CallLimiter } from './call-limiter.js';
 import { MAX_CONNECTION_AGE_MS } from './connection-age.js';
 import { hasInternals } from './grpc-internals.js';
@@ -121,8 +121,7 @@ export class GrpcServer implements RpcServer {
   readonly #server: Server;
   readonly #calls: CallLimiter;
   readonly #injector: ReturnType<Server['createConnectionInjector']>;
-  /** Admits one connection per turn of the event loop, because each may bring a hundred calls. */
-  readonly #queue: FairQueue;
+  readonly #queue: AdmissionQueue;
   readonly #prefaceStats = { silentCount: 0, wrongProtocolCount: 0 };
   /** The sessions that grpc-js has created for the connection that is being accepted. */
   readonly #newSessions: ServerHttp2Session[] = [];
@@ -131,7 +130,7 @@ export class GrpcServer implements RpcServer {
     const { clock, maxRequestBytes = REQUEST_BYTES_MAX, services, security, audit, isShared = false } = options;
     const isPublicApiOnly = !hasInternals();
     this.#options = options;
-    this.#queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { tasksPerTurn: 1 });
+    this.#queue = new AdmissionQueue({ nowMs: () => clock.nowMs(), defer: nextTurn });
     this.#listener = new Listener(options, {
       alpn: ['h2'],
       screen: (socket, admit) => this.#screen(socket, admit),
@@ -207,6 +206,7 @@ export class GrpcServer implements RpcServer {
   #screen(socket: Socket, admit: () => void): void {
     const { clock, security } = this.#options;
     const peer = peerOf(socket);
+    this.#queue.noteAccepted();
     awaitPreface(socket, { clock, isSecure: security !== undefined }, (outcome) => {
       if (outcome === 'valid') return this.#queue.enqueue(admit, peer.remoteAddress);
       this.#prefaceStats[outcome === 'invalid' ? 'wrongProtocolCount' : 'silentCount'] += 1;
