@@ -104,6 +104,11 @@ describe('errors', () => {
     });
   });
 
+  it('with() keeps leaseSuspended', () => {
+    const error = new SeqError('UNAVAILABLE', 'no lease', { definite: true, leaseSuspended: true });
+    expect(error.with({ attempts: 2 }).leaseSuspended).to.equal(true);
+  });
+
   it('leaves an absent option out instead of setting it to undefined', () => {
     expect(optional('a', undefined)).to.deep.equal({});
     expect(optional('a', 0)).to.deep.equal({ a: 0 });
