@@ -138,7 +138,15 @@ const RELEASE: readonly Stage[] = [
   },
   {
     name: 'clients',
-    reads: ['test/clients/', 'clients/', 'examples/', 'docs/grpc.md', ...CLUSTER_PAGES],
+    reads: [
+      'test/clients/',
+      'clients/',
+      'examples/',
+      'clients/go/README.md',
+      'clients/python/README.md',
+      'docs/grpc.md',
+      ...CLUSTER_PAGES,
+    ],
     serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 60 })],
   },
   {

@@ -79,6 +79,11 @@ describe('the inputs of a release stage', () => {
     expect(undeclared).to.include.members(['test/kubernetes/main.ts', 'docs/operations/kubernetes.md']);
   });
 
+  it('include the READMEs whose examples the clients stage runs', () => {
+    const readmes = ['clients/go/README.md', 'clients/python/README.md'];
+    expect(readmes.filter((page) => dependsOn(stageCalled('clients'), page))).to.deep.equal(readmes);
+  });
+
   it('include no documentation page for the seeds stage', () => {
     expect(['README.md', ...pages].filter((page) => dependsOn(stageCalled('seeds'), page))).to.deep.equal([]);
   });
