@@ -43,4 +43,17 @@ describe('AdmissionQueue', () => {
   it('admits a connection in every turn if a turn takes ADMISSION_DELAY_MAX_MS', () => {
     expect(countAdmissions({ backlog: 100, turnMs: ADMISSION_DELAY_MAX_MS, turnCount: 3 })).to.deep.equal([1, 2, 3]);
   });
+
+  it('admits a connection from another address before the rest of a queued flood', () => {
+    const deferred: (() => void)[] = [];
+    const admitted: string[] = [];
+    const queue = new AdmissionQueue({ nowMs: () => 0, defer: (fire) => deferred.push(fire) });
+    for (const address of [...Array<string>(100).fill('10.0.0.1'), '10.0.0.2']) {
+      queue.noteAccepted();
+      queue.enqueue(() => admitted.push(address), address);
+    }
+    while (deferred.length > 0) deferred.shift()!();
+    expect(admitted).to.have.lengthOf(101);
+    expect(admitted.indexOf('10.0.0.2')).to.equal(1);
+  });
 });
