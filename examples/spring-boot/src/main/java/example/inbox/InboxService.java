@@ -38,7 +38,7 @@ public class InboxService {
   }
 
   /** Readers get the message after this transaction has committed. */
-  @Transactional
+  @Transactional(rollbackFor = Exception.class)
   public long send(String user, String id, String body) throws InterruptedException {
     long written =
         client.write(inboxOf(user), seq -> jdbc.sql(UPSERT).params(user, id, seq, body).update());
