@@ -73,6 +73,14 @@ export const RELEASES: readonly Release[] = [
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
+  {
+    version: '0.5.0',
+    commit: 'a84846636b7e86f680d9b12f00c5530fba710432',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
+  },
 ];
 
 /** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
