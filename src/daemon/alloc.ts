@@ -113,6 +113,7 @@ export async function startBehindGateways(
     core: gatewayClient({ endpoints: [running.address] }, host, (address) => server().watchLocally(address)),
     local,
     table: () => server().node.table,
+    setMap: () => server().node.routing.sets,
     charge: (quotaKey: string, cost: Cost) => server().charge(quotaKey, cost),
     isCutOff: () => server().node.hasLeaseExpired,
     isActive: () => server().node.isActive,

@@ -12,6 +12,7 @@ import type { Items } from '../client/transport/request.js';
 import type { Reservations } from '../client/writer.js';
 import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
+import type { SetMap } from '../model/sets.js';
 import { WATCHES_PER_GATEWAY_MAX } from '../rpc/limits.js';
 import type { Balancers } from './balancers.js';
 import { Budget, type BudgetHost } from './budget.js';
@@ -68,6 +69,8 @@ export interface BackendOptions extends BudgetHost {
   readonly local?: Local | undefined;
   /** Returns the newest routing table of the process, or `undefined` if it has none yet. */
   readonly table: () => RoutingTable | undefined;
+  /** Returns the newest set map of the process. Default: that of `core`. */
+  readonly setMap?: () => SetMap;
   /** Charges a call to a quota. Throws RESOURCE_EXHAUSTED if the quota is used up. */
   readonly charge: (quotaKey: string, cost: Cost) => void;
   /** Whether the process has lost its cluster. */
@@ -114,6 +117,7 @@ export class Backend {
   readonly core: ClientCore;
   readonly local: Local | undefined;
   readonly table: BackendOptions['table'];
+  readonly setMap: () => SetMap;
   readonly charge: BackendOptions['charge'];
   readonly isCutOff: BackendOptions['isCutOff'];
   readonly isActive: () => boolean;
@@ -133,6 +137,7 @@ export class Backend {
     this.core = options.core;
     this.local = options.local;
     this.table = options.table;
+    this.setMap = options.setMap ?? (() => options.core.sets.map);
     this.charge = options.charge;
     this.isCutOff = options.isCutOff;
     this.isActive = options.isActive ?? (() => false);

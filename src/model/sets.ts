@@ -1,6 +1,5 @@
 import { invalid, show } from '../base/errors.js';
 import { isDialable } from './address.js';
-import type { Founding } from './identity.js';
 import { parseName, type Uid, UID_MAX } from './ids.js';
 
 /** One entry of the set map. A set is a uid range with its own StoreSvrs and AllocSvrs; sets share nothing. */
@@ -106,13 +105,6 @@ export function setOf({ sets }: SetMap, uid: Uid): SetEntry | undefined {
  */
 export function keySetOf({ home, sets }: SetMap): SetEntry | undefined {
   return sets.find(({ name }) => name === home);
-}
-
-/** Returns `undefined` if the entry does not record its set's founding. */
-export function foundingOf({ clusterId, foundingId }: SetEntry): Founding | undefined {
-  return foundingId === undefined
-    ? undefined
-    : { clusterId, foundingId: foundingId === NO_FOUNDING_ID ? undefined : foundingId };
 }
 
 function checkEntry({

@@ -166,8 +166,10 @@ async function runCluster(
   // It runs in this process, so that its connections outlive every node.
   const redis = await RedisGateway.start({ address: `127.0.0.1:${ports[REDIS] ?? 0}`, clock, onBug });
   const core = sharedCore({ endpoints: stores, onWarning: () => undefined });
-  const backend = new Backend({ core, clock, table: () => undefined, charge: () => undefined, isCutOff: () => false });
+  const table = () => core.sets.home.cache.table;
+  const backend = new Backend({ core, clock, table, charge: () => undefined, isCutOff: () => false });
   redis.serve(backend);
+  fetchFirstTable(core).catch(onBug);
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
   const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {
@@ -194,6 +196,12 @@ async function runCluster(
     await Promise.all([httpProxy.close(), redis.stop()]);
     reports.close();
   }
+}
+
+/** The libraries send no command until INFO names the cluster. The client limits the rate of these fetches. */
+async function fetchFirstTable(core: Backend['core']): Promise<void> {
+  const { cache, deps } = core.sets.home;
+  while (cache.table === undefined && !core.isClosed) await deps.route.refresh();
 }
 
 interface DevCluster {

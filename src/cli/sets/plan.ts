@@ -1,8 +1,7 @@
 import { invalid } from '../../base/errors.js';
-import { foundingMismatch } from '../../model/identity.js';
+import { foundingMismatch, foundingOf } from '../../model/identity.js';
 import {
   checkSetChange,
-  foundingOf,
   NO_FOUNDING_ID,
   keySetOf,
   LINEAGE_MAX,

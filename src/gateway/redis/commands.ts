@@ -1,14 +1,12 @@
 import { SeqError } from '../../base/errors.js';
-import { unreadinessOf } from '../port.js';
 import { COUNTER_COMMANDS } from './counter-commands.js';
+import { info, REDIS_VERSION } from './info.js';
 import type { Words } from './parser.js';
 import { RECORD_COMMANDS } from './record-commands.js';
 import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.js';
 import { unknown } from './refusals.js';
-import type { RedisCommand, Session, SessionHost } from './session.js';
+import type { RedisCommand, Session } from './session.js';
 
-/** Clients choose their handshake by this version. It is the first with RESP3 and CLIENT SETINFO. */
-const REDIS_VERSION = '7.2.0';
 const NAME_BYTES_MAX = 256;
 /** The libraries that read an integer reply into a JavaScript number, by the name that they send. */
 const ROUNDING_LIBRARIES = /^(ioredis|iovalkey|node-redis)/;
@@ -35,7 +33,7 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, RedisCommand>> = {
         : errorLine('ERR there is only database 0: keep counters apart with a prefix in their keys'),
   },
   CLIENT: { usage: 'ID|GETNAME|SETNAME|SETINFO ...', arity: [1, Infinity], run: client },
-  INFO: { usage: '[section ...]', arity: [0, Infinity], run: (_words, { host }) => info(host) },
+  INFO: { usage: '[section ...]', arity: [0, Infinity], run: info },
   ROLE: { usage: '', arity: [0, 0], run: () => array([bulk('master'), integer(0), array([])]) },
   UNWATCH: { usage: '', arity: [0, 0], run: () => OK },
   COMMAND: {
@@ -115,20 +113,6 @@ function noteLibrary(session: Session, name: string): void {
   // Under TLS, go-redis cannot see that a pooled connection is closed, and may spend all its retries on such ones.
   const isPlainGoRedis = name.startsWith('go-redis') && session.host.authenticator === undefined;
   session.resendsCommands = RESENDING_LIBRARIES.test(name) || isPlainGoRedis;
-}
-
-function info({ backend, drain }: SessionHost): Reply {
-  const isReady = unreadinessOf(backend, drain) === undefined;
-  const isPrimary = isReady && backend?.isActive() === true;
-  const clusterId = backend?.table()?.clusterId;
-  const cluster = clusterId === undefined ? [] : [`seqsvr_cluster:${clusterId}`];
-  const sections = [
-    ['# Server', `redis_version:${REDIS_VERSION}`, 'redis_mode:standalone', 'server_name:seqsvr'],
-    ['# Persistence', `loading:${Number(backend === undefined)}`],
-    ['# Replication', 'role:master', 'connected_slaves:0'],
-    ['# Seqsvr', `seqsvr_ready:${Number(isReady)}`, `seqsvr_primary:${Number(isPrimary)}`, ...cluster],
-  ];
-  return bulk(sections.map((lines) => `${lines.join('\r\n')}\r\n`).join('\r\n'));
 }
 
 function subcommandOf(words: Words): string {

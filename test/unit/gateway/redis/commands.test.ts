@@ -10,6 +10,10 @@ import { SERVERS, type Server } from '../../contract/servers.js';
 import { redisFixture } from './fixture.js';
 import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.js';
 import { untilTrue } from '../../../harness/until.js';
+import { NO_SETS } from '../../../../src/model/sets.js';
+import { tableOf } from '../../client/tables.js';
+
+const TABLE = tableOf(1, ['a:1']);
 
 /** A command, and its reply or a pattern for it. */
 type Line = readonly [string, Value | RegExp];
@@ -267,6 +271,28 @@ describe('the commands of the Redis port', () => {
     expect([...gateway.stats.failedCounts]).to.deep.equal([['UNAVAILABLE', 1]]);
   });
 
+  it('reports its history and linked sets in INFO, and is not ready before it knows them', async () => {
+    const entry = { name: 'a', firstUid: 0n, lastUid: 99n, seeds: [], clusterId: 'own' };
+    const sets = [
+      entry,
+      { ...entry, firstUid: 100n, clusterId: 'b', foundingId: 'f2', formerClusterIds: ['b1', 'b0'] },
+      { ...entry, firstUid: 200n, clusterId: 'c' },
+    ];
+    let table: typeof TABLE | undefined;
+    const { connect } = await start(fakeBackend({}, { table: () => table, setMap: () => ({ ...NO_SETS, sets }) }));
+    const redis = connect();
+    expect(await redis.say('INFO'))
+      .to.include('seqsvr_ready:0')
+      .and.not.to.include('seqsvr_cluster');
+    table = { ...TABLE, clusterId: 'own' };
+    expect(await redis.say('INFO')).to.include(`seqsvr_founding:${'0'.repeat(32)}\r\nseqsvr_former_clusters:\r\n`);
+    table = { ...table, foundingId: 'f1', formerClusterIds: ['a1', 'a0'] };
+    expect(await redis.say('INFO')).to.include(
+      'seqsvr_cluster:own\r\nseqsvr_founding:f1\r\nseqsvr_former_clusters:a1,a0\r\nseqsvr_linked_sets:b/f2/b1,b0;c//\r\n',
+    );
+    expect(await redis.say('INFO seqsvr')).to.equal(await redis.say('INFO'));
+  });
+
   it('reports seqsvr_primary:1 in INFO only while it is ready and active', async () => {
     let [isActive, isCutOff] = [false, false];
     const { gateway, connect } = await start(undefined);
@@ -276,7 +302,12 @@ describe('the commands of the Redis port', () => {
         .to.include(`seqsvr_ready:${ready}\r\nseqsvr_primary:${primary}\r\n`)
         .and.to.include('role:master');
     await expectInfo(0, 0);
-    gateway.serve(fakeBackend({}, { isActive: () => isActive, isCutOff: () => isCutOff }));
+    gateway.serve(
+      fakeBackend(
+        {},
+        { table: () => TABLE, setMap: () => NO_SETS, isActive: () => isActive, isCutOff: () => isCutOff },
+      ),
+    );
     await expectInfo(1, 0);
     isActive = true;
     await expectInfo(1, 1);

@@ -1,0 +1,36 @@
+import { type NodeIdentity, nodeIdentityOf } from '../../model/identity.js';
+import { NO_FOUNDING_ID } from '../../model/sets.js';
+import { unreadinessOf } from '../port.js';
+import type { Words } from './parser.js';
+import { bulk, type Reply } from './reply.js';
+import type { Session } from './session.js';
+
+/** Clients choose their handshake by this version. It is the first with RESP3 and CLIENT SETINFO. */
+export const REDIS_VERSION = '7.2.0';
+
+/** Answers INFO with all sections, whichever were requested. The libraries choose and verify their node by it. */
+export function info(_words: Words, { host: { backend, drain } }: Session): Reply {
+  const table = backend?.table();
+  const identity = backend && table && nodeIdentityOf(table, backend.setMap());
+  // The libraries take a ready node without an identity for an older release, and would use it unchecked.
+  const isReady = table !== undefined && unreadinessOf(backend, drain) === undefined;
+  const isPrimary = isReady && backend?.isActive() === true;
+  const cluster = identity === undefined ? [] : identityLines(identity);
+  const sections = [
+    ['# Server', `redis_version:${REDIS_VERSION}`, 'redis_mode:standalone', 'server_name:seqsvr'],
+    ['# Persistence', `loading:${Number(backend === undefined)}`],
+    ['# Replication', 'role:master', 'connected_slaves:0'],
+    ['# Seqsvr', `seqsvr_ready:${Number(isReady)}`, `seqsvr_primary:${Number(isPrimary)}`, ...cluster],
+  ];
+  return bulk(sections.map((lines) => `${lines.join('\r\n')}\r\n`).join('\r\n'));
+}
+
+function identityLines({ clusterId, foundingId, formerClusterIds = [], linked }: NodeIdentity): string[] {
+  const sets = linked.map((set) => `${set.clusterId}/${set.foundingId ?? ''}/${set.formerClusterIds?.join(',') ?? ''}`);
+  return [
+    `seqsvr_cluster:${clusterId}`,
+    `seqsvr_founding:${foundingId ?? NO_FOUNDING_ID}`,
+    `seqsvr_former_clusters:${formerClusterIds.join(',')}`,
+    `seqsvr_linked_sets:${sets.join(';')}`,
+  ];
+}
