@@ -11,6 +11,8 @@ from typing import Any, cast
 import redis
 
 from ._callbacks import finish_async
+from ._errors import expecting_seqsvr
+from ._guard import Guard
 from ._io import (
     Link,
     Pool,
@@ -19,8 +21,10 @@ from ._io import (
     Target,
     Words,
     Work,
+    address_of,
     answer_limit_s,
     connection_options,
+    text_of,
     waits_until,
 )
 
@@ -31,7 +35,9 @@ Connection = Any
 
 
 class AsyncIo:
-    def __init__(self, pool: Pool, target: Target | None = None) -> None:
+    def __init__(self, pool: Pool, guard: Guard, target: Target | None = None) -> None:
+        self._guard = guard
+        self._address = address_of(pool, target)
         self._target = target
         self._pool = pool
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -56,8 +62,11 @@ class AsyncIo:
         # After a cancellation the reply is still due, and the next command must NEVER get it.
         is_usable = False
         try:
+            if not self._guard.trusts(connection):
+                await self._check(connection)
             await connection.send_command(*words)
             reply = await connection.read_response()
+            self._guard.confirm(connection)
             is_usable = True
             return reply
         except redis.ResponseError:
@@ -69,12 +78,18 @@ class AsyncIo:
             else:
                 await connection.disconnect(nowait=True)
 
+    async def _check(self, connection: Connection) -> None:
+        with expecting_seqsvr(self._address):
+            await connection.send_command("INFO")
+            self._guard.admit(connection, self._address, text_of(await connection.read_response()))
+
     async def _connect(self) -> Connection:
         connection = self._pool.connection_class(
             **connection_options(self._pool, self._target, None)
         )
         try:
-            await connection.connect()
+            with expecting_seqsvr(self._address):
+                await connection.connect()
         except BaseException:
             await connection.disconnect(nowait=True)
             raise
@@ -95,7 +110,8 @@ class AsyncIo:
         await (await self._state()).disconnect()
 
     async def open_link(self, limit_s: float) -> Link:
-        return _AsyncLink(await _within(limit_s, self._connect(), self._target), limit_s)
+        connection = await _within(limit_s, self._connect(), self._target)
+        return _AsyncLink(connection, self._address, limit_s)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -156,7 +172,8 @@ class _LoopState:
 
 
 class _AsyncLink:
-    def __init__(self, connection: Connection, send_limit_s: float) -> None:
+    def __init__(self, connection: Connection, address: str, send_limit_s: float) -> None:
+        self.address = address
         self._connection = connection
         self._send_limit_s = send_limit_s
         self._woken = asyncio.Event()

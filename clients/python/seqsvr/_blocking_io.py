@@ -15,6 +15,8 @@ from weakref import WeakKeyDictionary
 import redis
 
 from ._callbacks import finish_blocking
+from ._errors import UsageError, expecting_seqsvr
+from ._guard import Guard
 from ._io import (
     Link,
     PerProcess,
@@ -24,8 +26,10 @@ from ._io import (
     Target,
     Words,
     Work,
+    address_of,
     answer_limit_s,
     connection_options,
+    text_of,
     waits_until,
 )
 
@@ -72,7 +76,10 @@ def run(work: Work[T]) -> T:
 
 
 class BlockingIo:
-    def __init__(self, get_redis: Callable[[], redis.Redis], target: Target | None = None) -> None:
+    def __init__(
+        self, get_redis: Callable[[], redis.Redis], guard: Guard, target: Target | None = None
+    ) -> None:
+        self._guard = guard
         self._target = target
         self._get_redis = get_redis
 
@@ -81,6 +88,8 @@ class BlockingIo:
         execute: Callable[..., Reply] = self._get_redis().execute_command
         client = getattr(execute, "__self__", None)
         if not isinstance(client, redis.Redis):
+            if self._guard.cluster:
+                raise UsageError(f"a client with `cluster` must get a redis.Redis, got {execute!r}")
             return execute(*words)  # A wrapper or a mock manages its own connections.
         pool = client.connection_pool
         end = time.monotonic() + limit_s
@@ -100,7 +109,11 @@ class BlockingIo:
         connection = _take(idle) or _connect(pool, self._target, limit_s, end=end)
         is_usable = False
         try:
-            reply = _execute(client, connection, words, end)
+            connection._sock.end = end
+            if not self._guard.trusts(connection):
+                self._check(connection, address_of(pool, self._target))
+            reply = _execute(client, connection, words)
+            self._guard.confirm(connection)
             is_usable = True
             return reply
         except redis.RedisError as error:
@@ -114,13 +127,19 @@ class BlockingIo:
             else:
                 connection.disconnect()
 
+    def _check(self, connection: Connection, address: str) -> None:
+        with expecting_seqsvr(address):
+            connection.send_command("INFO")
+            self._guard.admit(connection, address, text_of(connection.read_response()))
+
     def close(self) -> None:
         idle = _connections_of(self._get_redis().connection_pool, self._target).idle
         while connection := _take(idle):
             connection.disconnect()
 
     async def open_link(self, limit_s: float) -> Link:
-        return _BlockingLink(_connect(self._get_redis().connection_pool, self._target, limit_s))
+        pool = self._get_redis().connection_pool
+        return _BlockingLink(_connect(pool, self._target, limit_s), address_of(pool, self._target))
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -149,7 +168,8 @@ class BlockingIo:
 
 
 class _BlockingLink:
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, address: str) -> None:
+        self.address = address
         self._connection = connection
 
     async def send(self, words: Words) -> None:
@@ -230,13 +250,19 @@ def _connect(
     except redis.RedisError:
         connected.add_done_callback(lambda _: connection.disconnect())
         raise
-    connected.result()
+    with expecting_seqsvr(address_of(pool, target)):
+        connected.result()
+    connection.redis_connect_func = _refuse_reconnect
     return connection
 
 
-def _execute(client: redis.Redis, connection: Connection, words: Words, end: float) -> Reply:
+def _refuse_reconnect(_: Connection) -> None:
+    """A subclass of Redis that retries a command would otherwise reach an unchecked server."""
+    raise redis.ConnectionError("the connection was lost")
+
+
+def _execute(client: redis.Redis, connection: Connection, words: Words) -> Reply:
     """Sends through a copy of the application's client, so that its subclass and tracing apply."""
-    connection._sock.end = end
     sender: Any = copy.copy(client)
     sender.auto_close_connection_pool = False
     sender.single_connection_lock = threading.RLock()

@@ -13,6 +13,7 @@ from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError
 from ._failover import Failover
+from ._guard import Guard
 from ._io import PerProcess
 from ._limiter import Limiter
 from ._writer import BaseReservation, Write, reserve
@@ -28,6 +29,10 @@ class Client:
     `nodes` replaces that address with 1 to 32 nodes of one cluster: a list of "HOST:PORT", or a
     comma-separated string. The client then prefers the active node, and fails over when a node
     stops, crashes or freezes. An invalid list raises ValueError.
+
+    The client keeps to the first cluster that it reaches, with its linked sets and restores, and
+    raises UNAVAILABLE at any other server. `cluster` names that cluster in advance, by its id of
+    32 hexadecimal digits. An invalid id raises ValueError.
     """
 
     def __init__(
@@ -35,16 +40,20 @@ class Client:
         connection: Redis,
         *,
         nodes: str | Iterable[str] | None = None,
+        cluster: str | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
     ) -> None:
         if issubclass(type(connection), redis.asyncio.Redis):
             raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
         self.redis = connection
-        self._io = BlockingIo(lambda: self.redis)
+        guard = Guard(cluster)
+        self._io = BlockingIo(lambda: self.redis, guard)
         self._failover = None
         if nodes is not None:
-            self._failover = Failover(nodes, lambda target: BlockingIo(lambda: self.redis, target))
-        self._commands = Commands(self._io, timeout_s, self._failover)
+            self._failover = Failover(
+                nodes, guard, lambda target: BlockingIo(lambda: self.redis, guard, target)
+            )
+        self._commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
 
     def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:

@@ -1,6 +1,8 @@
 """Sends commands until they have a final answer or their time is up."""
 
+import functools
 import math
+import numbers
 import re
 import time
 from collections.abc import Awaitable, Callable
@@ -14,8 +16,11 @@ from ._errors import (
     DeadlineError,
     SeqError,
     UnreachableError,
+    WrongClusterError,
+    log,
     with_code,
 )
+from ._guard import REMEMBERED_WARNINGS_MAX, Guard, RefusalTimer
 from ._io import Io, Reply, T, Transport, Words
 
 Counter = str | int
@@ -26,32 +31,38 @@ TIMEOUT_MAX_S = 86_400
 RESEND_EVERY_S = 0.2
 STABLE_WAIT_MAX_S = 60
 _RETRY_AFTER = re.compile(r"\(retry in (\d+) ms\)$")
+_warn_once = functools.lru_cache(REMEMBERED_WARNINGS_MAX)(log.warning)
 
 
 class Commands:
     """Every command of seqsvr is safe to repeat."""
 
-    def __init__(self, io: Io, timeout_s: float, transport: Transport | None = None) -> None:
+    def __init__(
+        self, io: Io, guard: Guard, timeout_s: float, transport: Transport | None = None
+    ) -> None:
         if not isinstance(timeout_s, int | float) or not 0 < timeout_s <= TIMEOUT_MAX_S:
             raise ArgumentError(
                 f"timeout_s must be above 0 and at most {TIMEOUT_MAX_S}, got {timeout_s!r}"
             )
         self.io = io
+        self.guard = guard
         self.transport = transport or io
         self.timeout_s = timeout_s
 
     def within(self, timeout_s: float | None) -> "Commands":
-        return self if timeout_s is None else Commands(self.io, timeout_s, self.transport)
+        if timeout_s is None:
+            return self
+        return Commands(self.io, self.guard, timeout_s, self.transport)
 
     async def next(self, counter: Counter) -> int:
-        return int(await self.send("SEQ.NEXT", kind_of(counter), counter))
+        return int(await self.send("SEQ.NEXT", kind_of(counter), plain(counter)))
 
     async def next_range(self, counter: Counter, count: int) -> range:
-        last = int(await self.send("SEQ.NEXT", kind_of(counter), counter, "COUNT", count))
+        last = int(await self.send("SEQ.NEXT", kind_of(counter), plain(counter), "COUNT", count))
         return range(last - int(count) + 1, last + 1)
 
     async def advance(self, counter: Counter, to: int) -> int:
-        return int(await self.send("SEQ.ADVANCE", kind_of(counter), counter, to))
+        return int(await self.send("SEQ.ADVANCE", kind_of(counter), plain(counter), to))
 
     async def stable(self, counter: Counter, after: int, wait_s: float = 0) -> int:
         if not isinstance(wait_s, int | float) or not 0 <= wait_s <= STABLE_WAIT_MAX_S:
@@ -60,7 +71,7 @@ class Commands:
         async def attempt(left_s: float) -> Reply:
             block_s = min(wait_s, max(0, left_s - self.timeout_s))
             block_ms = math.ceil(block_s * 1000)
-            words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), str(counter), after)
+            words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), name_of(counter), after)
             return await self.request(words, limit_s=left_s, block_s=block_s)
 
         rows = await self.retry(attempt, extra_s=wait_s)
@@ -76,6 +87,8 @@ class Commands:
     async def request(self, words: Words, *, limit_s: float, block_s: float = 0) -> Reply:
         try:
             return await self.transport.request(words, limit_s=limit_s, block_s=block_s)
+        except SeqError:
+            raise
         except redis.RedisError as error:
             raise with_code(error) from error
 
@@ -84,11 +97,12 @@ class Commands:
         left_s = self.timeout_s + extra_s
         end = time.monotonic() + left_s
         failure: SeqError | None = None
+        refusal_timer = RefusalTimer(self.guard)
         while True:
             try:
                 return await attempt(left_s)
             except SeqError as error:
-                if error.code not in RETRYABLE_CODES:
+                if error.code not in RETRYABLE_CODES or refusal_timer.is_final(error):
                     raise
                 pause_s = _pause_s(error, is_first=failure is None)
                 # An attempt that the deadline cut short says less than the one before it.
@@ -97,6 +111,8 @@ class Commands:
             await self.io.sleep(max(0, min(pause_s, end - time.monotonic())))
             left_s = end - time.monotonic()
             if left_s <= 0:
+                if not isinstance(failure, WrongClusterError):
+                    failure.args = ("; ".join([str(failure), *self.guard.refusals().values()]),)
                 raise failure
 
 
@@ -111,5 +127,21 @@ def kind_of(counter: Counter) -> str:
     return "key" if isinstance(counter, str) else "uid"
 
 
-def text_of(reply: bytes | str) -> str:
-    return reply.decode() if isinstance(reply, bytes) else reply
+def plain(counter: Counter) -> Counter:
+    """Returns the built-in value, because a subclass such as an enum may print as anything."""
+    if isinstance(counter, str):
+        return str.__str__(counter)
+    is_integer = isinstance(counter, numbers.Integral) and not isinstance(counter, bool)
+    is_digits = isinstance(counter, bytes) and counter.isdigit()
+    return int(counter) if is_integer or is_digits else counter
+
+
+def name_of(counter: Counter) -> str:
+    """Returns the counter's name in writes and reads."""
+    name = str(plain(counter))
+    if isinstance(counter, str) and str(counter) != name:
+        _warn_once(
+            f"before 0.6.0, writes and reads of the key {name!r} used the counter "
+            f"{str(counter)!r}: if you stored its numbers, advance {name!r} above them"
+        )
+    return name

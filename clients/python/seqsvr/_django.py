@@ -8,7 +8,7 @@ from ._errors import LateError, SeqError, UsageError, log
 from ._ticket import Ticket
 
 OVERDUE_SETTLE_MAX_S = 0.05
-"""The timeout of a commit's further settles once one of them has used its whole timeout."""
+"""The timeout of a commit's further settles once one of them has timed out or was refused."""
 
 Database = Any
 
@@ -103,7 +103,7 @@ def _settle_all(tickets: list[Ticket]) -> list[str]:
         except SeqError as failure:
             late += ticket.names
             log.warning("the settle of %s failed: %s", ticket.names, failure)
-        is_overdue = time.monotonic() >= end
+        is_overdue = ticket.was_refused or time.monotonic() >= end
     return late
 
 

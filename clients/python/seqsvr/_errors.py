@@ -1,13 +1,16 @@
 """Each error has a code, and is also an instance of the matching class of redis-py or Python."""
 
+import contextlib
 import logging
 import re
+from collections.abc import Iterator
 
 import redis.exceptions
 
 log = logging.getLogger("seqsvr")
 
 RETRYABLE_CODES = ("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED")
+NOT_SEQSVR = "UNAVAILABLE: {} is not a seqsvr node: use the address of a node's Redis port"
 _CODE = re.compile(r"(?:[A-Z]+ )?([A-Z_]+): ")
 
 
@@ -65,6 +68,10 @@ class UnreachableError(SeqError, redis.ConnectionError):
     code = "UNAVAILABLE"
 
 
+class WrongClusterError(UnreachableError):
+    """The server is not a node of the client's cluster."""
+
+
 class DeadlineError(SeqError, redis.TimeoutError):
     code = "TIMEOUT"
 
@@ -93,6 +100,17 @@ _CLASSES: dict[type, type[SeqError]] = {
     redis.ResponseError: ResponseError,
     Exception: InvalidResponse,
 }
+
+
+@contextlib.contextmanager
+def expecting_seqsvr(address: str) -> Iterator[None]:
+    """Recognises a Redis that denies the handshake or INFO, because seqsvr would name a code."""
+    try:
+        yield
+    except (redis.AuthenticationError, redis.exceptions.NoPermissionError) as error:
+        if _CODE.match(str(error)):
+            raise
+        raise WrongClusterError(NOT_SEQSVR.format(address)) from error
 
 
 def with_code(cause: Exception) -> SeqError:

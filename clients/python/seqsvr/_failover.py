@@ -10,9 +10,10 @@ from typing import Generic, TypeVar
 import redis
 
 from ._errors import with_code
+from ._guard import Guard
 from ._io import Io, Link, Moved, PerProcess, Reply, Target, Words
 from ._monitor import Monitor
-from ._nodes import Address, Node, Nodes, parse_addresses
+from ._nodes import Node, Nodes, parse_addresses
 
 NodeIo = TypeVar("NodeIo", bound=Io)
 Loop = asyncio.AbstractEventLoop | None
@@ -24,25 +25,27 @@ class Failover(Generic[NodeIo]):
     def __init__(
         self,
         nodes: str | Iterable[str],
+        guard: Guard,
         io_of: Callable[[Target], NodeIo],
         get_loop: Callable[[], Loop] = lambda: None,
     ) -> None:
         addresses = parse_addresses(nodes)
+        guard.listed_count = len(addresses)
         self._io_of = io_of
         self._get_loop = get_loop
-        self._state = PerProcess(lambda: _State(addresses, io_of))
+        self._state = PerProcess(lambda: _State(Nodes(addresses, guard), io_of))
 
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
         state, end = self._state.get(), time.monotonic() + limit_s
         await self._started_monitor(state, limit_s)
-        node, left_s = state.nodes.current, max(0, end - time.monotonic())
+        node, left_s = state.nodes.usable(), max(0, end - time.monotonic())
         with state.noting_errors(node):
             return await state.ios[node].request(words, limit_s=left_s, block_s=block_s)
 
     async def open_link(self, limit_s: float) -> Link:
         state = self._state.get()
         monitor = await self._started_monitor(state, limit_s)
-        node = state.nodes.current
+        node = state.nodes.usable()
         with state.noting_errors(node):
             return _NodeLink(await state.ios[node].open_link(limit_s), state, node, monitor)
 
@@ -70,9 +73,9 @@ class Failover(Generic[NodeIo]):
 
 
 class _State(Generic[NodeIo]):
-    def __init__(self, addresses: list[Address], io_of: Callable[[Target], NodeIo]) -> None:
+    def __init__(self, nodes: Nodes, io_of: Callable[[Target], NodeIo]) -> None:
         self.lock = threading.RLock()
-        self.nodes = Nodes(addresses)
+        self.nodes = nodes
         self.ios = {node: io_of(node) for node in self.nodes.listed}
         self.monitors: dict[Loop, Monitor] = {}
 
@@ -91,6 +94,7 @@ class _NodeLink(Generic[NodeIo]):
     """A link that ends when the client chooses another node."""
 
     def __init__(self, link: Link, state: _State[NodeIo], node: Node, monitor: Monitor) -> None:
+        self.address = link.address
         self._link = link
         self._state = state
         self._node = node

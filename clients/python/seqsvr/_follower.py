@@ -67,7 +67,8 @@ class Follower:
 
         A reader that cannot continue is removed, and `on_error` gets a SeqError: CursorAheadError,
         a ValueError for an invalid counter or cursor, a TypeError if `read` returned a coroutine or
-        generator, the error of a refused token, or CLOSED after `close` and in a forked child.
+        generator, the error of a refused token, UNAVAILABLE at a wrong cluster, or CLOSED after
+        `close` and in a forked child.
         Raises TypeError for an async or generator function, and RuntimeError if no thread starts.
         """
         check_callback("read", read)

@@ -13,6 +13,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import redis
 
+from ._errors import expecting_seqsvr
+
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
 Words = Sequence[str | int]
@@ -45,6 +47,8 @@ class Moved(Exception):
 
 class Link(Protocol):
     """A connection for subscriptions or health checks. It must be closed after its first error."""
+
+    address: str
 
     async def send(self, words: Words) -> None: ...
 
@@ -92,6 +96,24 @@ def waits_until(end: float, target: Target | None) -> Iterator[float]:
         if target and target.is_abandoned:
             raise redis.ConnectionError(f"{target} failed its health check")
         yield min(left_s, ABANDON_POLL_S) if target else left_s
+
+
+async def read_info(link: Link, limit_s: float, target: Target | None = None) -> str:
+    with expecting_seqsvr(link.address):
+        await link.send(["INFO"])
+        for wait_s in waits_until(time.monotonic() + limit_s, target):
+            if (reply := await link.receive(min(wait_s, ABANDON_POLL_S))) is not None:
+                return text_of(reply)
+    raise redis.TimeoutError(f"no answer within {limit_s:.3g} s")
+
+
+def text_of(reply: bytes | str) -> str:
+    return reply.decode(errors="replace") if isinstance(reply, bytes) else str(reply)
+
+
+def address_of(pool: Pool, target: Target | None) -> str:
+    options = {"host": "localhost", "port": 6379, **pool.connection_kwargs}
+    return str(target or options.get("path") or Target(options["host"], options["port"]))
 
 
 def connection_options(

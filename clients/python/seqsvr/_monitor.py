@@ -5,12 +5,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 
-import redis
-
-from ._commands import text_of
-from ._errors import RETRYABLE_CODES, log, with_code
-from ._io import ABANDON_POLL_S, Io, Link, Target
-from ._nodes import Health, Node, Nodes, Rank, health_of
+from ._errors import RETRYABLE_CODES, WrongClusterError, log, with_code
+from ._io import ABANDON_POLL_S, Io, Link, Target, read_info
+from ._nodes import Node, Nodes, Rank, rank_of
 
 CHECK_EVERY_S = 0.5
 CHECK_LIMIT_MIN_S = 2
@@ -42,7 +39,7 @@ class Monitor:
         except RuntimeError as error:  # Python starts no thread while it exits.
             log.warning("the nodes are tried without health checks: %s", error)
             for node in nodes.listed:
-                node.note_health(Health(Rank.DOWN))
+                node.note_health(Rank.DOWN)
             self._stop()
 
     async def close(self) -> None:
@@ -61,11 +58,13 @@ class Monitor:
     async def _run(self, node: Node, checker: "_Checker") -> None:
         try:
             while not self.is_stopped and time.monotonic() - self.used_at < IDLE_MAX_S:
-                health = await checker.check()
+                rank, info = await checker.check()
                 with self._lock:
                     if self.is_stopped:
                         return
-                    self._note(node, health)
+                    if info is not None:
+                        self._nodes.guard.note(str(node), info)
+                    self._note(node, rank)
                     checker.woken = Future()  # Under asyncio, each wait leaves a callback on it.
                 await checker.io.wait(checker.woken, CHECK_EVERY_S)
         finally:
@@ -73,14 +72,14 @@ class Monitor:
             await checker.disconnect()
             _resolve(checker.ended)
 
-    def _note(self, node: Node, health: Health) -> None:
-        has_answered_twice = node not in self._unchecked and min(node.rank, health.rank) > Rank.DOWN
+    def _note(self, node: Node, rank: Rank) -> None:
+        has_answered_twice = node not in self._unchecked and min(node.rank, rank) > Rank.DOWN
         self._unchecked.discard(node)
-        node.note_health(health)
+        node.note_health(rank)
         # The first choice waits for all nodes, but a frozen one delays it by only one check.
         if has_answered_twice or not self._unchecked:
             while self._unchecked:
-                self._unchecked.pop().note_health(Health(Rank.DOWN))
+                self._unchecked.pop().note_health(Rank.DOWN)
             self._nodes.choose()
             _resolve(self.started)
 
@@ -97,30 +96,30 @@ class _Checker:
         self._limit_s: float = CHECK_LIMIT_MAX_S
         self._has_warned = False
 
-    async def check(self) -> Health:
-        started_at = time.monotonic()
+    async def check(self) -> tuple[Rank, str | None]:
+        """Returns the node's rank, and its INFO if it has answered."""
+        started_at, info = time.monotonic(), None
         try:
-            health = health_of(await self._read_info(started_at + self._limit_s))
+            info = await self._read_info(started_at + self._limit_s)
+            rank = rank_of(info)
             self._has_warned = False
+        except WrongClusterError:
+            await self.disconnect()
+            rank, info = Rank.DOWN, ""
         except Exception as error:
             await self.disconnect()
             if not self._has_warned and not self.target.is_abandoned:
                 log.warning("%s failed its health check: %s", self.target, error)
             self._has_warned = True
-            health = Health(
-                Rank.DOWN if with_code(error).code in RETRYABLE_CODES else Rank.REFUSING
-            )
+            rank = Rank.DOWN if with_code(error).code in RETRYABLE_CODES else Rank.REFUSING
         took_s = time.monotonic() - started_at
         self._limit_s = min(max(2 * took_s, CHECK_LIMIT_MIN_S), CHECK_LIMIT_MAX_S)
-        return health
+        return rank, info
 
     async def _read_info(self, end: float) -> str:
         self._link = self._link or await self.io.open_link(self._limit_s)
-        await self._link.send(["INFO"])
-        while (reply := await self._link.receive(ABANDON_POLL_S)) is None:
-            if self.target.is_abandoned or time.monotonic() >= end:
-                raise redis.TimeoutError(f"no answer within {self._limit_s:.3g} s")
-        return text_of(reply)
+        left_s = max(ABANDON_POLL_S, end - time.monotonic())
+        return await read_info(self._link, left_s, self.target)
 
     async def disconnect(self) -> None:
         link, self._link = self._link, None

@@ -1,14 +1,14 @@
 """Chooses one of several nodes from the results of their health checks. It does no I/O."""
 
-import collections
 import enum
 import random
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import NamedTuple
 
-from ._errors import ArgumentError, log
+from ._errors import ArgumentError, WrongClusterError, log
+from ._guard import Guard
+from ._identity import fields_of, is_unready
 from ._io import Target
 
 NODES_MAX = 32
@@ -33,31 +33,31 @@ class Rank(enum.IntEnum):
     PRIMARY = 5
 
 
-class Health(NamedTuple):
-    rank: Rank
-    cluster: str = ""
-
-
 @dataclass(eq=False)
 class Node(Target):
     rank: Rank = Rank.DOWN
-    cluster: str = ""
     is_failing: bool = True
-    is_foreign: bool = False
 
-    def note_health(self, now: Health) -> None:
+    def note_health(self, now: Rank) -> None:
         # A draining node has until its next check to answer the commands that it has received.
-        self.is_failing = now.rank == Rank.DOWN or max(self.rank, now.rank) < Rank.LEGACY
-        self.rank, self.cluster = now.rank, now.cluster or self.cluster
+        self.is_failing = now == Rank.DOWN or max(self.rank, now) < Rank.LEGACY
+        self.rank = now
 
 
 class Nodes:
-    def __init__(self, addresses: list[Address]) -> None:
+    def __init__(self, addresses: list[Address], guard: Guard) -> None:
+        self.guard = guard
         self.listed = [Node(*address) for address in addresses]
         # This order decides between equal ranks, and spreads the clients over the nodes.
         self._preferred = random.SystemRandom().sample(self.listed, len(self.listed))
-        self._cluster = ""
+        self._refusal = ""
         self.current = self._preferred[0]
+
+    def usable(self) -> Node:
+        """Returns the current node, or raises UNAVAILABLE if every node is refused."""
+        if self._refusal:
+            raise WrongClusterError(self._refusal)
+        return self.current
 
     def note_unavailable(self, node: Node) -> None:
         """Tries the next node of the same rank if health checks cannot show which of them works."""
@@ -67,39 +67,31 @@ class Nodes:
             self.choose()
 
     def choose(self) -> None:
-        self._mark_foreign()
-        best = max(self._preferred, key=lambda node: (not node.is_foreign, node.rank))
+        self.guard.count_votes()
+        refusals = self.guard.refusals()
+        for refusal in refusals.values():
+            self.guard.warn_once(refusal)
+        best = max(self._preferred, key=lambda node: (str(node) not in refusals, node.rank))
         if best is not self.current:
             log.debug("the client changes its node to %s", best)
         self.current = best
+        self._refusal = self.guard.conflict or refusals.get(str(best), "")
         for node in self.listed:
             # Without a working alternative, a slow reply is still worth waiting for.
-            node.is_abandoned = node.is_foreign or (node.is_failing and best.rank >= Rank.LEGACY)
-
-    def _mark_foreign(self) -> None:
-        """Excludes nodes outside the cluster of most nodes. A node that is down still counts."""
-        counts = collections.Counter(node.cluster for node in self.listed if node.cluster)
-        self._cluster = ours = max([self._cluster, *counts], key=lambda cluster: counts[cluster])
-        for node in self.listed:
-            is_foreign = node.cluster not in ("", ours)
-            if is_foreign and not node.is_foreign:
-                log.warning(
-                    "%s is not used: its cluster must be %s, got %s", node, ours, node.cluster
-                )
-            node.is_foreign = is_foreign
+            node.is_abandoned = str(node) in refusals or (
+                node.is_failing and best.rank >= Rank.LEGACY
+            )
 
 
-def health_of(info: str) -> Health:
-    fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
+def rank_of(info: str) -> Rank:
+    fields = fields_of(info)
     if fields.get("server_name") != "seqsvr":
-        rank = Rank.DOWN
-    elif fields.get("seqsvr_ready") == "0" or fields.get("loading") == "1":
-        rank = Rank.UNREADY
-    elif "seqsvr_ready" not in fields:
-        rank = Rank.LEGACY
-    else:
-        rank = Rank.PRIMARY if fields.get("seqsvr_primary") == "1" else Rank.READY
-    return Health(rank, fields.get("seqsvr_cluster", ""))
+        return Rank.DOWN
+    if is_unready(fields):
+        return Rank.UNREADY
+    if "seqsvr_ready" not in fields:
+        return Rank.LEGACY
+    return Rank.PRIMARY if fields.get("seqsvr_primary") == "1" else Rank.READY
 
 
 def parse_addresses(nodes: str | Iterable[str]) -> list[Address]:

@@ -10,17 +10,19 @@ from typing import NamedTuple
 
 import redis
 
-from ._commands import RESEND_EVERY_S, Commands, Counter, kind_of, text_of
+from ._commands import RESEND_EVERY_S, Commands, Counter, kind_of, name_of
 from ._errors import (
     RETRYABLE_CODES,
     ArgumentError,
     ClosedError,
     CursorAheadError,
     SeqError,
+    WrongClusterError,
     log,
     with_code,
 )
-from ._io import Link, Moved
+from ._guard import RefusalTimer
+from ._io import Link, Moved, read_info, text_of
 
 PING_EVERY_S = 1
 SILENCE_MAX_S = 5
@@ -52,7 +54,7 @@ class Subscriber:
     @property
     def channel(self) -> str:
         """An early channel also tells the stable number, and bounds a cursor at once."""
-        return f"early:{kind_of(self.counter)}:{self.counter!s}"
+        return f"early:{kind_of(self.counter)}:{name_of(self.counter)}"
 
 
 @dataclass
@@ -68,6 +70,7 @@ class Subscriptions:
         self.lock = threading.RLock()
         self._commands = commands.within(SILENCE_MAX_S)
         self._io = commands.io
+        self._refusal_timer = RefusalTimer(commands.guard)
         self._channels: dict[str, _Channel] = {}
         self._changed: set[str] = set()  # To subscribe to, or to unsubscribe from.
         self._refused: set[str] = set()  # To subscribe to again with the next tick.
@@ -84,6 +87,8 @@ class Subscriptions:
                 return
             if not self._is_running:
                 self._io.spawn(self._run())
+            if not self._channels:
+                self._refusal_timer.reset()
             self._is_running, self._is_closing = True, False
             name = subscriber.channel
             if name not in self._channels:
@@ -155,11 +160,12 @@ class Subscriptions:
                     continue
                 except Exception as cause:
                     error = with_code(cause)
-                    if error.code not in RETRYABLE_CODES:
+                    if error.code not in RETRYABLE_CODES or self._refusal_timer.is_final(error):
                         self.end_all(error)
-                    else:
+                        continue
+                    if not isinstance(error, WrongClusterError):
                         log.warning("the follower connects again: %s", error)
-                        await self._io.sleep(RESEND_EVERY_S)
+                    await self._io.sleep(RESEND_EVERY_S)
         except BaseException as cause:
             with self.lock:
                 self._is_running = False
@@ -175,6 +181,8 @@ class Subscriptions:
         self._retry()
         link = await self._commands.transport.open_link(SILENCE_MAX_S)
         try:
+            self._commands.guard.admit(link, link.address, await read_info(link, SILENCE_MAX_S))
+            self._refusal_timer.reset()
             with self.lock:
                 self._link, self._changed = link, set(self._channels)
             await self._serve(link)
@@ -200,6 +208,7 @@ class Subscriptions:
                 await link.send(["PING"])
             await self._send_changes(link)
             reply = await link.receive(tick_at - time.monotonic())
+            self._commands.guard.confirm(link)
             if reply is not None:
                 unanswered_count = 0
                 if isinstance(reply, list) and text_of(reply[0]) == "message":
@@ -245,7 +254,7 @@ class Subscriptions:
 
 def _input_error(counter: Counter, cursor: object) -> SeqError | None:
     """Finds input that would break the shared connection, or fail every read."""
-    name = str(counter)
+    name = name_of(counter)
     encoded = name.encode(errors="replace")
     if not 1 <= len(encoded) <= KEY_MAX_BYTES or encoded.decode() != name:
         return ArgumentError(

@@ -5,9 +5,16 @@ import secrets
 import time
 from collections.abc import Sequence
 
-from ._commands import Commands, Counter, kind_of, text_of
-from ._errors import RETRYABLE_CODES, ArgumentError, BusyLoadingError, SeqError, log
-from ._io import Words
+from ._commands import Commands, Counter, kind_of, name_of
+from ._errors import (
+    RETRYABLE_CODES,
+    ArgumentError,
+    BusyLoadingError,
+    SeqError,
+    WrongClusterError,
+    log,
+)
+from ._io import Words, text_of
 
 ABANDON_MAX_S = 2
 """Limits the cancel of a failed reserve. A node answers it within 1 s."""
@@ -19,7 +26,7 @@ def names_of(counters: Sequence[Counter]) -> tuple[str, list[str]]:
     kinds = {kind_of(counter) for counter in counters}
     if len(kinds) != 1 or isinstance(counters, str):
         raise ArgumentError(f"a write must have a list of only keys or only uids, got {counters!r}")
-    return kinds.pop(), [str(counter) for counter in counters]
+    return kinds.pop(), [name_of(counter) for counter in counters]
 
 
 class Ticket:
@@ -28,6 +35,7 @@ class Ticket:
         self.names = names
         self.seqs: list[int] = []
         self.lasts_s = 0.0
+        self.was_refused = False
         self._kind = kind
         self._text = ""
         self._begin()
@@ -84,6 +92,7 @@ class Ticket:
         try:
             late = await self.commands.send("SEQ.SETTLE", self._text, int(elapsed_s * 1000) + 1)
         except SeqError as error:
+            self.was_refused = isinstance(error, WrongClusterError)
             # Without the owner's verdict, the writer's own clocks decide.
             if error.code not in RETRYABLE_CODES or elapsed_s >= self.lasts_s:
                 raise

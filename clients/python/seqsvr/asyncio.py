@@ -13,6 +13,7 @@ from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError
 from ._failover import Failover
+from ._guard import Guard
 from ._io import PerProcess
 from ._limiter import Limiter
 from ._subscriptions import Range, Subscriber, Subscriptions
@@ -32,18 +33,20 @@ class Client:
         connection: redis.asyncio.Redis,
         *,
         nodes: str | Iterable[str] | None = None,
+        cluster: str | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
     ) -> None:
         pool = getattr(connection, "connection_pool", None)
         if not isinstance(pool, redis.asyncio.ConnectionPool):
             raise UsageError(f"connection must be a redis.asyncio.Redis, got {type(connection)}")
-        self._io = AsyncIo(pool)
+        guard = Guard(cluster)
+        self._io = AsyncIo(pool, guard)
         self._failover = None
         if nodes is not None:
             self._failover = Failover(
-                nodes, lambda target: AsyncIo(pool, target), asyncio.get_running_loop
+                nodes, guard, lambda target: AsyncIo(pool, guard, target), asyncio.get_running_loop
             )
-        self._commands = Commands(self._io, timeout_s, self._failover)
+        self._commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
         self._subscriptions: dict[asyncio.AbstractEventLoop, Subscriptions] = {}
 
@@ -116,8 +119,9 @@ class Client:
 
         All readers share one connection, and outlast any outage. With `early`, a range also comes
         whenever a record was committed behind one that is still being written. The loop raises
-        CursorAheadError, a ValueError for an invalid counter or cursor, or the error of a refused
-        token. It ends with `break`, or with `aclose` of the reader or the client.
+        CursorAheadError, a ValueError for an invalid counter or cursor, the error of a refused
+        token, or UNAVAILABLE at a wrong cluster. It ends with `break`, or with `aclose` of the
+        reader or the client.
         """
         loop = asyncio.get_running_loop()
         if loop not in self._subscriptions:

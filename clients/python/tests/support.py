@@ -45,7 +45,7 @@ class Gateway(socketserver.ThreadingTCPServer):
         self.is_frozen = False
         self.state = "1 1"
         self.last = 0
-        self.info = ""
+        self.info = "server_name:seqsvr\r\n"
 
     def answer(self, command, words):
         self.got[command].append(words)

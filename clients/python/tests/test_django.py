@@ -120,3 +120,13 @@ class TestInsideTestCase(TestCase):
         with atomic():
             self.seqsvr.write("a", str)
         assert len(self.settles) == 1
+
+
+def test_commit_retries_a_wrong_cluster_only_for_its_first_settle(gateway, client, settles):
+    with atomic():
+        for _ in range(10):
+            client.write("a", str)
+        gateway.info = "redis_version:7.0.0"
+        gateway.hang_up()
+    # A retried settle makes 12 attempts, and each of the others at most 2.
+    assert settles == [] and len(gateway.got["INFO"]) < 40

@@ -7,7 +7,8 @@ import redis.asyncio
 from support import SILENCE, eventually, until
 
 import seqsvr.asyncio
-from seqsvr._nodes import Nodes, health_of, parse_addresses
+from seqsvr._guard import Guard
+from seqsvr._nodes import Nodes, parse_addresses, rank_of
 
 LEGACY = "server_name:seqsvr\r\n"
 STANDBY = LEGACY + "seqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_primary:0\r\n"
@@ -42,13 +43,17 @@ def client(addresses):
 
 def report(nodes, *infos):
     for node, info in zip(nodes.listed, infos, strict=True):
-        node.note_health(health_of(info))
+        node.note_health(rank_of(info))
+        if info != DOWN:
+            nodes.guard.note(str(node), info)
     nodes.choose()
     return nodes.listed.index(nodes.current)
 
 
 def three_nodes():
-    return Nodes(parse_addresses("a:1,b:1,c:1"))
+    guard = Guard(None)
+    guard.listed_count = 3
+    return Nodes(parse_addresses("a:1,b:1,c:1"), guard)
 
 
 def library_threads():
@@ -88,7 +93,7 @@ def test_choose_spreads_clients_over_several_primaries_and_keeps_them_there():
     assert first == second and set(first) == {0, 1, 2}
 
 
-def test_choose_avoids_a_foreign_node_until_most_nodes_have_its_cluster():
+def test_choose_avoids_a_foreign_node_of_0_5_0_until_most_nodes_have_its_cluster():
     nodes = three_nodes()
     report(nodes, PRIMARY, STANDBY, FOREIGN)
     assert report(nodes, DOWN, DOWN, FOREIGN) != 2

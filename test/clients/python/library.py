@@ -24,6 +24,7 @@ client = seqsvr.Client(
         host=url.hostname, port=url.port, password=url.password, ssl=url.scheme == "rediss"
     ),
     nodes=os.environ.get("SEQSVR_NODES"),
+    cluster=os.environ.get("SEQSVR_CLUSTER"),
 )
 follower = seqsvr.Follower(client)
 printing = threading.Lock()

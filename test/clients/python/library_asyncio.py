@@ -1,4 +1,4 @@
-"""Runs `next`, `write` and `followEarly` of library.ts on keys, with seqsvr.asyncio."""
+"""Runs the calls of library.ts on keys, with seqsvr.asyncio."""
 
 import asyncio
 import os
@@ -10,7 +10,9 @@ import redis.asyncio
 import seqsvr.asyncio
 
 client = seqsvr.asyncio.Client(
-    redis.asyncio.Redis.from_url(os.environ["SEQSVR_URL"]), nodes=os.environ.get("SEQSVR_NODES")
+    redis.asyncio.Redis.from_url(os.environ["SEQSVR_URL"]),
+    nodes=os.environ.get("SEQSVR_NODES"),
+    cluster=os.environ.get("SEQSVR_CLUSTER"),
 )
 replies: dict[str, asyncio.Queue[str]] = {}
 
@@ -27,7 +29,7 @@ async def run(call_id: str, verb: str, args: list[str]) -> None:
             seqs = await client.write_many(args, lambda seqs: ask("store", seqs))
             print(call_id, "ok", *seqs, flush=True)
         else:
-            async for new in client.follow(args[0], int(args[1]), early=True):
+            async for new in client.follow(args[0], int(args[1]), early=verb == "followEarly"):
                 await ask("read", new)
     except Exception as error:
         print(call_id, "error", error, flush=True)
