@@ -85,9 +85,10 @@ public final class Reservation {
   List<Counter> settle(long elapsedMs) {
     var words = List.of(ticket, Long.toString(elapsedMs));
     List<?> names = client.gateway.send(Command.SETTLE, words, client.deadline());
-    var late = counters.stream().distinct().filter(it -> names.contains(it.name())).toList();
-    // The node may spell a name differently, such as a uid with leading zeros.
-    return late.size() == names.size() ? late : counters;
+    var late =
+        counters.stream().distinct().filter(it -> names.contains(it.canonicalName())).toList();
+    // A name that is not recognized may stand for any of the counters.
+    return late.stream().map(Counter::canonicalName).toList().containsAll(names) ? late : counters;
   }
 
   long elapsedMs() {

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static seqsvr.FakeGateway.HANG_UP;
 import static seqsvr.FakeGateway.LASTS_MS;
 import static seqsvr.FakeGateway.SILENCE;
@@ -108,6 +109,31 @@ class SeqClientTest extends ClientFixture {
     gateway.script("SEQ.SETTLE", array("b"));
     assertEquals(List.of(1L, 3L), client.writeMany(List.of(A, B), stored::addAll));
     assertEquals(List.of(1L, 2L, 1L, 3L), stored);
+  }
+
+  @Test
+  void writeManyRenumbersEverySpellingOfALateCounter() throws Exception {
+    gateway.script("SEQ.SETTLE", array("7"), array(), array("a?"));
+    var uids = List.of(Counter.uid(7), new Counter(true, "007"), Counter.uid(8));
+    assertEquals(List.of(4L, 5L, 3L), client.writeMany(uids, stored::addAll));
+    var keys = List.of(Counter.key("a?"), Counter.key("a\ud800"));
+    assertEquals(List.of(8L, 9L), client.writeMany(keys, stored::addAll));
+  }
+
+  @Test
+  void everyOperationSendsTheSameBytesForAKey() throws Exception {
+    String name = "\u00e9 \u4e2d:\ud83d\ude00";
+    Counter key = Counter.key(name);
+    client.next(key);
+    client.reserve(key);
+    client.stable(key, 0);
+    for (String command : List.of("SEQ.NEXT", "SEQ.RESERVE", "SEQ.STABLE"))
+      assertTrue(gateway.calls(command).get(0).contains(name), command);
+    try (var follower = new Follower(client, Runnable::run)) {
+      follower.add(key, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
+      until(() -> stored.contains(1L));
+    }
+    assertEquals(List.of("early:key:" + name), gateway.calls("SUBSCRIBE").get(0));
   }
 
   @Test
