@@ -16,7 +16,7 @@ import seqsvr.SeqClient;
 
 /** Runs the requests of library.ts with the library in clients/java. */
 public final class LibraryDriver {
-  private static final SeqClient CLIENT = connect();
+  private static final SeqClient CLIENT = connect().withCluster(System.getenv("SEQSVR_CLUSTER"));
   private static final Follower FOLLOWER = new Follower(CLIENT, Executors.newFixedThreadPool(8));
 
   private final String id;

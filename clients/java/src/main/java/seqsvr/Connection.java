@@ -15,7 +15,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
  * A connection of Lettuce that ends with its socket. Left open, it would reconnect, replay commands
- * after their deadlines, and subscribe again without reporting a failure.
+ * after their deadlines, and subscribe again, possibly to another cluster.
  */
 final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   @SuppressWarnings("deprecation") // Lettuce 6.4 and older call name(), which an enum provides.
@@ -34,6 +34,10 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   }
 
   final Redis redis;
+
+  /** What INFO has shown on this socket. */
+  volatile Health report;
+
   private final AtomicBoolean isClosed = new AtomicBoolean();
 
   Connection(Redis redis) {

@@ -14,6 +14,8 @@ import java.util.regex.Pattern;
 /** Adds a code to each of Lettuce's exceptions, and keeps the class by which callers catch it. */
 final class Errors {
   private static final Pattern CODE = Pattern.compile("[A-Z]+ ([A-Z_]+):");
+  private static final Pattern REDIS_REFUSAL =
+      Pattern.compile("(NOAUTH|WRONGPASS|NOPERM|DENIED) (?![A-Z_]+:)|ERR unknown command .INFO");
   private static final Set<String> TRANSIENT_CODES =
       Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
 
@@ -37,6 +39,13 @@ final class Errors {
   /** Returns whether the same command may succeed later. */
   static boolean isTransient(RedisException error) {
     return error instanceof SeqError coded && TRANSIENT_CODES.contains(coded.code());
+  }
+
+  /** Returns whether the handshake or INFO was rejected in words that seqsvr never uses. */
+  static boolean isFromRedis(Throwable error) {
+    if (error instanceof RedisCommandExecutionException)
+      return REDIS_REFUSAL.matcher(String.valueOf(error.getMessage())).lookingAt();
+    return error != null && isFromRedis(error.getCause());
   }
 
   static IllegalArgumentException invalid(String message) {
@@ -100,7 +109,7 @@ final class Errors {
     }
   }
 
-  static final class NotConnected extends RedisConnectionException implements SeqError {
+  static class NotConnected extends RedisConnectionException implements SeqError {
     private static final long serialVersionUID = 1;
     private final String code;
 
@@ -112,6 +121,14 @@ final class Errors {
     @Override
     public String code() {
       return code;
+    }
+  }
+
+  static final class WrongCluster extends NotConnected {
+    private static final long serialVersionUID = 1;
+
+    WrongCluster(String message) {
+      super("UNAVAILABLE", message, null);
     }
   }
 

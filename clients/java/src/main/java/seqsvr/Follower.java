@@ -88,6 +88,9 @@ public final class Follower implements AutoCloseable {
   /** Until then, an attempt to connect that has not ended is the only one. */
   private Deadline nextConnect = Deadline.inMs(0);
 
+  /** When the readers fail. It is null unless they wait because of a wrong cluster. */
+  private Deadline refusalEnd;
+
   private volatile Deadline silenceEnd;
   private volatile boolean isFollowerClosed;
 
@@ -101,8 +104,8 @@ public final class Follower implements AutoCloseable {
   /**
    * Calls {@code read} with adjacent ranges from {@code cursor} on. A new device starts at 0.
    * {@code onError} gets CursorAheadException, IllegalArgumentException for an invalid counter, or
-   * a RedisException if access is denied or if the follower, its workers or its Redis client were
-   * shut down. The reader is then closed.
+   * a RedisException if access is denied, if the nodes belong to the wrong cluster, or if the
+   * follower, its workers or its Redis client were shut down. The reader is then closed.
    *
    * @throws IllegalArgumentException if {@code read} drops a Mono or Stream, which never runs
    */
@@ -150,6 +153,7 @@ public final class Follower implements AutoCloseable {
     if (connection != null && connection.isClosed()) drop("the connection was lost");
     if (connection != null && silenceEnd.hasPassed())
       drop("no answer for " + SILENCE_MAX_MS + " ms");
+    if (connection != null) client.gateway.nodes.requireAccepted(node, connection.report);
     if (connection != null) expect(connection.redis.async().ping());
     chooseNode();
   }
@@ -183,10 +187,26 @@ public final class Follower implements AutoCloseable {
   private void onConnectFailed(Node asked, Throwable error) {
     if (connection != null || asked != node) return;
     nextConnect = Deadline.inMs(0);
+    if (error.getCause() instanceof Errors.WrongCluster refusal) {
+      onRefused(refusal);
+      return;
+    }
+    refusalEnd = null;
     LOG.log(WARNING, "the follower cannot connect: " + error);
     if (error.getCause() instanceof IllegalStateException cause)
       failAll(closed("the Redis client cannot be used: " + cause.getMessage(), cause));
     else failAllIfDenied(error);
+  }
+
+  private void onRefused(Errors.WrongCluster refusal) {
+    if (refusalEnd == null) refusalEnd = Deadline.inMs(Gateway.REFUSAL_MAX_MS);
+    if (refusalEnd.hasPassed() || channels.isEmpty()) {
+      refusalEnd = null;
+      failAll(refusal);
+    } else {
+      nextConnect = Deadline.inMs(Gateway.RESEND_EVERY_MS);
+      loop.schedule(() -> guard(this::chooseNode), Gateway.RESEND_EVERY_MS, MILLISECONDS);
+    }
   }
 
   private void adopt(Node asked, Connection<StatefulRedisPubSubConnection<String, String>> opened) {
@@ -195,6 +215,7 @@ public final class Follower implements AutoCloseable {
       return;
     }
     connection = opened;
+    refusalEnd = null;
     nextConnect = Deadline.inMs(0);
     noteAnswer();
     opened.redis.addListener(
@@ -202,7 +223,7 @@ public final class Follower implements AutoCloseable {
           @Override
           public void message(String name, String text) {
             noteAnswer();
-            post(() -> receive(name, text));
+            post(() -> receive(opened, name, text));
           }
         });
     List<String> names = List.copyOf(channels.keySet());
@@ -236,7 +257,8 @@ public final class Follower implements AutoCloseable {
   }
 
   private void drop(Object cause) {
-    LOG.log(WARNING, "the follower connects again: " + cause);
+    if (!(cause instanceof Errors.WrongCluster))
+      LOG.log(WARNING, "the follower connects again: " + cause);
     client.gateway.nodes.noteUnavailable(node);
     if (connection != null) connection.close();
     connection = null;
@@ -255,10 +277,11 @@ public final class Follower implements AutoCloseable {
     return new Errors.Failed("CLOSED", message, cause);
   }
 
-  private void receive(String name, String text) {
+  private void receive(Connection<?> source, String name, String text) {
     Channel channel = channels.get(name);
     String[] words = text.split(" ");
-    if (channel == null) return;
+    if (channel == null || source != connection) return;
+    client.gateway.nodes.requireAccepted(node, source.report);
     if (!words[0].equals("error")) {
       channel.state = new Range(0, Long.parseLong(words[0]), Long.parseLong(words[1]));
       channel.readers.forEach(Reader::wake); // An equal message is news to an early reader.

@@ -4,6 +4,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisException;
+import io.lettuce.core.api.StatefulRedisConnection;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -18,11 +19,15 @@ import seqsvr.Connection.Command;
 
 /** Connects to the Redis port of the chosen node and sends commands, each within its deadline. */
 final class Gateway {
+  static final long RESEND_EVERY_MS = 200;
+
+  /** A wrong cluster is retried for this long, because a balancer may have one wrong backend. */
+  static final long REFUSAL_MAX_MS = 2_000;
+
   /** A node holds a command for up to 4.5 s through a takeover. */
   private static final long REPLY_MAX_MS = 6_000;
 
   private static final long CONNECT_MAX_MS = 5_000;
-  private static final long RESEND_EVERY_MS = 200;
   private static final int BACKGROUND_THREADS_MAX = 1_024;
   private static final long THREAD_IDLE_SECONDS = 5;
 
@@ -44,20 +49,27 @@ final class Gateway {
             return thread;
           });
 
-  Gateway(RedisClient redis, List<Node> nodes) {
-    this.nodes = new Nodes(nodes);
+  Gateway(RedisClient redis, List<Node> nodes, String cluster) {
+    this.nodes = new Nodes(nodes, cluster);
     this.redis = redis;
+  }
+
+  Gateway withCluster(String cluster) {
+    var copies = nodes.listed.stream().map(it -> new Node(it.uri, it.toString())).toList();
+    return new Gateway(redis, copies, cluster);
   }
 
   /** Repeats an attempt until it has a final result. Throws the last error at the deadline. */
   static <T> T retry(Deadline deadline, Supplier<T> attempt) {
+    Deadline end = deadline;
     while (true) {
       try {
         return attempt.get();
       } catch (RedisException error) {
         if (!Errors.isTransient(error)) throw error;
-        deadline.atMostMs(RESEND_EVERY_MS).sleep();
-        if (deadline.hasPassed()) throw error;
+        end = error instanceof Errors.WrongCluster ? end.atMostMs(REFUSAL_MAX_MS) : deadline;
+        end.atMostMs(RESEND_EVERY_MS).sleep();
+        if (end.hasPassed()) throw error;
       }
     }
   }
@@ -75,14 +87,17 @@ final class Gateway {
     Node node = chosen.join();
     Connection<?> connection = take(node, deadline);
     try {
+      nodes.requireAccepted(node, connection.report);
       List<?> reply =
           node.await(connection.send(command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
+      nodes.requireAccepted(node, connection.report);
       node.keep(connection);
       return reply;
     } catch (CompletionException | RedisException error) {
       connection.close();
-      // The other connections probably lead to the same silent node.
-      if (node.isAbandoned || error.getCause() instanceof TimeoutException) node.closeIdle();
+      // The other connections probably lead to the same silent or refused node.
+      boolean isUnusable = node.isAbandoned || error instanceof Errors.WrongCluster;
+      if (isUnusable || error.getCause() instanceof TimeoutException) node.closeIdle();
       throw noteError(node, error);
     }
   }
@@ -98,10 +113,8 @@ final class Gateway {
 
   CompletableFuture<Connection<StatefulRedisPubSubConnection<String, String>>> connectPubSub(
       Node node) {
-    return inBackground(
-        () ->
-            new Connection<>(
-                node.uri == null ? redis.connectPubSub() : redis.connectPubSub(node.uri)));
+    return open(
+        node, () -> node.uri == null ? redis.connectPubSub() : redis.connectPubSub(node.uri));
   }
 
   /** Runs blocking work on another thread. The future fails if all threads are taken. */
@@ -122,20 +135,41 @@ final class Gateway {
   private Connection<?> take(Node node, Deadline deadline) {
     Connection<?> idle = node.takeIdle();
     if (idle != null) return idle;
-    var connecting =
-        inBackground(
-            () -> new Connection<>(node.uri == null ? redis.connect() : redis.connect(node.uri)));
+    var connecting = open(node, () -> node.uri == null ? redis.connect() : redis.connect(node.uri));
     try {
       return node.await(connecting, deadline.atMostMs(CONNECT_MAX_MS));
     } catch (CompletionException error) {
       // A connection that comes too late serves the next attempt.
       connecting.thenAccept(node::keep);
       if (error.getCause() instanceof TimeoutException cause)
-        throw new Errors.NotConnected("TIMEOUT", "no node accepted a connection in time", cause);
+        throw nodes.explain(
+            new Errors.NotConnected("TIMEOUT", "no node accepted a connection in time", cause));
       // The Redis client has been shut down, or has no address.
       if (error.getCause() instanceof IllegalStateException cause) throw cause;
-      throw noteError(node, error);
+      throw nodes.explain(noteError(node, error));
     }
+  }
+
+  /** Connects, and checks the node's identity BEFORE any other command is sent. */
+  private <Redis extends StatefulRedisConnection<String, String>>
+      CompletableFuture<Connection<Redis>> open(Node node, Supplier<Redis> connect) {
+    return inBackground(
+        () -> {
+          nodes.requireAgreement();
+          Connection<Redis> connection = null;
+          try {
+            connection = new Connection<>(connect.get());
+            var info = connection.redis.async().info().toCompletableFuture();
+            connection.report = Health.of(Deadline.inMs(REPLY_MAX_MS).await(info));
+            nodes.admit(node, connection.report);
+            return connection;
+          } catch (RuntimeException error) {
+            if (connection != null) connection.close();
+            if (Errors.isFromRedis(error)) nodes.admit(node, Health.FOREIGN);
+            // A lost connection cancels INFO with a subclass of IllegalStateException.
+            throw connection == null ? error : Errors.of(error);
+          }
+        });
   }
 
   private RedisException noteError(Node node, Throwable cause) {

@@ -2,14 +2,18 @@ package seqsvr;
 
 import java.util.HashMap;
 import java.util.Map;
+import java.util.stream.Stream;
 
-/** The result of one health check. {@code cluster} is empty if the node did not report it. */
-record Health(Rank rank, String cluster) {
-  static final Health DOWN = new Health(Rank.DOWN, "");
-  static final Health REFUSING = new Health(Rank.REFUSING, "");
+/** What a node's INFO has shown. {@code identity} is null if the node did not report one. */
+record Health(Rank rank, Identity identity) {
+  static final Health FOREIGN = new Health(Rank.FOREIGN, null);
+  static final Health DOWN = new Health(Rank.DOWN, null);
+  static final Health REFUSING = new Health(Rank.REFUSING, null);
 
   /** The client uses a node of the highest rank. */
   enum Rank {
+    /** It is not a seqsvr node, but a real Redis, for example. */
+    FOREIGN,
     DOWN,
     /** It rejects the token, for example. A call to it reports that error. */
     REFUSING,
@@ -30,12 +34,26 @@ record Health(Rank rank, String cluster) {
       String[] field = line.split(":", 2);
       if (field.length == 2) fields.put(field[0], field[1]);
     }
-    return new Health(rankOf(fields), fields.getOrDefault("seqsvr_cluster", ""));
+    if (!"seqsvr".equals(fields.get("server_name"))) return FOREIGN;
+    return new Health(rankOf(fields), identityOf(fields));
+  }
+
+  /** Returns false if the node has not answered, or is still learning its identity. */
+  boolean isConclusive() {
+    return identity != null || rank == Rank.FOREIGN || !rank.isBelow(Rank.LEGACY);
+  }
+
+  private static Identity identityOf(Map<String, String> fields) {
+    String id = fields.getOrDefault("seqsvr_cluster", "");
+    if (id.isEmpty()) return null;
+    String founding = fields.getOrDefault("seqsvr_founding", "");
+    String own = String.join("/", id, founding, fields.getOrDefault("seqsvr_former_clusters", ""));
+    String sets = own + ";" + fields.getOrDefault("seqsvr_linked_sets", "");
+    return new Identity(Stream.of(sets.split(";")).map(Identity.History::parse).toList());
   }
 
   private static Rank rankOf(Map<String, String> fields) {
     String ready = fields.get("seqsvr_ready");
-    if (!"seqsvr".equals(fields.get("server_name"))) return Rank.DOWN;
     if ("0".equals(ready) || "1".equals(fields.get("loading"))) return Rank.UNREADY;
     if (ready == null) return Rank.LEGACY;
     return "1".equals(fields.get("seqsvr_primary")) ? Rank.PRIMARY : Rank.READY;

@@ -66,7 +66,8 @@ final class Monitor {
     if (isStopped) return;
     boolean isFirst = unchecked.remove(node);
     Rank before = nodes.noteHealth(node, health);
-    boolean hasAnsweredTwice = !isFirst && before != Rank.DOWN && health.rank() != Rank.DOWN;
+    boolean hasAnsweredTwice =
+        !isFirst && Rank.DOWN.isBelow(before) && Rank.DOWN.isBelow(health.rank());
     // The first choice waits for all nodes, but a frozen one delays it by only one check.
     if (!hasAnsweredTwice && !unchecked.isEmpty()) return;
     for (Node silent : unchecked) nodes.noteHealth(silent, Health.DOWN);
@@ -112,6 +113,7 @@ final class Monitor {
         return health;
       } catch (ExecutionException | TimeoutException | RuntimeException cause) {
         disconnect();
+        if (Errors.isFromRedis(cause)) return Health.FOREIGN;
         if (!hasWarned && !isStopped) LOG.log(WARNING, node + " failed its health check: " + cause);
         hasWarned = true;
         return Errors.isTransient(Errors.of(cause)) ? Health.DOWN : Health.REFUSING;

@@ -1,5 +1,6 @@
 package seqsvr;
 
+import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisURI;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
@@ -16,6 +17,7 @@ final class Node {
   private static final int PORT_MAX = 65_535;
   private static final int IDLE_CONNECTIONS_MAX = 64;
   private static final long ABANDON_POLL_MS = 250;
+  private static final String UNNAMED = "the server of the Redis client";
   private static final Pattern ADDRESS =
       Pattern.compile(
           "(?:([\\w-]{1,63}(?:\\.[\\w-]{1,63})*\\.?)"
@@ -30,8 +32,23 @@ final class Node {
   /** Each call has a connection to itself, because a slow reply would delay those behind it. */
   private final BlockingQueue<Connection<?>> idle = new LinkedBlockingQueue<>(IDLE_CONNECTIONS_MAX);
 
-  Node(RedisURI uri) {
+  private final String name;
+
+  Node(RedisURI uri, String name) {
     this.uri = uri;
+    this.name = name;
+  }
+
+  /** Lettuce has no getter for its client's address. Only messages need it. */
+  static Node of(RedisClient redis) {
+    try {
+      var field = RedisClient.class.getDeclaredField("redisURI");
+      field.setAccessible(true);
+      RedisURI own = (RedisURI) field.get(redis);
+      return new Node(null, own.getHost() == null ? UNNAMED : own.getHost() + ":" + own.getPort());
+    } catch (ReflectiveOperationException | RuntimeException hidden) {
+      return new Node(null, UNNAMED);
+    }
   }
 
   static List<Node> parseAll(RedisURI settings, String... lists) {
@@ -55,7 +72,7 @@ final class Node {
     }
     String host = match.group(1) != null ? match.group(1) : match.group(2);
     int port = Integer.parseInt(match.group(3));
-    return new Node(copyOf(settings).withHost(host).withPort(port).build());
+    return new Node(copyOf(settings).withHost(host).withPort(port).build(), address);
   }
 
   /** Some versions of Lettuce copy only whether the certificate is verified, and not how. */
@@ -92,8 +109,6 @@ final class Node {
 
   @Override
   public String toString() {
-    if (uri == null) return "the node";
-    return (uri.getHost().contains(":") ? "[%s]:%s" : "%s:%s")
-        .formatted(uri.getHost(), uri.getPort());
+    return name;
   }
 }

@@ -1,9 +1,9 @@
 package seqsvr;
 
 import static java.lang.System.Logger.Level.DEBUG;
-import static java.lang.System.Logger.Level.WARNING;
 import static seqsvr.SeqClient.LOG;
 
+import io.lettuce.core.RedisException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
@@ -16,9 +16,9 @@ import seqsvr.Health.Rank;
 final class Nodes {
   private static final class State {
     Rank rank = Rank.DOWN;
-    String cluster = "";
+    Health report = Health.DOWN;
     boolean isFailing = true;
-    boolean isForeign;
+    String refusal;
   }
 
   final List<Node> listed;
@@ -27,10 +27,11 @@ final class Nodes {
   /** Decides between equal ranks. Its random order spreads the clients over the nodes. */
   private final List<Node> preferred;
 
-  private String cluster = "";
+  private final Pin pin;
   private volatile Node current;
 
-  Nodes(List<Node> listed) {
+  Nodes(List<Node> listed, String cluster) {
+    pin = new Pin(listed.size(), cluster);
     this.listed = listed;
     for (Node node : listed) states.put(node, new State());
     preferred = new ArrayList<>(listed);
@@ -47,11 +48,42 @@ final class Nodes {
     State state = states.get(node);
     Rank before = state.rank;
     state.rank = now.rank();
-    if (!now.cluster().isEmpty()) state.cluster = now.cluster();
+    noteIdentity(node, now);
     // A draining node has until its next check to answer the commands that it has received.
     state.isFailing =
         state.rank == Rank.DOWN || (before.isBelow(Rank.LEGACY) && state.rank.isBelow(Rank.LEGACY));
     return before;
+  }
+
+  /** Counts the report of a new connection, and throws unless that connection may be used. */
+  synchronized void admit(Node node, Health report) {
+    noteIdentity(node, report);
+    choose();
+    requireAccepted(node, report);
+    if (!report.isConclusive())
+      throw new Errors.Loading("UNAVAILABLE", node + " does not know its cluster yet", null);
+  }
+
+  /** Throws WrongCluster if a connection with this report must not be used now. */
+  synchronized void requireAccepted(Node node, Health report) {
+    requireAgreement();
+    String refusal = pin.refusalOf(node, report);
+    if (refusal != null) throw new Errors.WrongCluster(refusal);
+  }
+
+  synchronized void requireAgreement() {
+    if (pin.conflict != null) throw new Errors.WrongCluster(pin.conflict);
+  }
+
+  /** Adds to a failure to connect why a listed node is not used. */
+  synchronized RedisException explain(RedisException error) {
+    if (error instanceof Errors.WrongCluster || !Errors.isTransient(error)) return error;
+    for (State state : states.values()) {
+      if (state.refusal == null) continue;
+      String message = error.getMessage() + ", and " + state.refusal;
+      return new Errors.NotConnected("UNAVAILABLE", message, error);
+    }
+    return error;
   }
 
   /** Tries the next node of the same rank if health checks cannot show which of them works. */
@@ -63,33 +95,37 @@ final class Nodes {
   }
 
   synchronized void choose() {
-    markForeign();
+    markRefused();
     Node best =
         Collections.max(
             preferred,
-            Comparator.comparing((Node node) -> !states.get(node).isForeign)
+            Comparator.comparing((Node node) -> states.get(node).refusal == null)
                 .thenComparing(node -> states.get(node).rank));
     if (best != current) LOG.log(DEBUG, "the client changes its node to " + best);
     current = best;
     // Without a working alternative, a slow reply is still worth waiting for.
     boolean hasAlternative = !states.get(best).rank.isBelow(Rank.LEGACY);
     states.forEach(
-        (node, state) -> node.isAbandoned = state.isForeign || (state.isFailing && hasAlternative));
+        (node, state) -> {
+          // New connections to the best node must finish, to show whether it is still refused.
+          boolean isRefused = state.refusal != null && node != best;
+          node.isAbandoned = isRefused || (state.isFailing && hasAlternative);
+        });
   }
 
-  /** Excludes nodes outside the cluster of most nodes. A node that is down still counts. */
-  private void markForeign() {
-    var ids = states.values().stream().map(it -> it.cluster).filter(id -> !id.isEmpty()).toList();
-    for (String id : ids)
-      if (Collections.frequency(ids, id) > Collections.frequency(ids, cluster)) cluster = id;
+  /** A node keeps its last identity while it is down or starting. */
+  private void noteIdentity(Node node, Health report) {
+    if (!report.isConclusive()) return;
+    states.get(node).report = report;
+    pin.vote(node, report.identity());
+  }
+
+  private void markRefused() {
+    pin.count();
     for (Node node : listed) {
       State state = states.get(node);
-      boolean isForeign = !state.cluster.isEmpty() && !state.cluster.equals(cluster);
-      if (isForeign && !state.isForeign)
-        LOG.log(
-            WARNING,
-            node + " is not used: its cluster must be " + cluster + ", got " + state.cluster);
-      state.isForeign = isForeign;
+      state.refusal = pin.refusalOf(node, state.report);
+      if (state.refusal != null) pin.warnOnce(state.refusal);
     }
   }
 }

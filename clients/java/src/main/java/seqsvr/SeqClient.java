@@ -13,7 +13,8 @@ import seqsvr.Connection.Command;
 /**
  * Takes numbers and writes records through seqsvr's Redis port. It is safe for many threads, and
  * resends a command until its timeout while no node answers. A failed command throws a
- * RedisException, whose code {@link SeqError#codeOf} returns.
+ * RedisException, whose code {@link SeqError#codeOf} returns. A client keeps to the first cluster
+ * that it reaches, and fails with UNAVAILABLE if another takes its place.
  */
 public final class SeqClient implements AutoCloseable {
   static final System.Logger LOG = System.getLogger("seqsvr");
@@ -81,11 +82,11 @@ public final class SeqClient implements AutoCloseable {
    * @throws IllegalArgumentException if the list is empty or too long, or an address is invalid
    */
   public SeqClient(RedisClient redis, RedisURI settings, String... nodes) {
-    this(new Gateway(redis, Node.parseAll(settings, nodes)), Clock.SYSTEM);
+    this(new Gateway(redis, Node.parseAll(settings, nodes), ""), Clock.SYSTEM);
   }
 
   SeqClient(RedisClient redis, Clock clock) {
-    this(new Gateway(redis, List.of(new Node(null))), clock);
+    this(new Gateway(redis, List.of(Node.of(redis)), ""), clock);
   }
 
   private SeqClient(Gateway gateway, Clock clock) {
@@ -96,12 +97,24 @@ public final class SeqClient implements AutoCloseable {
     this.timeoutMs = DEFAULT_TIMEOUT_MS;
   }
 
-  private SeqClient(SeqClient shared, long timeoutMs, boolean isIndependent) {
-    this.gateway = shared.gateway;
+  private SeqClient(SeqClient shared, Gateway gateway, long timeoutMs, boolean isIndependent) {
+    this.gateway = gateway;
     this.clock = shared.clock;
     this.limiter = shared.limiter;
     this.isIndependent = isIndependent;
     this.timeoutMs = timeoutMs;
+  }
+
+  /**
+   * Returns a client that uses only the cluster with this id, its linked sets and their restored
+   * successors. It has its own connections, so create it once and close it.
+   *
+   * @param cluster 32 hexadecimal digits, with or without dashes. Null or empty sets no id.
+   * @throws IllegalArgumentException if the id is invalid
+   */
+  public SeqClient withCluster(String cluster) {
+    Gateway own = gateway.withCluster(cluster == null ? "" : cluster.strip());
+    return new SeqClient(this, own, timeoutMs, isIndependent);
   }
 
   /**
@@ -111,7 +124,7 @@ public final class SeqClient implements AutoCloseable {
    */
   public SeqClient withTimeout(Duration timeout) {
     long ms = toMs("timeout", timeout, Duration.ofMillis(1), TIMEOUT_MAX);
-    return new SeqClient(this, ms, isIndependent);
+    return new SeqClient(this, gateway, ms, isIndependent);
   }
 
   /**
@@ -119,7 +132,7 @@ public final class SeqClient implements AutoCloseable {
    * transaction. Use it only for a store that commits by itself, such as with REQUIRES_NEW.
    */
   public SeqClient independent() {
-    return new SeqClient(this, timeoutMs, true);
+    return new SeqClient(this, gateway, timeoutMs, true);
   }
 
   /** Returns a number above all earlier ones. Use write if the counter has readers. */

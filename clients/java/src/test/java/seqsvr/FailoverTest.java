@@ -90,7 +90,7 @@ class FailoverTest extends ClientFixture {
   }
 
   @Test
-  void chooseAvoidsAForeignNodeUntilMostNodesHaveItsCluster() {
+  void chooseAvoidsAForeignLegacyNodeUntilMostNodesHaveItsCluster() {
     Nodes nodes = threeNodes();
     assertEquals(1, report(nodes, FOREIGN, STANDBY, UNREADY));
     assertNotEquals(0, report(nodes, FOREIGN, DOWN, DOWN));
@@ -172,12 +172,13 @@ class FailoverTest extends ClientFixture {
   }
 
   private static Nodes threeNodes() {
-    return new Nodes(Node.parseAll(new RedisURI(), "a:1,b:1,c:1"));
+    return new Nodes(Node.parseAll(new RedisURI(), "a:1,b:1,c:1"), "");
   }
 
   private static int report(Nodes nodes, String... infos) {
     for (int at = 0; at < infos.length; at++)
-      nodes.noteHealth(nodes.listed.get(at), Health.of(infos[at]));
+      nodes.noteHealth(
+          nodes.listed.get(at), infos[at].equals(DOWN) ? Health.DOWN : Health.of(infos[at]));
     nodes.choose();
     return nodes.listed.indexOf(nodes.current());
   }

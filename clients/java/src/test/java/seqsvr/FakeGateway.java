@@ -27,7 +27,7 @@ final class FakeGateway {
   static final String SILENCE = "";
   static final String HANG_UP = "hang up";
 
-  volatile String info = "";
+  volatile String info = "server_name:seqsvr\r\n";
   volatile boolean isFrozen;
 
   private final ServerSocket server = new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"));
@@ -164,7 +164,7 @@ final class FakeGateway {
     return ">3\r\n" + bulks("message", channel, text);
   }
 
-  private static String bulks(String... items) {
+  static String bulks(String... items) {
     return Stream.of(items)
         .map(item -> "$" + item.getBytes(UTF_8).length + "\r\n" + item + "\r\n")
         .collect(Collectors.joining());

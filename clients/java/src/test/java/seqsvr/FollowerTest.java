@@ -101,7 +101,7 @@ class FollowerTest extends ClientFixture {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {"HELLO", "SUBSCRIBE"})
+  @ValueSource(strings = {"HELLO", "INFO", "SUBSCRIBE"})
   void followerLeavesAGatewayThatFreezes(String command) throws Exception {
     gateway.script(command, SILENCE);
     followToFirstRange();
