@@ -21,6 +21,7 @@ import {
   type QueryOptions,
   withProgress,
 } from '../telemetry/cluster-health.js';
+import { fetchSighting, withHistories } from '../telemetry/histories.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
 import { transportOf } from './dial.js';
 
@@ -106,13 +107,42 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
   const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
   const attempt = new GrowingTimeout(ATTEMPT_TIMEOUT);
   const table = await fetchTable(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs }, attempt);
+  return inspectTable(table, { ...options, timeoutMs: leftMs() }, attempt.ms);
+}
+
+/** Inspects a cluster, and also looks for other histories. Throws the errors of requireAccess. */
+export async function inspectHistories(
+  endpoints: readonly string[],
+  options: QueryOptions,
+  inspectFirst = (): Promise<Inspection> => inspectCluster(endpoints, options),
+): Promise<Inspection> {
+  const { pool, clock, timeoutMs } = options;
+  const leftMs = budgetOf(timeoutMs, clock);
+  const first = requireAccess(await inspectFirst());
+  // The first inspection shows how slow the network is. Each further step leaves time for the next.
+  const attemptMs = Math.max(ATTEMPT_LIMIT_MS, timeoutMs - leftMs());
+  const step = (): QueryOptions => ({ ...options, timeoutMs: Math.min(attemptMs, leftMs() / 2) });
+  const inspection = await withHistories(first, {
+    endpoints,
+    inspect: (table) => inspectTable(table, { ...options, timeoutMs: leftMs() }, step().timeoutMs),
+    sight: async (addresses) => {
+      pool.setCluster(undefined);
+      return (await Promise.all(addresses.map((address) => fetchSighting(address, step())))).flat();
+    },
+  });
+  pool.setCluster(inspection.table.clusterId);
+  return inspection;
+}
+
+async function inspectTable(table: RoutingTable, options: QueryOptions, attemptMs: number): Promise<Inspection> {
+  const leftMs = budgetOf(options.timeoutMs, options.clock);
   options.pool.setCluster(table.clusterId);
   const named = new Set([...table.stores, ...table.allocs].map(({ address }) => address));
-  const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(attempt.ms, leftMs()) });
+  const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(attemptMs, leftMs()) });
   const unlisted = membersOf(first).filter((address) => !named.has(address));
   const second = await fetchStatuses([...new Set(unlisted)], {
     ...options,
-    timeoutMs: Math.min(attempt.ms, leftMs()),
+    timeoutMs: Math.min(attemptMs, leftMs()),
   });
   // Leave time for the caller's further calls.
   const watch = { ...options, timeoutMs: leftMs() / 2 };

@@ -2,7 +2,14 @@ import { SeqError, show } from '../base/errors.js';
 import { isFollowing } from '../model/store-health.js';
 import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.js';
-import { type Inspection, leaderAmong, memberFaultOf, type NodeAnswer, viewOf } from '../telemetry/cluster-health.js';
+import {
+  type Inspection,
+  leaderAmong,
+  memberFaultOf,
+  type NodeAnswer,
+  type Split,
+  viewOf,
+} from '../telemetry/cluster-health.js';
 
 /** What is known about a cluster. Every release reports all of it. */
 export interface StopFacts extends Inspection {
@@ -24,6 +31,7 @@ export interface StopVerdict {
 
 export interface Obstacle {
   readonly kind:
+    | 'histories'
     | 'noLeader'
     | 'quorum'
     | 'catchUp'
@@ -57,7 +65,8 @@ interface Node {
  * Throws INVALID_ARGUMENT for a name that the leader does not know.
  */
 export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdict {
-  const { answers, arbiter, removed } = facts;
+  const { answers, arbiter, removed, split } = facts;
+  if (split !== undefined) return checkWithSplit(asked, facts, split);
   const leader = leaderAmong(answers);
   if (leader === undefined || arbiter?.term !== leader.term) return checkWithoutLeader(asked, facts);
   const answerAt = (address: string): NodeAnswer | undefined => answers.find((answer) => answer.address === address);
@@ -106,6 +115,16 @@ export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdi
     );
   const isLeader = leader.members.some(({ id, name }) => id === leader.nodeId && names.includes(name));
   return { names, canStop: obstacles.length === 0, isLeader, obstacles };
+}
+
+/** Only stray nodes may stop. A name that both histories use at different addresses means the member. */
+function checkWithSplit(names: readonly string[], facts: Inspection, { strays, problem }: Split): StopVerdict {
+  const nodes = [...viewOf(facts).nodes, ...strays.map(({ name = '' }) => ({ name, state: 'stray' }))];
+  const canStop = names.every((asked) => {
+    const meant = nodes.filter(({ name }) => name === asked || isWorkerOf(asked, name));
+    return meant.length > 0 && meant.every(({ state }) => state === 'stray');
+  });
+  return { names, canStop, isLeader: false, obstacles: canStop ? [] : [{ kind: 'histories', message: problem }] };
 }
 
 /** Without a leader, only a node that is certainly down may stop. That allows the repair of a lost quorum. */
@@ -199,7 +218,7 @@ function resolveNames(
   const names = asked.flatMap((name) => {
     const named = [...stores, ...allocs].find((node) => node.name === name);
     if (named !== undefined && (!named.isOut || stores.includes(named))) return [name];
-    const meant = allocs.filter((alloc) => alloc === named || alloc.name.replace(/-\d+$/, '') === name);
+    const meant = allocs.filter((alloc) => alloc === named || isWorkerOf(name, alloc.name));
     if (meant.length > 0) return meant.map((alloc) => alloc.name);
     throw new SeqError(
       'INVALID_ARGUMENT',
@@ -208,6 +227,10 @@ function resolveNames(
     );
   });
   return [...new Set(names)];
+}
+
+function isWorkerOf(supervisor: string, name: string): boolean {
+  return name.replace(/-\d+$/, '') === supervisor;
 }
 
 function deletedData(names: readonly string[], answers: readonly NodeAnswer[]): Obstacle[] {

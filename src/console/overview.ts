@@ -290,6 +290,7 @@ function ownViewOf(sample: Sample): ClusterReport {
   const view = viewOf(sample);
   const nodes = view.nodes.filter(({ state }) => state !== 'unreachable');
   const isServing = sample.answers.some(({ status }) => status?.role?.$case === 'alloc' && status.role.value.isServing);
+  if (sample.split !== undefined) return { ...view, nodes, problems: [sample.split.problem], warnings: [] };
   const health: Health = isServing ? 'healthy' : 'unavailable';
   return {
     ...view,
@@ -328,7 +329,7 @@ function servicesOf({ nodes }: ClusterReport, store: StoreStatus | undefined): (
 
 /** An AllocSvr's routing table is current only while it holds its lease. */
 function ownServicesOf({ nodes, health }: ClusterReport): (alloc: string) => ServiceState {
-  if (health === 'healthy') return () => 'served';
+  if (health === 'healthy' || nodes.some(({ state }) => state === 'serving')) return () => 'served';
   return (alloc) => (nodes.some(({ name }) => name === alloc) ? 'unserved' : 'unknown');
 }
 

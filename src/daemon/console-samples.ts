@@ -3,12 +3,14 @@ import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { consoleAddressOf, DECISIONS_MAX, type Sample } from '../console/overview.js';
 import { isDialable } from '../model/address.js';
+import { nodeIdentityOf } from '../model/identity.js';
 import type { RoutingTable } from '../model/routing.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
 import { fetchStatuses, type QueryOptions, withProgress } from '../telemetry/cluster-health.js';
+import { fetchSighting, judgeHistories, withHistories } from '../telemetry/histories.js';
 
 /** How long a node may take to report its status to the console. */
 const STATUS_LIMIT_MS = 1_000;
@@ -17,9 +19,9 @@ const STATUS_CALLS_MAX = 32;
 /** The console's connections to other nodes are closed after this long without a viewer. */
 const IDLE_LIMIT_MS = 60_000;
 
-/** Calls `ask` for each of `addresses`, which must belong to the table's cluster. The answers are sorted by address. */
+/** Calls `ask` for each of `addresses`, which must belong to the cluster if one is named. Answers are sorted by address. */
 export type QueryNodes = <Answer extends { readonly address: string }>(
-  table: RoutingTable,
+  cluster: Pick<RoutingTable, 'clusterId'>,
   addresses: readonly string[],
   ask: (address: string, options: QueryOptions) => Promise<Answer[]>,
 ) => Promise<Answer[]>;
@@ -61,14 +63,22 @@ export async function storeSample(server: Pick<StoreServer, 'node'> | undefined,
   const answers = await query(table, addresses, async (address, options) =>
     Promise.all((await fetchStatuses([address], options)).map((answer) => withProgress(answer, options))),
   );
+  const inspection = await withHistories(
+    { table, answers },
+    // A query closes the connections that it does not list.
+    {
+      sight: (wanted) =>
+        query({}, addresses, async (at, options) => (wanted.includes(at) ? fetchSighting(at, options) : [])),
+    },
+  );
   const decisions = node.state.audit
     .slice(-DECISIONS_MAX)
     .map(({ atMs, kind, reason, sectionCount }) => ({ atUnixMs: atMs, kind, reason, sectionCount }));
   // Sections may have moved during the queries.
-  return { table: node.state.table() ?? table, answers, decisions };
+  return { ...inspection, table: node.state.table() ?? table, decisions };
 }
 
-/** Samples an AllocSvr for its own console. The stores are queried only for the addresses of their consoles. */
+/** Samples an AllocSvr for its own console. The stores are queried only for their consoles and histories. */
 export async function allocSample(
   server: Pick<AllocServer, 'node' | 'status'> | undefined,
   query: QueryNodes,
@@ -77,22 +87,17 @@ export async function allocSample(
   if (server === undefined || table === undefined)
     throw new SeqError('UNAVAILABLE', 'this AllocSvr has not received a routing table from the stores yet');
   const addresses = table.stores.map(({ address }) => address);
-  const consoles = new Map(
-    (await query(table, addresses, askForConsole)).map(({ address, bound }) => [
-      address,
-      consoleAddressOf(address, bound),
-    ]),
-  );
+  const stores = await query({}, addresses, fetchSighting);
+  const bounds = await query(table, addresses, askForConsole);
+  const consoles = new Map(bounds.map(({ address, bound }) => [address, consoleAddressOf(address, bound)]));
   const storeLinks = table.stores.map(({ name, address }) => ({ name, address, adminAddress: consoles.get(address) }));
   const status = server.status();
   const address = table.allocs.find(({ id }) => id === status.name)?.address ?? '';
   // The page needs no link to itself.
-  return {
-    table,
-    answers: [{ address, status: { ...status, adminAddress: undefined }, error: '' }],
-    decisions: [],
-    storeLinks,
-  };
+  const answers = [{ address, status: { ...status, adminAddress: undefined }, error: '' }];
+  const identity = nodeIdentityOf(table, server.node.routing.sets);
+  const sightings = identity === undefined ? [] : [{ address, table, identity }, ...stores];
+  return { ...judgeHistories(sightings, [{ table, answers }]), decisions: [], storeLinks };
 }
 
 /** Returns nothing if the store does not respond, has no admin port, or is older than 0.3.0. */

@@ -22,12 +22,23 @@ export interface NodeAnswer {
   readonly error: string;
   readonly code?: ErrorCode;
   readonly connectionFault?: ConnectionFault;
+  /** The node refused the call because it belongs to another cluster. */
+  readonly isForeign?: true;
 }
 
 /** The routing table from one node and the status of every node. */
 export interface Inspection {
   readonly table: RoutingTable;
   readonly answers: readonly NodeAnswer[];
+  /** Set by judgeHistories. */
+  readonly split?: Split | undefined;
+}
+
+/** Describes nodes that belong to several histories. */
+export interface Split {
+  readonly problem: string;
+  /** The nodes outside the history that prevails. Empty if none prevails. */
+  readonly strays: readonly { readonly name: string | undefined; readonly address: string }[];
 }
 
 export interface QueryOptions {
@@ -46,7 +57,7 @@ export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
 /**
  * - healthy: all nodes respond, all voters persist and replicate, and every section is served.
  * - degraded: numbers are issued, but a node is down or unhealthy, a section has no owner, the arbiter is paused, or a
- *   recovery has left a single store.
+ *   recovery has left a single store. Nodes of several histories always count as degraded.
  * - unavailable: no AllocSvr is serving.
  * - unknown: AllocSvrs are serving, but no store responded, so raises may be failing.
  */
@@ -61,7 +72,7 @@ export interface NodeView {
    * - A member: its Raft role, 'learner', 'leaving', 'quarantined', or 'replaced' (it has another data directory).
    * - A store that is not a member: 'joining' or 'removed'.
    * - An AllocSvr: 'serving', 'noLease' or 'gone'.
-   * - Any node: 'unreachable'.
+   * - Any node: 'unreachable', or 'stray' (a node of another history has its address).
    */
   readonly state: string;
   /** Why a member of the Raft group is unhealthy. The stop hook, deploy/hand-over.mjs, reads this. */
@@ -133,7 +144,9 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
         if (!SeqError.is(error)) throw error;
         const { code, connectionFault } = error;
         const message = code === 'TIMEOUT' ? `${address}: timed out (frozen, overloaded or cut off)` : error.message;
-        return { address, status: undefined, error: message, code, ...optional('connectionFault', connectionFault) };
+        const cause = { code, ...optional('connectionFault', connectionFault) };
+        const answer = { address, status: undefined, error: message, ...cause };
+        return error.misdirected === 'cluster' ? { ...answer, isForeign: true } : answer;
       }
     }),
   );
@@ -163,7 +176,7 @@ export async function withProgress(answer: NodeAnswer, options: QueryOptions): P
 }
 
 /** Derives the node rows and the overall health from an inspection. */
-export function viewOf({ table, answers }: Inspection): ClusterReport {
+export function viewOf({ table, answers, split }: Inspection): ClusterReport {
   const byAddress = new Map(answers.map((answer) => [answer.address, answer]));
   const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
   const leader = leaderAmong(answers);
@@ -179,7 +192,9 @@ export function viewOf({ table, answers }: Inspection): ClusterReport {
   const allocs = allocsOf(known, table.allocs);
   const allocRows = allocs.map((member) => allocRow(member, byAddress.get(member.address)));
   const shared = sharedAddressProblems(allocs.filter(({ state }) => state === 'joined'));
-  const nodes = [...storeRows, ...allocRows];
+  const nodes = [...storeRows, ...allocRows].map((node) =>
+    split?.strays.some(({ address }) => address === node.address) ? { ...node, state: 'stray' } : node,
+  );
   const redundancy = leader && redundancyOf(leader, nodes);
   const pause = known?.pause && {
     reason: known.pause.reason,
@@ -193,6 +208,7 @@ export function viewOf({ table, answers }: Inspection): ClusterReport {
     status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : [],
   );
   const problems = [
+    ...(split === undefined ? [] : [split.problem]),
     ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
     ...(known !== undefined && known.unassignedCount > 0
@@ -211,12 +227,13 @@ export function viewOf({ table, answers }: Inspection): ClusterReport {
   return {
     clusterId: answers.map(({ status }) => status?.clusterId ?? '').find((id) => id !== '') ?? '',
     health: healthOf({
+      isSplit: split !== undefined,
       isServed: allocRows.some(({ state }) => state === 'serving'),
       isStoreKnown: known !== undefined,
       problems,
     }),
     problems,
-    warnings: [...allocRows.flatMap(warningOf), ...redundancyWarnings(redundancy, nodes)],
+    warnings: [...nodes.flatMap(warningOf), ...redundancyWarnings(redundancy, nodes)],
     redundancy,
     alarmCount,
     routingVersion: versionToWire(table.version),
@@ -228,6 +245,7 @@ export function viewOf({ table, answers }: Inspection): ClusterReport {
       (deleted.length > 0
         ? { command: 'seqctl snapshot save FILE', why: 'now, before any store restarts' }
         : undefined) ??
+      (split && stepToOneHistory(nodes)) ??
       stepToServe(leader, nodes) ??
       stepToRepair(leader, nodes) ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
@@ -289,8 +307,8 @@ function redundancyWarnings(redundancy: ClusterReport['redundancy'], nodes: read
   ];
 }
 
-function warningOf({ name, condition }: NodeView): string[] {
-  if (condition === 'absent')
+function warningOf({ name, state, condition }: NodeView): string[] {
+  if (condition === 'absent' && state !== 'stray')
     return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is gone for good`];
   if (condition === 'drained' || condition === 'draining')
     return [`${name} is ${condition}: a restart or 'seqctl alloc resume ${name}' ends that`];
@@ -322,6 +340,20 @@ function pauseText({ reason, since }: NonNullable<ClusterReport['pause']>): stri
 /** A cluster that was bootstrapped with one store is as its operator wants it, and does not count. */
 function isLoneSurvivor(store: StoreStatus | undefined): boolean {
   return store?.isRecovered === true && store.members.filter(({ role }) => role !== 'learner').length === 1;
+}
+
+function stepToOneHistory(nodes: readonly NodeView[]): NextStep {
+  const names = nodes.filter(({ state }) => state === 'stray').map(({ name }) => name);
+  const manual = 'see "Two histories" in docs/operations/monitoring.md';
+  return names.length > 0
+    ? {
+        command: `seqctl cluster can-stop ${names.join(' ')}`,
+        why: `to stop ${names.join(' and ')} now, and then bring back the former data or rejoin (${manual})`,
+      }
+    : {
+        command: 'seqctl cluster status --endpoints HOST:PORT',
+        why: `for each history, and then remove the wrong one from all endpoints or stop it (${manual})`,
+      };
 }
 
 /** The next step if some uids get no numbers, or would get none after a failure. Causes come before their effects. */
@@ -375,16 +407,19 @@ function startStep({ name, role }: { readonly name: string; readonly role?: Node
 }
 
 function healthOf(facts: {
+  readonly isSplit: boolean;
   readonly isServed: boolean;
   readonly isStoreKnown: boolean;
   readonly problems: readonly string[];
 }): ClusterHealth {
+  if (facts.isSplit) return 'degraded';
   if (!facts.isServed) return 'unavailable';
   if (!facts.isStoreKnown) return 'unknown';
   return facts.problems.length > 0 ? 'degraded' : 'healthy';
 }
 
 function problemOf({ name, state, error, fault }: NodeView, leader: StoreStatus | undefined): string[] {
+  if (state === 'stray') return [];
   // A missing leader is reported once, and a new learner is expected to lag.
   if (fault?.kind === 'disconnected' && leader === undefined) return [];
   if (fault?.kind === 'catchingUp' && state === 'learner') return [];

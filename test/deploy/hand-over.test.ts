@@ -68,6 +68,7 @@ describe('the pre-stop hook of a store (hand-over.mjs)', () => {
     ['another waits to join', {}, [{ state: 'leader' }, {}, { state: 'joining' }], false],
     ['it is quarantined', { state: 'quarantined' }, [{ state: 'leader' }, { state: 'unreachable' }], false],
     ['another is down', {}, [{ state: 'leader' }, { state: 'unreachable' }], true],
+    ['another is stray', {}, [{ state: 'leader' }, { state: 'stray' }], true],
     ['one of five is down', {}, [{ state: 'leader' }, {}, {}, { state: 'unreachable' }], true],
     ['another is unhealthy', {}, [{ state: 'leader' }, { fault: { kind: 'diskStalled' } }], true],
     ['no leader answers', { state: 'unreachable' }, [{}, {}], true],

@@ -85,6 +85,20 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     to: '[]',
     test: ['cli/commands/cluster-view.test.ts', 'while the arbiter is paused'],
   }),
+  mutant('status-picks-a-history-in-a-tie', {
+    rule: 'no node is called stray unless one history prevails',
+    file: 'telemetry/histories.ts',
+    from: 'lists(other, one) > 0',
+    to: 'lists(other, one) >= 0',
+    test: ['telemetry/histories.test.ts', 'names no stray'],
+  }),
+  mutant('can-stop-confuses-namesakes', {
+    rule: 'a member must not stop because a stray node has its name',
+    file: 'cli/stop-check.ts',
+    from: 'meant.every(',
+    to: 'meant.some(',
+    test: ['telemetry/histories.test.ts', 'shares its name'],
+  }),
   mutant('status-blames-single-store', {
     rule: 'a cluster that was founded with one store is healthy',
     file: 'telemetry/cluster-health.ts',

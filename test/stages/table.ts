@@ -78,6 +78,7 @@ const LIVE: Stage = {
     'forgotten-connections',
     'gateway-restart',
     'health',
+    'histories',
     'identity',
     'import',
     'inbox-sync',

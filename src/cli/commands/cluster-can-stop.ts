@@ -7,7 +7,7 @@ import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { leaderAmong, type QueryOptions } from '../../telemetry/cluster-health.js';
 import { budgetOf, type ConnectionArgs, TIMEOUT_DEFAULT } from '../connection.js';
-import { inspectCluster, requireAccess, withPool } from '../inspect.js';
+import { inspectHistories, withPool } from '../inspect.js';
 import { print } from '../output.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../stop-check.js';
 import type { Streams } from '../terminal.js';
@@ -66,7 +66,7 @@ export async function waitForStop(
 
 async function fetchFacts(endpoints: readonly string[], options: QueryOptions): Promise<StopFacts> {
   const leftMs = budgetOf(options.timeoutMs, options.clock);
-  const inspection = requireAccess(await inspectCluster(endpoints, options));
+  const inspection = await inspectHistories(endpoints, options);
   const leader = leaderAmong(inspection.answers);
   const leaderless = { ...inspection, arbiter: undefined, removed: new Set<string>() };
   if (leader === undefined) return leaderless;

@@ -30,7 +30,7 @@ import {
   WAIT_DEFAULT,
   YES,
 } from '../connection.js';
-import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
+import { exitOfHealth, inspectCluster, inspectHistories, requireAccess, withPool } from '../inspect.js';
 import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../output.js';
 import { ACTIVE_COLUMN } from '../placement-rows.js';
 import { withSession } from '../session.js';
@@ -171,7 +171,7 @@ async function clusterStatus(args: ConnectionArgs, output: Output): Promise<numb
   const leftMs = budgetOf(args.timeoutMs, systemClock);
   const view = await withPool(args, async (pool) => {
     const options = { pool, clock: systemClock };
-    const inspection = requireAccess(await inspectCluster(args.endpoints, { ...options, timeoutMs: leftMs() }));
+    const inspection = await inspectHistories(args.endpoints, { ...options, timeoutMs: leftMs() });
     const own = viewOf(inspection);
     const leader = own.nodes.find(({ state }) => state === 'leader')?.address;
     if (leader === undefined) return withSetProblems(own, []);

@@ -19,7 +19,7 @@ import { fetchStatuses, type NodeAnswer } from '../../telemetry/cluster-health.j
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connection.js';
 import { transportOf } from '../dial.js';
-import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, probe, requireAccess } from '../inspect.js';
+import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, inspectHistories, probe } from '../inspect.js';
 import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
@@ -107,16 +107,16 @@ export function remoteSampler(options: SamplerOptions): () => Promise<Sample> {
     const asked = addressesOf(known.table, known.answers);
     pool.keepOnly(asked);
     const first = await fetchStatuses([...asked], query);
-    const leader = first.find(
-      ({ status }) => status?.role?.$case === 'store' && status.role.value.raftRole === 'leader',
-    );
-    const source = leader ?? first.find(({ status }) => status !== undefined);
+    const own = first.filter(({ address }) => !last?.split?.strays.some((stray) => stray.address === address));
+    const leader = own.find(({ status }) => status?.role?.$case === 'store' && status.role.value.raftRole === 'leader');
+    const source = leader ?? own.find(({ status }) => status !== undefined);
     const [table = known.table, decisions = known.decisions] = await Promise.all([
       source && fetchTable([source.address], query).catch(ignoreOutage),
       leader && fetchDecisions(leader.address, options).catch(ignoreOutage),
     ]);
     const added = [...addressesOf(table, first)].filter((address) => !asked.has(address));
-    last = { ...requireAccess({ table, answers: [...first, ...(await fetchStatuses(added, query))] }), decisions };
+    const answers = [...first, ...(await fetchStatuses(added, query))];
+    last = { ...(await inspectHistories(endpoints, query, async () => ({ table, answers }))), decisions };
     return last;
   };
 }

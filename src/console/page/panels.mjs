@@ -25,6 +25,7 @@ const TONES = {
   unavailable: 'bad',
   unreachable: 'bad',
   quarantined: 'bad',
+  stray: 'bad',
   down: 'bad',
   disconnected: 'bad',
 };

@@ -1,0 +1,160 @@
+import { SeqError } from '../base/errors.js';
+import { groupByHistory, type NodeIdentity, nodeIdentityOf } from '../model/identity.js';
+import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
+import { NO_SETS } from '../model/sets.js';
+import { setMapFromWire, tableFromWire } from '../rpc/codec/model.js';
+import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
+import { type Inspection, leaderAmong, type NodeAnswer, type QueryOptions, type Split } from './cluster-health.js';
+
+/** The history to which the node at `address` belongs, according to its own routing table. */
+export interface Sighting {
+  readonly address: string;
+  readonly table: RoutingTable;
+  readonly identity: NodeIdentity;
+}
+
+/**
+ * Decides whether the nodes belong to several histories, and which nodes are stray. Returns the inspection of the
+ * history that prevails, or else `first`, without the statuses of the other histories. `others` began at other
+ * endpoints.
+ */
+export function judgeHistories(
+  sightings: readonly Sighting[],
+  [first, ...others]: readonly [Inspection, ...Inspection[]],
+): Inspection {
+  const groups = historiesOf(sightings);
+  if (groups.length < 2) return first;
+  const inspections = [first, ...others];
+  const strongest = groups.find((group) => groups.every((other) => other === group || outweighs(group, other)));
+  const prevailing = inspections.find((inspection) => strongest !== undefined && isOf(strongest, inspection));
+  const own = prevailing ?? first;
+  const foreign = groups.filter((group) => !isOf(group, own)).flat();
+  const answers = inspections.flatMap((inspection) => inspection.answers);
+  const nameOf = ({ address, table }: Sighting): string | undefined =>
+    nameAt(address, own.table) ??
+    nameAt(address, table) ??
+    answers.find((answer) => answer.address === address && answer.status !== undefined)?.status?.name;
+  const describe = (group: readonly Sighting[]): string =>
+    group.map((node) => `${nameOf(node) ?? 'the node'} at ${node.address}`).join(', ');
+  const sides = groups.map((group) => `${describe(group)} (${identityText(group[0]?.identity)})`);
+  const strays = foreign.map((node) => ({ name: nameOf(node), address: node.address }));
+  const split: Split = {
+    strays: prevailing === undefined ? [] : strays,
+    problem:
+      `the nodes belong to ${groups.length} histories, so numbers can repeat: ${sides.join(' against ')}. ` +
+      (prevailing === undefined ? 'It is unclear which one is right' : `Stray: ${describe(foreign)}`),
+  };
+  const hidden = (answer: NodeAnswer): NodeAnswer =>
+    foreign.some(({ address }) => address === answer.address)
+      ? { address: answer.address, status: undefined, error: 'a node of another history has its address' }
+      : answer;
+  return { table: own.table, answers: own.answers.map(hidden), split };
+}
+
+interface HistorySources {
+  /** Calls fetchSighting for each address. */
+  readonly sight: (addresses: readonly string[]) => Promise<Sighting[]>;
+  readonly endpoints?: readonly string[];
+  /** Inspects the cluster of a table that came from one of `endpoints`. */
+  readonly inspect?: (table: RoutingTable) => Promise<Inspection>;
+}
+
+/**
+ * Looks for other histories among the endpoints and the inspected nodes. Routing tables can be large, so it asks every
+ * node only once it has found two histories.
+ */
+export async function withHistories(
+  first: Inspection,
+  { sight, endpoints = [], inspect }: HistorySources,
+): Promise<Inspection> {
+  const doubtful = [
+    ...endpoints.filter((endpoint) =>
+      first.answers.every(({ address, isForeign }) => address !== endpoint || isForeign),
+    ),
+    ...reachedIn(first).flatMap((answer) => (isConfirmed(answer, first) ? [] : answer.address)),
+  ];
+  if (doubtful.length === 0) return first;
+  const stores = first.answers.filter(({ status }) => status?.role?.$case === 'store');
+  const asked = new Set([...doubtful, ...stores.map(({ address }) => address)]);
+  const sightings = await sight([...asked]);
+  const groups = historiesOf(sightings);
+  if (groups.every((group) => isOf(group, first))) return first;
+  const inspections: [Inspection, ...Inspection[]] = [first];
+  for (const group of groups) {
+    const entry = group.find(({ address }) => endpoints.includes(address));
+    if (inspect && entry && !isOf(group, first)) inspections.push(await inspect(entry.table));
+  }
+  const rest = new Set(inspections.flatMap(reachedIn).flatMap(({ address }) => (asked.has(address) ? [] : address)));
+  return judgeHistories([...sightings, ...(await sight([...rest]))], inspections);
+}
+
+/**
+ * Returns nothing for a node that does not respond, waits to join, or is too old to name its history. The pool must
+ * target no cluster.
+ */
+export async function fetchSighting(address: string, { pool, timeoutMs, signal }: QueryOptions): Promise<Sighting[]> {
+  try {
+    const { routing, sets } = await pool
+      .to(address)
+      .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs, signal });
+    const table = routing && tableFromWire(routing);
+    // An older gateway drops the founding id.
+    if (table === undefined || (gatewayAddressOf(table) !== undefined && table.foundingId === undefined)) return [];
+    const identity = nodeIdentityOf(table, sets === undefined ? NO_SETS : setMapFromWire(sets));
+    return identity === undefined ? [] : [{ address, table, identity }];
+  } catch (error) {
+    if (SeqError.is(error)) return [];
+    throw error;
+  }
+}
+
+function historiesOf(sightings: readonly Sighting[]): Sighting[][] {
+  const sorted = sightings.toSorted((one, other) => one.address.localeCompare(other.address));
+  return groupByHistory(sorted, ({ identity }) => identity);
+}
+
+/**
+ * Two facts speak for a history: more of its stores respond, and it lists an address of the other as a member's. If
+ * they disagree, neither history prevails, because the operator would be told to stop the wrong nodes.
+ */
+function outweighs(one: readonly Sighting[], other: readonly Sighting[]): boolean {
+  const storeCount = (group: readonly Sighting[]): number =>
+    group.filter(({ address, table }) => table.stores.some((store) => store.address === address)).length;
+  const lists = (group: readonly Sighting[], nodes: readonly Sighting[]): number =>
+    Number(group.some(({ table }) => nodes.some(({ address }) => nameAt(address, table) !== undefined)));
+  return Math.sign(storeCount(one) - storeCount(other)) + lists(one, other) - lists(other, one) > 0;
+}
+
+function isOf(group: readonly Sighting[], { table }: Inspection): boolean {
+  return group.some(
+    ({ identity }) => identity.clusterId === table.clusterId && identity.foundingId === table.foundingId,
+  );
+}
+
+function nameAt(address: string, { stores, allocs }: RoutingTable): string | undefined {
+  return stores.find((store) => store.address === address)?.name ?? allocs.find((one) => one.address === address)?.id;
+}
+
+function identityText(identity: NodeIdentity | undefined): string {
+  return `cluster ${identity?.clusterId}, founding ${identity?.foundingId?.slice(0, 8) ?? 'unknown'}`;
+}
+
+/** Returns the answers of running nodes. Another cluster is free to use the address of a removed AllocSvr. */
+function reachedIn({ table, answers }: Inspection): NodeAnswer[] {
+  const allocs = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? status.role.value.allocs : []));
+  const isInUse = (address: string): boolean =>
+    table.stores.some((store) => store.address === address) ||
+    allocs.some((alloc) => alloc.address === address && !(alloc.isRemoved ?? alloc.state === 'gone'));
+  return answers.filter(({ address, status, isForeign }) => status !== undefined || (isForeign && isInUse(address)));
+}
+
+/** Whether the leader knows this very store, or renews this AllocSvr's lease. Without a leader, equal tables suffice. */
+function isConfirmed({ status }: NodeAnswer, { table, answers }: Inspection): boolean {
+  const leader = leaderAmong(answers);
+  const role = status?.role;
+  if (role === undefined) return false;
+  if (role.$case === 'store') return leader?.members.some(({ nodeUuid }) => nodeUuid === role.value.nodeUuid) ?? false;
+  if (leader === undefined) return role.value.routingVersion?.value === BigInt(table.version.value);
+  const heardMsAgo = leader.allocs.find(({ id }) => id === role.value.allocId)?.heardMsAgo ?? -1n;
+  return role.value.isServing && heardMsAgo >= 0n && heardMsAgo < (leader.lease?.leaseMs ?? 0);
+}
