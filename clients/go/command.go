@@ -14,6 +14,8 @@ import (
 const (
 	resendEvery = 200 * time.Millisecond
 	resendFor   = 30 * time.Second
+	// wrongNodeFor is how long a refused identity is retried, because a load balancer may have only one wrong backend.
+	wrongNodeFor = 2 * time.Second
 )
 
 type command struct {
@@ -36,22 +38,36 @@ func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
 	limited, stop := context.WithTimeout(ctx, cmd.limit)
 	defer stop()
 	var lastErr error
+	var wrongNode wrongNodeTimer
 	for ; limited.Err() == nil; sleep(limited, resendEvery) {
 		reply := c.attempt(limited, cmd)
-		if !isTransient(reply.Err()) {
+		if err := reply.Err(); wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
 			return reply
 		}
 		if limited.Err() == nil {
 			lastErr = reply.Err()
 		}
 	}
-	switch {
+	switch lastErr = c.nodes.explain(lastErr); {
 	case ctx.Err() == nil:
 		return redis.NewCmdResult(nil, cmp.Or(lastErr, os.ErrDeadlineExceeded))
 	case lastErr == nil:
 		return redis.NewCmdResult(nil, whyDone(ctx))
 	}
 	return redis.NewCmdResult(nil, withCode(Code(ctx.Err()), fmt.Errorf("%w, after: %w", whyDone(ctx), lastErr)))
+}
+
+// wrongNodeTimer measures an unbroken series of final refusals.
+type wrongNodeTimer struct{ since time.Time }
+
+// expires takes the result of each attempt, and reports whether the series has lasted for wrongNodeFor.
+func (t *wrongNodeTimer) expires(err error) bool {
+	if !isWrongNode(err) || isTransient(err) {
+		t.since = time.Time{}
+		return false
+	}
+	t.since = cmp.Or(t.since, time.Now())
+	return time.Since(t.since) >= wrongNodeFor
 }
 
 // attempt waits beside go-redis, which does not interrupt a handshake or a read when its context is cancelled, and by
@@ -61,14 +77,21 @@ func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
 	if err != nil {
 		return redis.NewCmdResult(nil, err)
 	}
+	if route.isBarred && c.follower.ctx.Err() == nil { // A closed client must report CLOSED instead.
+		c.nodes.noteError(route.node, route.err)
+		return redis.NewCmdResult(nil, route.err)
+	}
 	replies := make(chan *redis.Cmd, 1)
 	go func() {
 		reply := redis.NewCmd(ctx, cmd.args...)
-		reply.SetErr(route.node.redis.Process(ctx, sentOnce{reply}))
+		reply.SetErr(c.nodes.send(ctx, route, reply))
 		replies <- reply
 	}()
 	select {
 	case reply := <-replies:
+		if route.usable.Err() != nil {
+			return redis.NewCmdResult(nil, errAbandoned)
+		}
 		c.nodes.noteError(route.node, reply.Err())
 		return reply
 	case <-route.usable.Done():
@@ -95,7 +118,7 @@ func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) 
 	replies := make(chan *redis.Cmd, 1)
 	go func() {
 		reply := c.do(context.WithoutCancel(ctx), cmd)
-		if reply.Err() != nil {
+		if reply.Err() != nil && !isWrongNode(reply.Err()) {
 			warn(fmt.Sprint(cmd.args[0], " failed, so readers may wait for the write timeout"), reply.Err())
 		}
 		replies <- reply

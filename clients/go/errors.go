@@ -59,6 +59,8 @@ func Code(err error) string {
 		return "ABORTED"
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
 		return "TIMEOUT"
+	case isWrongNode(err):
+		return "UNAVAILABLE"
 	case isNetwork, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, redis.ErrPoolTimeout):
 		return "UNAVAILABLE"
 	}
@@ -80,11 +82,27 @@ func invalid(format string, args ...any) error { return invalidError(fmt.Sprintf
 func (e invalidError) Error() string           { return "REFUSED INVALID_ARGUMENT: " + string(e) }
 func (invalidError) RedisError()               {}
 
+// wrongNodeError refuses the identity of a node. isFinal is false while another listed node may still come up.
+type wrongNodeError struct {
+	text    string
+	isFinal bool
+}
+
+func (e *wrongNodeError) Error() string { return "seqsvr: " + e.text }
+
+func isWrongNode(err error) bool {
+	_, isWrong := errors.AsType[*wrongNodeError](err)
+	return isWrong
+}
+
 func unexpectedReply(command string, reply any) error {
 	return withCode("PROTOCOL", fmt.Errorf("seqsvr: unexpected reply to %s: %.200s", command, fmt.Sprint(reply)))
 }
 
 func isTransient(err error) bool {
+	if wrong, isWrong := errors.AsType[*wrongNodeError](err); isWrong {
+		return !wrong.isFinal
+	}
 	if _, isReply := errors.AsType[redis.Error](err); isReply {
 		return redis.HasErrorPrefix(err, "LOADING ") || redis.HasErrorPrefix(err, "TRYAGAIN ")
 	}

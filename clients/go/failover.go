@@ -31,20 +31,27 @@ var hostAndPort = regexp.MustCompile(
 // Each address is the HOST:PORT of a Redis port, or a comma-separated list of them. options has the token, TLS and pool
 // settings for every node, and may be nil. Its Addr is not used. An invalid list gives the code INVALID_ARGUMENT.
 func NewFailover(options *redis.Options, addresses ...string) (*Client, error) {
-	addresses, err := parseAddresses(addresses)
+	return Config{}.NewFailover(options, addresses...)
+}
+
+// NewFailover is [NewFailover] with these settings. Invalid ones give the code INVALID_ARGUMENT.
+func (config Config) NewFailover(options *redis.Options, addresses ...string) (*Client, error) {
+	cluster, err := parseCluster(config.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	options = cmp.Or(options, &redis.Options{})
-	var clients []*redis.Client
-	for _, address := range addresses {
-		clients = append(clients, redis.NewClient(optionsFor(address, *options)))
+	if addresses, err = parseAddresses(addresses); err != nil {
+		return nil, err
 	}
-	c := newClient(newNodes(clients...))
-	for at, it := range c.nodes.listed {
-		checker := newChecker(c.follower.ctx, optionsFor(addresses[at], *options))
+	options = cmp.Or(options, &redis.Options{})
+	c := newClient(newNodes(cluster, addresses...))
+	for _, it := range c.nodes.listed {
+		checked := optionsFor(it.address, *options)
+		c.nodes.checkOnConnect(it, checked)
+		it.redis = redis.NewClient(checked)
+		checker := newChecker(c.follower.ctx, optionsFor(it.address, *options))
 		c.owned = append(c.owned, it.redis, checker)
-		go monitor(c.follower.ctx, checker, func(now health) { c.nodes.noteHealth(it, now) })
+		go c.nodes.monitor(c.follower.ctx, it, checker)
 	}
 	return c, nil
 }
@@ -111,42 +118,39 @@ func newChecker(lifetime context.Context, options *redis.Options) *redis.Client 
 }
 
 // monitor reports at least once, so that no call waits for the first route of a closed client.
-func monitor(ctx context.Context, checker *redis.Client, report func(health)) {
+func (n *nodes) monitor(ctx context.Context, it *node, checker *redis.Client) {
 	for limit, hasWarned := checkLimitMax, false; ; {
 		start := time.Now()
 		limited, stop := context.WithTimeout(ctx, limit)
-		info, err := checker.Info(limited).Result()
+		info, err := n.check(limited, it, checker)
 		stop()
+		if isWrongNode(err) || err == errUnidentified {
+			err = nil // The node has answered.
+		}
 		limit = min(max(2*time.Since(start), checkLimitMin), checkLimitMax)
 		if err != nil && !hasWarned && ctx.Err() == nil {
-			warn(checker.Options().Addr+" failed its health check", err)
+			warn(it.address+" failed its health check", err)
 		}
 		hasWarned = err != nil
-		report(healthOf(info, err))
+		n.noteHealth(it, rankOf(info, err))
 		if !sleep(ctx, checkEvery) {
 			return
 		}
 	}
 }
 
-func healthOf(info string, err error) health {
-	fields := map[string]string{}
-	for line := range strings.Lines(info) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		fields[name] = value
-	}
-	now := health{rankReady, fields["seqsvr_cluster"]}
-	switch {
+func rankOf(info string, err error) rank {
+	switch fields := fieldsOf(info); {
 	case err != nil && isRefusal(err):
-		now.rank = rankRefusing
-	case err != nil, fields["server_name"] != "seqsvr":
-		now.rank = rankDown
+		return rankRefusing
+	case err != nil:
+		return rankDown
 	case fields["seqsvr_ready"] == "0", fields["loading"] == "1":
-		now.rank = rankUnready
+		return rankUnready
 	case fields["seqsvr_ready"] == "":
-		now.rank = rankLegacy
+		return rankLegacy
 	case fields["seqsvr_primary"] == "1":
-		now.rank = rankPrimary
+		return rankPrimary
 	}
-	return now
+	return rankReady
 }

@@ -27,8 +27,9 @@ func info(lines ...string) rule {
 
 // cluster has scripted nodes. Each has its index as its next and its stable number.
 type cluster struct {
-	t     *testing.T
-	nodes []*gateway
+	t      *testing.T
+	nodes  []*gateway
+	config seqsvr.Config
 }
 
 func testCluster(t *testing.T, infos []rule, body func(*testing.T, cluster, *seqsvr.Client)) {
@@ -53,7 +54,7 @@ func (c cluster) connect() *seqsvr.Client {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		return byAddress[address].dial(ctx, network, address)
 	}
-	client, err := seqsvr.NewFailover(&redis.Options{Dialer: dial, ReadTimeout: -1}, list, "[::1]:1")
+	client, err := c.config.NewFailover(&redis.Options{Dialer: dial, ReadTimeout: -1}, list, "[::1]:1")
 	is(c.t, err, nil)
 	c.t.Cleanup(client.Close)
 	return client
@@ -123,7 +124,7 @@ func TestFailoverMovesCallsAndFollowersOffAFrozenOrCutOffNodeWithin3Seconds(t *t
 
 func TestFailoverDoesNotCancelAResentReserveWhenTheOldNodeAnswersLate(t *testing.T) {
 	testCluster(t, []rule{primary, standby}, func(t *testing.T, c cluster, client *seqsvr.Client) {
-		synctest.Wait()
+		equal(t, nodeOf(t, client, time.Second), 0)
 		c.report(frozen)
 		c.nodes[0].on("SEQ.RESERVE", rule{delay: 4 * time.Second})
 		is(t, errorOf(client.Reserve(t.Context(), inbox)), nil)
@@ -135,7 +136,7 @@ func TestFailoverDoesNotCancelAResentReserveWhenTheOldNodeAnswersLate(t *testing
 
 func TestFailoverKeepsUsingASlowPrimary(t *testing.T) {
 	testCluster(t, []rule{primary, standby}, func(t *testing.T, c cluster, client *seqsvr.Client) {
-		synctest.Wait()
+		equal(t, nodeOf(t, client, time.Second), 0)
 		c.report(rule{delay: 3 * time.Second, reply: primary.reply})
 		time.Sleep(7 * time.Second)
 		for range 20 {
@@ -169,9 +170,9 @@ func TestFailoverLeavesALegacyNodeThatAnswersLoading(t *testing.T) {
 }
 
 func TestFailoverWaitsForItsOwnClusterWhileOnlyAForeignNodeIsUp(t *testing.T) {
-	testCluster(t, []rule{primary, foreign}, func(t *testing.T, c cluster, client *seqsvr.Client) {
-		synctest.Wait()
-		c.report(frozen)
+	testCluster(t, []rule{primary, standby}, func(t *testing.T, c cluster, client *seqsvr.Client) {
+		equal(t, nodeOf(t, client, time.Second), 0)
+		c.report(frozen, foreign)
 		c.nodes[0].on("SEQ.NEXT", rule{delay: 20 * time.Second, reply: "+0\r\n"})
 		equal(t, nodeOf(t, client, time.Minute), 0)
 	})
@@ -188,6 +189,7 @@ func TestFailoverTimesOutWhileAllNodesAreDownAndThenRecovers(t *testing.T) {
 
 func TestFailoverReportsAWrongTokenAndAClosedClientWithoutRetrying(t *testing.T) {
 	testCluster(t, []rule{frozen, wrongToken}, func(t *testing.T, c cluster, client *seqsvr.Client) {
+		defer c.nodes[1].hangUp() // go-redis 9.20 leaves the socket of a failed handshake open.
 		c.nodes[1].on("SEQ.NEXT", wrongToken)
 		equal(t, seqsvr.Code(errorOf(client.Next(within(t, time.Second), inbox))), "UNAUTHENTICATED")
 		closed := c.connect()

@@ -31,7 +31,7 @@ type Range struct{ After, UpTo, ShowUpTo int64 }
 // at 0. If read fails, its range comes again after a second. Each device of a user makes a call of its own.
 //
 // Follow outlasts any outage. It returns the cause of ctx, ErrClosed, ErrCursorAhead, or why it cannot continue: the
-// counter is invalid, the Redis client is closed, or the token or the node's certificate is refused.
+// counter is invalid, the Redis client is closed, or the token, the node's certificate or its cluster is refused.
 func (c *Client) Follow(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
 	return c.follow(ctx, counter, cursor, false, read)
 }
@@ -104,9 +104,10 @@ type follower struct {
 	stop  context.CancelFunc
 	start func()
 	wake  chan struct{}
-	// hasWorked and refusedSince belong to the goroutine of run. Any subscription's message resets the second.
+	// These three belong to the goroutine of run. Any subscription's message resets the last two.
 	hasWorked    bool
 	refusedSince time.Time
+	wrongNode    wrongNodeTimer
 
 	lock     sync.Mutex
 	channels map[string]*channel
@@ -127,6 +128,7 @@ func newFollower(nodes *nodes) *follower {
 func (f *follower) run(nodes *nodes) {
 	for f.ctx.Err() == nil {
 		if !f.noteAllChanged() {
+			f.wrongNode = wrongNodeTimer{}
 			select {
 			case <-f.wake:
 			case <-f.ctx.Done():
@@ -137,22 +139,23 @@ func (f *follower) run(nodes *nodes) {
 		if err != nil {
 			return
 		}
-		if err = f.serve(route); err == errMoved {
+		if err = f.serve(nodes, route); err == errMoved {
 			continue
 		}
 		nodes.noteError(route.node, err)
 		if f.ctx.Err() == nil && f.isFinal(err) {
 			f.endAll(fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
+			f.wrongNode = wrongNodeTimer{}
 		}
-		if sleep(f.ctx, resendEvery) {
+		if sleep(f.ctx, resendEvery) && !isWrongNode(err) {
 			warn("the follower has lost its connection", err)
 		}
 	}
 }
 
 func (f *follower) isFinal(err error) bool {
-	if !isRefusal(err) {
-		return false
+	if isExpired := f.wrongNode.expires(err); isWrongNode(err) || !isRefusal(err) {
+		return isExpired
 	}
 	if f.refusedSince.IsZero() {
 		f.refusedSince = time.Now()
@@ -216,16 +219,28 @@ func (f *follower) noteChange(name string) {
 }
 
 // serve uses one connection until it fails or falls silent, or until the client chooses another node.
-func (f *follower) serve(route route) error {
+func (f *follower) serve(nodes *nodes, route route) error {
+	if route.isBarred {
+		return route.err
+	}
 	ctx, fail := context.WithCancelCause(f.ctx)
 	defer fail(nil)
 	defer context.AfterFunc(route.chosen, func() { fail(errMoved) })()
 	// Without a timeout of its own, a handshake with a frozen node could last forever.
-	pubsub := route.node.redis.WithTimeout(silenceMax).Subscribe(ctx)
+	rdb := route.node.redis.WithTimeout(silenceMax)
+	if route.checksEachCommand {
+		nodes.checkOnConnect(route.node, rdb.Options()) // WithTimeout has copied the options of the caller.
+	}
+	pubsub := rdb.Subscribe(ctx)
 	// This connects once. Otherwise the sender and the receiver would each wait for a frozen node in turn.
 	connected := make(chan error, 1)
 	go func() {
-		connected <- pubsub.Ping(ctx)
+		// A node that keeps failing is checked on the pool, because go-redis 9.20 leaks the socket of a failed handshake.
+		err := nodes.confirm(ctx, route, route.node.redis.WithTimeout(silenceMax))
+		if err == nil {
+			err = pubsub.Ping(ctx)
+		}
+		connected <- err
 		<-ctx.Done()
 		pubsub.Close() // This ends a read, but could not have ended the handshake.
 	}()
@@ -245,7 +260,7 @@ func (f *follower) serve(route route) error {
 		if err != nil {
 			fail(err)
 		} else if message, isMessage := reply.(*redis.Message); isMessage {
-			f.hasWorked, f.refusedSince = true, time.Time{}
+			f.hasWorked, f.refusedSince, f.wrongNode = true, time.Time{}, wrongNodeTimer{}
 			f.receive(message.Channel, message.Payload)
 		}
 	}

@@ -146,6 +146,8 @@ func (g *gateway) usualReply(verb string, args []string) string {
 	switch verb {
 	case "HELLO":
 		return "%1\r\n+proto\r\n:3\r\n"
+	case "INFO":
+		return primary.reply
 	case "CLIENT":
 		return "-ERR unknown command\r\n"
 	case "SEQ.NEXT", "SEQ.ADVANCE":

@@ -16,7 +16,7 @@ import (
 type rank int
 
 const (
-	rankForeign rank = iota - 1 // It belongs to another cluster.
+	rankWrong rank = iota - 1 // The client refuses its identity.
 	rankDown
 	rankRefusing // It rejects the token, for example. A call to it reports that error.
 	rankUnready
@@ -26,23 +26,27 @@ const (
 )
 
 var (
-	errAbandoned = withCode("UNAVAILABLE", errors.New("seqsvr: the node failed its health check"))
-	errMoved     = errors.New("seqsvr: the client has chosen another node")
+	errAbandoned    = withCode("UNAVAILABLE", errors.New("seqsvr: the node failed its health check"))
+	errUnidentified = withCode("UNAVAILABLE", errors.New("seqsvr: the node does not know its cluster yet"))
+	errMoved        = errors.New("seqsvr: the client has chosen another node")
 )
 
-// health is the result of one check. cluster is empty if the node did not report it.
-type health struct {
-	rank    rank
-	cluster string
-}
-
 type node struct {
-	redis *redis.Client
+	address string
+	redis   *redis.Client
 	// The lock of nodes guards the other fields.
-	health
-	isChecked, isFailing, isForeign bool
-	usable                          context.Context
-	abandon                         context.CancelFunc
+	rank                 rank
+	isChecked, isFailing bool
+	usable               context.Context
+	endUsable            context.CancelFunc
+	// info is the last reply to INFO. isIdentified is false before it, and while the node is learning its cluster.
+	info         string
+	isIdentified bool
+	// identity and isForeign come from the last identified reply. A foreign server is not seqsvr.
+	identity  identity
+	isForeign bool
+	// refusal says why the client must not use the node, or is empty.
+	refusal string
 }
 
 // route is one choice of a node.
@@ -52,31 +56,41 @@ type route struct {
 	chosen context.Context
 	// usable ends when those commands must be sent to another node.
 	usable context.Context
+	// err is set until a check has passed, and after a refusal. isBarred leaves the next check to the monitor.
+	err                         error
+	isBarred, checksEachCommand bool
 }
 
 // nodes chooses the node for commands and subscriptions.
 type nodes struct {
 	listed []*node
+	// cluster is Config.Cluster in the form that nodes report.
+	cluster string
 	// started is closed once there is a route.
 	started chan struct{}
 
 	lock sync.Mutex
 	// preferred decides between equal ranks. Its random order spreads the clients over the nodes.
 	preferred []*node
-	cluster   string
 	route     route
 	leave     context.CancelFunc
+	// pin has the histories that the client keeps to. isDisputed says that the votes permit no pin, or outvote it.
+	pin        identity
+	isDisputed bool
+	// checksEachCommand is set if a pool may hold unchecked connections, or ones that were checked for an earlier pin.
+	checksEachCommand bool
+	warned            map[string]bool
 }
 
-func newNodes(clients ...*redis.Client) *nodes {
-	n := &nodes{started: make(chan struct{})}
-	for _, rdb := range clients {
-		n.listed = append(n.listed, &node{redis: rdb})
+func newNodes(cluster string, addresses ...string) *nodes {
+	n := &nodes{cluster: cluster, started: make(chan struct{}), warned: map[string]bool{}}
+	for _, address := range addresses {
+		n.listed = append(n.listed, &node{address: address})
 	}
-	for _, at := range rand.Perm(len(clients)) {
+	for _, at := range rand.Perm(len(addresses)) {
 		n.preferred = append(n.preferred, n.listed[at])
 	}
-	if len(clients) == 1 {
+	if len(addresses) == 1 {
 		n.choose()
 	}
 	return n
@@ -91,19 +105,25 @@ func (n *nodes) current(ctx context.Context) (route, error) {
 	}
 	n.lock.Lock()
 	defer n.lock.Unlock()
-	return n.route, nil
+	now, it := n.route, n.route.node
+	now.err, now.checksEachCommand = n.errorOf(it), n.checksEachCommand
+	now.isBarred = now.err != nil && it.isChecked && (it.refusal != "" || it.rank == rankUnready)
+	return now, nil
 }
 
-func (n *nodes) noteHealth(it *node, now health) {
+func (n *nodes) noteHealth(it *node, now rank) {
 	n.lock.Lock()
 	defer n.lock.Unlock()
-	hasAnsweredTwice := min(it.rank, now.rank) > rankDown
+	hasAnsweredTwice := min(it.rank, now) > rankDown
 	// A draining node has until its next check to answer the commands that it has received.
-	it.isFailing = now.rank == rankDown || max(it.rank, now.rank) < rankLegacy
-	it.isChecked, it.rank, it.cluster = true, now.rank, cmp.Or(now.cluster, it.cluster)
+	it.isFailing = now == rankDown || max(it.rank, now) < rankLegacy
+	it.isChecked, it.rank = true, now
 	// The first choice waits for all nodes, but a frozen one delays it by only one check.
 	isIncomplete := slices.ContainsFunc(n.listed, func(it *node) bool { return !it.isChecked })
-	if n.route.node != nil || hasAnsweredTwice || !isIncomplete {
+	if n.route.node != nil {
+		n.choose()
+	} else if hasAnsweredTwice || !isIncomplete {
+		n.judge()
 		n.choose()
 	}
 }
@@ -122,16 +142,14 @@ func (n *nodes) noteError(it *node, err error) {
 }
 
 func (n *nodes) choose() {
-	n.markForeign()
 	best := slices.MaxFunc(n.preferred, func(a, b *node) int { return cmp.Compare(a.standing(), b.standing()) })
-	if best != n.route.node {
+	if best != n.route.node || best.usable == nil {
 		n.moveTo(best)
 	}
 	for _, it := range n.listed {
 		// Without a working alternative, a slow reply is still worth waiting for.
-		if it.usable != nil && (it.isForeign || (it.isFailing && best.rank >= rankLegacy)) {
+		if it.isFailing && best.rank >= rankLegacy {
 			it.abandon()
-			it.usable = nil
 		}
 	}
 }
@@ -141,39 +159,26 @@ func (n *nodes) moveTo(it *node) {
 		close(n.started)
 	} else {
 		n.leave()
-		slog.Debug("seqsvr: the client changes its node", "node", it.redis.Options().Addr)
+		slog.Debug("seqsvr: the client changes its node", "node", it.address)
 	}
 	if it.usable == nil {
-		it.usable, it.abandon = context.WithCancel(context.Background())
+		it.usable, it.endUsable = context.WithCancel(context.Background())
 	}
 	n.route = route{node: it, usable: it.usable}
 	n.route.chosen, n.leave = context.WithCancel(context.Background())
 }
 
-// markForeign excludes nodes outside the cluster of most nodes. A node that is down counts with its last cluster.
-func (n *nodes) markForeign() {
-	counts := map[string]int{}
-	for _, it := range n.listed {
-		counts[it.cluster]++
-	}
-	delete(counts, "")
-	for _, it := range n.listed {
-		if counts[it.cluster] > counts[n.cluster] {
-			n.cluster = it.cluster
-		}
-	}
-	for _, it := range n.listed {
-		isForeign := it.cluster != "" && it.cluster != n.cluster
-		if isForeign && !it.isForeign {
-			warn(it.redis.Options().Addr+" is not used", "its cluster must be "+n.cluster+", got "+it.cluster)
-		}
-		it.isForeign = isForeign
+// abandon discards the replies that the node still owes.
+func (it *node) abandon() {
+	if it.usable != nil {
+		it.endUsable()
+		it.usable = nil
 	}
 }
 
 func (it *node) standing() rank {
-	if it.isForeign {
-		return rankForeign
+	if it.refusal != "" {
+		return rankWrong
 	}
 	return it.rank
 }

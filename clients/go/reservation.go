@@ -142,7 +142,11 @@ func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time
 		}
 	}
 	if err := r.parse(c.do(ctx, command{append([]any{"SEQ.RESERVE"}, words...), limit, onAbandoned})); err != nil {
-		withdraw(words...)
+		if isWrongNode(err) {
+			go withdraw(words...) // The caller need not wait for a second refusal.
+		} else {
+			withdraw(words...)
+		}
 		return nil, err
 	}
 	if elapsed := r.elapsed(); elapsed >= r.lasts {

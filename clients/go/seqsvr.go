@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -33,6 +34,9 @@ func (c Counter) check() error {
 
 // Client is safe for concurrent use. It resends a command for up to 30 s while no node answers. A call returns when
 // its context ends, whatever the options of the Redis client are. [Code] classifies its errors.
+//
+// A Client keeps to the first cluster that it reaches, including its linked sets and its restores. If it finds only
+// another cluster, or a server that is not seqsvr, calls fail with UNAVAILABLE after 2 s.
 type Client struct {
 	nodes    *nodes
 	follower *follower
@@ -43,7 +47,40 @@ type Client struct {
 
 // New returns a Client on top of rdb. All its Follow and WaitStable calls share one further connection.
 // For several nodes without a load balancer, use [NewFailover].
-func New(rdb *redis.Client) *Client { return newClient(newNodes(rdb)) }
+func New(rdb *redis.Client) *Client { return borrow(rdb, "") }
+
+// Config has the optional settings of a Client.
+type Config struct {
+	// Cluster is the id of the only cluster to use, as 32 hex digits with any dashes. It also matches that cluster's
+	// linked sets and restores. If it is empty, the Client keeps to the first cluster that it reaches.
+	Cluster string
+}
+
+// New is [New] with these settings. Invalid ones give the code INVALID_ARGUMENT.
+func (config Config) New(rdb *redis.Client) (*Client, error) {
+	cluster, err := parseCluster(config.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	return borrow(rdb, cluster), nil
+}
+
+func parseCluster(text string) (string, error) {
+	id := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(text), "-", ""))
+	if text != "" && (len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "") {
+		return "", invalid("a cluster id must have 32 hex digits, got %.80q", text)
+	}
+	return id, nil
+}
+
+func borrow(rdb *redis.Client, cluster string) *Client {
+	nodes := newNodes(cluster, "")
+	if rdb != nil { // A Client that is never called needs none.
+		nodes.listed[0].address = rdb.Options().Addr
+	}
+	nodes.listed[0].redis, nodes.checksEachCommand = rdb, true
+	return newClient(nodes)
+}
 
 func newClient(nodes *nodes) *Client {
 	return &Client{nodes: nodes, follower: newFollower(nodes), limiter: &limiter{}}

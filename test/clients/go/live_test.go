@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -42,6 +43,30 @@ func TestSettleIsLateOnceReadersHavePassed(t *testing.T) {
 	seq := reservation.Seqs[0]
 	expect(t, fmt.Sprint(seq, nil))(client.WaitStable(ctx, key, seq-1, patience))
 	expect(t, "true")(errors.Is(reservation.Settle(ctx), seqsvr.ErrLate))
+}
+
+func TestAKeyNamesOneCounterInEveryOperation(t *testing.T) {
+	ctx, client, suffix := t.Context(), newClient(t), rand.Text()
+	var keys []seqsvr.Counter
+	for at, prefix := range []string{"", "\ufeff", " ", "\u00e9", "e\u0301", "uid:7", "a,b.c%20\r\n", "\x00", "\ufffd"} {
+		keys = append(keys, seqsvr.Key(prefix+suffix))
+		to := int64(1000 - 100*at)
+		expect(t, fmt.Sprint(to, nil))(client.Advance(ctx, keys[at], to))
+	}
+	reservation, err := client.Reserve(ctx, append(keys, seqsvr.Key(suffix))...)
+	expect(t, "<nil>")(err)
+	expect(t, "[1001 901 801 701 601 501 401 301 201 1001]")(reservation.Seqs)
+	var readers sync.WaitGroup
+	stable := make([]string, len(keys))
+	for at, key := range keys {
+		readers.Go(func() { stable[at] = fmt.Sprint(client.WaitStable(ctx, key, reservation.Seqs[at]-1, patience)) })
+	}
+	readers.Wait()
+	late, isLate := errors.AsType[*seqsvr.LateError](reservation.Settle(ctx))
+	for at, key := range keys {
+		expect(t, fmt.Sprint(reservation.Seqs[at], nil))(stable[at])
+		expect(t, "true")(isLate && slices.Contains(late.Counters, key))
+	}
 }
 
 func TestFollowServesEveryReaderOfManyLongKeys(t *testing.T) {

@@ -28,11 +28,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, calls := seqsvr.New(redis.NewClient(options)), map[string]call{}
+	config, calls := seqsvr.Config{Cluster: os.Getenv("SEQSVR_CLUSTER")}, map[string]call{}
+	client, err := config.New(redis.NewClient(options))
 	if nodes := os.Getenv("SEQSVR_NODES"); nodes != "" {
-		if client, err = seqsvr.NewFailover(options, nodes); err != nil {
-			log.Fatal(err)
-		}
+		client, err = config.NewFailover(options, nodes)
+	}
+	if err != nil {
+		log.Fatal(err)
 	}
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, lineBytesMax)
