@@ -35,7 +35,7 @@ export interface SeqClientOptions {
   readonly endpoints: readonly string[];
   /**
    * The expected cluster id: 32 hex digits, as shown by `seqctl cluster info`. Nodes of other clusters are treated as
-   * unreachable. Default: the first cluster that responds.
+   * unreachable. Default: the cluster of the endpoints. If they belong to several, it needs a majority of them.
    */
   readonly cluster?: string;
   /** The timeout of a whole call, including routing, backoff and retries; in [1, 600000]. Default 5000. */
@@ -58,7 +58,7 @@ export interface SeqClientOptions {
   /**
    * Called once if the endpoints fail for half a second before the client has ever reached the cluster. Calls
    * keep trying meanwhile. Also called once for a watch with a cursor above its counter, and once a minute while a
-   * server has no room for a watch.
+   * server has no room for a watch, or a watch reaches only other clusters.
    * Default: process.emitWarning(), or nothing if `wire` is set.
    */
   readonly onWarning?: (message: string) => void;
@@ -138,7 +138,7 @@ export interface FollowOptions {
 /** SeqClientOptions after validation, with defaults filled in. */
 export interface ClientConfig {
   readonly endpoints: readonly string[];
-  /** `undefined` accepts the first cluster that responds. */
+  /** `undefined` lets the endpoints decide. */
   readonly cluster: string | undefined;
   readonly timeoutMs: number;
   readonly retry: Required<RetryOptions>;

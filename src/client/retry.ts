@@ -166,9 +166,8 @@ class CallRecovery {
     if (wrongCluster === undefined) return;
     this.leaveGroup(true);
     this.#failures.record(wrongCluster, false);
-    throw this.#failures
-      .exhausted(wrongCluster)
-      .with({ message: `this is not the cluster that this client began with: ${wrongCluster.message}` });
+    const context = deps.cache.clusterId === undefined ? '' : 'this is not the cluster that this client began with: ';
+    throw this.#failures.exhausted(wrongCluster).with({ message: `${context}${wrongCluster.message}` });
   }
 
   #isGroupFailure(error: SeqError): boolean {

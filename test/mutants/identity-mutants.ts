@@ -37,6 +37,20 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     to: 'format: 1, clusterId, stores',
     test: ['alloc/known-stores.test.ts', 'keeps the founding id'],
   }),
+  mutant('first-answer-chooses-the-cluster', {
+    rule: 'rule 35: a new client needs a majority of endpoints that disagree',
+    file: 'client/routing/endpoint-vote.ts',
+    from: '2 * group.length > this.#endpoints.length',
+    to: '2 * group.length >= this.#endpoints.length',
+    test: ['client/routing/endpoint-vote.test.ts', 'starts as refused'],
+  }),
+  mutant('outvoted-client-keeps-its-numbers', {
+    rule: 'rule 35: an outvoted client uses no reply',
+    file: 'client/routing/reply-validator.ts',
+    from: 'if (outvoted !== undefined) return outvoted;',
+    to: '',
+    test: ['client/routing/endpoint-vote.test.ts', 'continues as refused'],
+  }),
   mutant('set-map-ids-are-not-enforced', {
     rule: 'rule 36: a confirmed entry pins its cluster',
     file: 'client/routing/set.ts',

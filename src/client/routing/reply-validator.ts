@@ -15,6 +15,7 @@ import type { ClientStats } from '../metrics.js';
 import { type OrderChecker, hashUid } from '../order-checker.js';
 import { type AnswerFields, epochAt, type Floors, type PlainAnswers } from '../transport/frame.js';
 import type { ReplyHandler } from '../transport/stream.js';
+import type { EndpointVote } from './endpoint-vote.js';
 import type { RoutingCache } from './table.js';
 
 /** The upper 32 bits of 2^63, which no sequence number reaches. */
@@ -27,6 +28,8 @@ const BUCKET_BITS_MIN = 6;
 const WORDS_PER_BUCKET = 4;
 
 export interface AttemptEvents {
+  /** Decides whether the client may use this cluster. Default: it may. */
+  readonly vote?: Pick<EndpointVote, 'admit' | 'refusal'>;
   /** The cache has accepted a newer routing table. */
   onTable(table: RoutingTable, previous: Version): void;
   /** A node has sent the set map. */
@@ -191,9 +194,13 @@ export class ReplyValidator {
 
   /**
    * Records a reply and applies its routing update. Returns an error if the reply's answers must be discarded, because
-   * its table shows another cluster. A table that is merely invalid does not cost the numbers in its reply.
+   * its table shows another cluster or the client is outvoted. A table that is merely invalid does not cost the
+   * numbers in its reply.
    */
   checkReply(address: string, reply: ReplyRouting): SeqError | undefined {
+    // The node has performed the operations, although their results are discarded.
+    const outvoted = this.#events.vote?.refusal?.with({ definite: false });
+    if (outvoted !== undefined) return outvoted;
     try {
       if (reply.routing !== undefined || reply.routingDelta !== undefined) this.applyRouting(address, reply);
     } catch (thrown) {

@@ -112,6 +112,7 @@ export class RouteRefresh {
       let isFinished = false;
       let openCount = 0;
       let lastError: SeqError | undefined;
+      let foreign: SeqError | undefined;
       let cancelHedge = (): void => undefined;
       const onClose = (): void => signal.abort(canceller.reason);
       const finish = (outcome: () => void): void => {
@@ -126,7 +127,7 @@ export class RouteRefresh {
         if (isFinished) return;
         const address = queue.shift();
         if (address === undefined) {
-          if (openCount === 0) finish(() => resolve(lastError));
+          if (openCount === 0) finish(() => resolve(withForeign(lastError, foreign)));
           return;
         }
         openCount++;
@@ -138,6 +139,7 @@ export class RouteRefresh {
             // The request was cancelled because the fetch has finished.
             if (isFinished) return;
             if (!(thrown instanceof SeqError)) return finish(() => reject(thrown));
+            if (thrown.misdirected === 'cluster') foreign = thrown;
             // A permanent error must not hide that another node may still recover.
             const keepsLastError = lastError !== undefined && (!thrown.retryable || thrown.misdirected !== undefined);
             if (!keepsLastError) lastError = thrown.with({ definite: true });
@@ -160,6 +162,12 @@ export class RouteRefresh {
     const all = shuffle(random, [...new Set([...some.slice(0, KNOWN_NODES_MAX), ...seeds()])]);
     return all.sort((one, other) => Number(isFailing(one)) - Number(isFailing(other)));
   }
+}
+
+/** A node that is merely down must not hide from the operator that another belongs to the wrong cluster. */
+function withForeign(error: SeqError | undefined, foreign: SeqError | undefined): SeqError | undefined {
+  if (error === undefined || foreign === undefined || error.misdirected === 'cluster') return error;
+  return error.with({ message: `${error.message}; also, ${foreign.message}` });
 }
 
 function shuffle<Item>(random: Random, items: readonly Item[]): Item[] {

@@ -18,6 +18,7 @@ import { type CallScope, ensureTable, retry, type CallDependencies } from '../re
 import { Attempts } from '../transport/attempt.js';
 import { WaitingCalls } from '../waiting-calls.js';
 import { AddressAdvice } from './address-advice.js';
+import { EndpointVote } from './endpoint-vote.js';
 import { RouteRefresh, type RouteRefreshOptions } from './route-refresh.js';
 import { NodeHealth, RoutingCache, type Target } from './table.js';
 
@@ -46,6 +47,7 @@ export class SetConnections {
   readonly #events: SetEvents;
   readonly #observers: Observers;
   readonly #advice: AddressAdvice;
+  readonly #vote: EndpointVote;
   readonly home: SetConnection;
   readonly #others = new Map<string, SetConnection>();
   #map: SetMap = NO_SETS;
@@ -57,6 +59,7 @@ export class SetConnections {
     this.#config = config;
     this.#observers = observers;
     this.#advice = new AddressAdvice(config);
+    this.#vote = new EndpointVote(config, this);
     this.#events = { ...events, onSets: (sets) => this.#onSets(sets) };
     this.home = this.#connect(config.endpoints, config.cluster);
   }
@@ -131,6 +134,7 @@ export class SetConnections {
   }
 
   close(): void {
+    this.#vote.close();
     for (const connection of this.all) connection.close();
   }
 
@@ -176,6 +180,7 @@ export class SetConnections {
       onNeverReached: (address, error) =>
         this.#isClosedOff(connection, address) ? this.#advice.explain(address, error) : error,
       config: this.#config,
+      vote: this.#vote,
       setsVersion: () => this.#map.version,
       events: this.#events,
       observers: this.#observers,
@@ -234,9 +239,10 @@ export class SetConnection {
 
   constructor(options: {
     readonly seeds: readonly string[];
-    /** The expected cluster id; `undefined` accepts the first cluster that responds. */
+    /** The expected cluster id; `undefined` accepts the cluster that `vote` admits. */
     readonly cluster: string | undefined;
     readonly config: ClientConfig;
+    readonly vote: EndpointVote;
     readonly setsVersion: () => number;
     readonly events: SetEvents;
     readonly observers: Observers;
@@ -272,7 +278,11 @@ export class SetConnection {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
       onSets: (sets: SetMap) => options.events.onSets(sets),
       onBehind: () => void this.#route.refresh(),
-      onOutcome: this.health.record,
+      vote: options.vote,
+      onOutcome: (address: string, error: SeqError | undefined) => {
+        this.health.record(address, error);
+        options.vote.recheckIfDue();
+      },
       explain: (address: string, error: SeqError) =>
         this.health.hasEverAnswered(address) ? error : options.onNeverReached(address, error),
     };

@@ -190,7 +190,10 @@ export class Attempts {
       );
     };
     const isUnconfirmed = await this.#callUnary(address, async () => {
+      const { vote } = this.#events;
+      if (vote?.refusal !== undefined) throw vote.refusal;
       let reply = await fetch(true);
+      await vote?.admit(address, reply, options.timeoutMs);
       // Only a whole table shows whose set map this is.
       if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined)
         reply = await fetch(false);

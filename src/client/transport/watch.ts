@@ -30,7 +30,7 @@ import type { SetConnection, SetConnections } from '../routing/set.js';
 import { showTarget, type Target } from '../routing/table.js';
 import { stabilityOp } from './operations.js';
 
-/** A client warns at most this often that a server has no room for its watches. */
+/** A client warns at most this often that its watches are refused. */
 const WARN_EVERY_MS = 60_000;
 /** The backoff before subscriptions without an owner are routed again. A new routing table ends it early. */
 const REROUTE_BACKOFF = { baseMs: 20, maxMs: 500 };
@@ -235,16 +235,20 @@ export class Subscriptions {
     this.#backlogs.add(backlog);
     this.#unrouted.set(subscriber, backlog);
     if (this.#round === undefined) void this.#reroute();
-    if (error.code === 'RESOURCE_EXHAUSTED') this.#warnOfRefusal(subscriber, error);
+    if (error.code === 'RESOURCE_EXHAUSTED')
+      this.#warnOfRefusal(
+        `cannot watch ${showTarget(subscriber.target)} yet, because the watch limit is reached`,
+        error,
+      );
     subscriber.onRetry?.(error);
   }
 
-  /** An outage ends by itself, but a lack of room may leave a reader without news for good. */
-  #warnOfRefusal({ target }: Subscriber, { message }: SeqError): void {
+  /** An outage ends by itself, but a lack of room or a wrong cluster may leave a reader waiting indefinitely. */
+  #warnOfRefusal(what: string, { message }: SeqError): void {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#warnedAtMs < WARN_EVERY_MS) return;
     this.#warnedAtMs = nowMs;
-    this.#warn?.(`cannot watch ${showTarget(target)} yet, its reader gets no news until there is room: ${message}`);
+    this.#warn?.(`${what}; retrying: ${message}`);
   }
 
   /** Backs off, refreshes the tables and routes again. A subscription that still has no owner starts the next round. */
@@ -295,6 +299,7 @@ export class Subscriptions {
 
   async #refresh({ deps }: SetConnection, subscribers: ReadonlySet<Subscriber>, scope: CallScope): Promise<void> {
     const error = await scope.wait(deps.route.refresh());
+    if (error?.misdirected === 'cluster') this.#warnOfRefusal('readers get no ranges from this cluster', error);
     if (isDenial(error)) for (const subscriber of subscribers) this.#onFailure(subscriber, error);
   }
 }

@@ -13,9 +13,9 @@ describe('advance()', () => {
   it('sends requestedBy to the server', async () => {
     const requests: object[] = [];
     const { route } = cluster;
-    cluster.route = (request) => {
+    cluster.route = (request, ...rest) => {
       requests.push(request);
-      return 'to' in request ? { seq: request.to, epoch: 1n } : route(request);
+      return 'to' in request ? { seq: request.to, epoch: 1n } : route(request, ...rest);
     };
     expect(await cluster.after(cluster.client.uid(1).advance(50n, { requestedBy: 'ann' }), 20)).to.equal(50n);
     expect(requests.at(-1)).to.include({ to: 50n, requestedBy: 'ann' });
@@ -29,8 +29,8 @@ describe('advance()', () => {
   it('rejects with definite: false if a stall hides the first reply and the retry is refused', async () => {
     const { route, clock } = cluster;
     let attemptCount = 0;
-    cluster.route = (request) => {
-      if (!('to' in request)) return route(request);
+    cluster.route = (request, ...rest) => {
+      if (!('to' in request)) return route(request, ...rest);
       if (++attemptCount > 1) return Promise.reject(new SeqError('OUT_OF_RANGE', 'too far', { definite: true }));
       clock.stall(20_000);
       return Promise.reject(new SeqError('TIMEOUT', 'no reply', { definite: false }));

@@ -85,8 +85,11 @@ describe('client/client', () => {
 
     it('follows a cluster that was restored from its original one', async () => {
       const [old, restored] = [await startNamed(OWN, 1), await startNamed(FOREIGN, 2, [OWN])];
-      const client = await connectTo([old.address, restored.address], OWN);
+      const stores = [{ id: 1, name: 'store-1', address: restored.address }];
+      old.setTable({ ...old.table, stores, version: { generation: 1, value: 9 } });
+      const client = await connectTo([old.address], OWN);
       await client.next(5n);
+      expect(old.lastSeqOf(5n)).to.equal(1n);
       await old.close();
       restored.setLastSeq(5n, 100n);
       expect(await client.next(5n)).to.equal(101n);

@@ -11,6 +11,7 @@ import type {
   WatchEvent,
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.js';
+import type { CallTarget } from '../../../src/rpc/misdirected.js';
 import type { Transport } from '../../../src/rpc/transport.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
@@ -49,7 +50,9 @@ export class ScriptedCluster {
   readonly watches: FakeWatch[] = [];
   table: RoutingTable = tableOf(1, ['a:1']);
   /** Answers GetRoute. */
-  route: (request: GetRouteRequest) => object = () => ({ routing: tableToWire(this.table) });
+  route: (request: GetRouteRequest, address: string, target: CallTarget) => object = () => ({
+    routing: tableToWire(this.table),
+  });
   routeCount = 0;
   isDown = false;
   hasWatch = true;
@@ -63,8 +66,8 @@ export class ScriptedCluster {
   answer: (op: SeenOp) => Result | 'lost' = () => 'lost';
 
   constructor(options: Partial<SeqClientOptions> = {}) {
-    const channel = ({ address }: { address: string }) => ({
-      call: (_method: unknown, request: GetRouteRequest) => this.#getRoute(request),
+    const channel = ({ address, target }: { address: string; target: () => CallTarget }) => ({
+      call: (_method: unknown, request: GetRouteRequest) => this.#getRoute(request, address, target()),
       duplexStream: ({ path }: { path: string }) =>
         path.endsWith('Watch') ? this.#watch(address) : this.#exchange(address),
       errorOf: (error: unknown) => error,
@@ -93,11 +96,11 @@ export class ScriptedCluster {
     return Promise.race([outcome, Promise.resolve('pending')]);
   }
 
-  #getRoute(request: GetRouteRequest): Promise<object> {
+  #getRoute(request: GetRouteRequest, address: string, target: CallTarget): Promise<object> {
     this.routeCount += 1;
     return this.isDown
       ? Promise.reject(new SeqError('UNAVAILABLE', 'connect ECONNREFUSED'))
-      : Promise.resolve(this.route(request));
+      : Promise.resolve(this.route(request, address, target));
   }
 
   #watch(address: string): FakeWatch {
