@@ -72,6 +72,11 @@ export const LINE_DOCS = {
         'To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
       fields: ['found', 'tested', 'leftOut'],
     },
+    clusterCreated: {
+      level: 'warn',
+      when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',
+      fields: ['cluster', 'dataDir', 'advice'],
+    },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
     gatewayListening: { level: 'info', when: 'A port for applications is open.', fields: ['address', 'protocol'] },
     shareFull: {
