@@ -11,7 +11,7 @@ import { RefusedError } from '../daemon/exit.js';
 import type { SingleNodeConfig } from '../daemon/single-node.js';
 import { requireTls } from '../daemon/tls-files.js';
 import { isDialable, isLoopback } from '../model/address.js';
-import { findIdentity, wasUsed } from '../store/storage/data-dir.js';
+import { findIdentity, readIdentityFile, wasUsed } from '../store/storage/data-dir.js';
 import { checkDataDir, makeFolder, withPathErrors } from './dev/data-dir.js';
 import { CONSOLE_OFFSET, HTTP_PROXY_OFFSET, REDIS_OFFSET } from './dev/layout.js';
 
@@ -28,6 +28,8 @@ export interface ServeFlags {
   /** 0 picks a free port for every listener. */
   readonly port: number;
   readonly insecure: boolean;
+  /** Refuses to create a cluster. */
+  readonly requireData: boolean;
   readonly tls: { readonly [File in Exclude<keyof TlsConfig, 'peer'>]?: string | undefined };
 }
 
@@ -36,6 +38,13 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
   const gateway = gatewayOf(flags);
   requireTls(gateway.tls);
   const folder = checkDataDir(flags.data, 'serve');
+  const isNew = await isNewStore(join(folder, STORE));
+  if (isNew && flags.requireData)
+    throw new RefusedError(
+      `${folder} holds no cluster, and --require-data (SEQSVR_REQUIRE_DATA) forbids creating one; ` +
+        "check the path and its volume, restore a snapshot ('seqctl snapshot restore --help'), " +
+        'or omit the flag for the first start',
+    );
   withPathErrors(flags.data, () => makeFolder(folder), 'serve');
   const cluster = await clusterIdIn(folder);
   const ports = flags.port === 0 ? await freePorts() : OWN_OFFSETS.map((offset) => flags.port + offset);
@@ -51,7 +60,8 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
     // A node that grows then already has the policy of a small cluster.
     standbys: [ALLOC],
   });
-  return { gateway, store, alloc: configOf('alloc', { ...node(ALLOC), listen: allocAddress, stores: [address] }) };
+  const alloc = configOf('alloc', { ...node(ALLOC), listen: allocAddress, stores: [address] });
+  return { gateway, store, alloc, isNew };
 }
 
 function gatewayOf({ host: given, port, insecure, tls }: ServeFlags): SingleNodeConfig['gateway'] {
@@ -80,6 +90,12 @@ function gatewayOf({ host: given, port, insecure, tls }: ServeFlags): SingleNode
 /** Applies the defaults and checks of a config file. */
 function configOf<Role extends NodeRole>(role: Role, settings: object): SingleNodeConfig[Role] {
   return parseConfig(JSON.stringify({ role, ...settings }), 'serve') as SingleNodeConfig[Role];
+}
+
+/** A store whose first start was interrupted is created again. One with damaged data is quarantined instead. */
+async function isNewStore(dataDir: string): Promise<boolean> {
+  if ((await findIdentity(dataDir)) === undefined) return !(await wasUsed(dataDir));
+  return (await readIdentityFile(dataDir))?.state === 'creating';
 }
 
 async function clusterIdIn(folder: string): Promise<string> {

@@ -12,12 +12,18 @@ import { serveDataDir, type StoreContext } from './store.js';
 import { allocTelemetry, storeTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
+const NEW_CLUSTER_ADVICE =
+  'this is a new cluster, and every counter starts at 1; if you expected data, stop the node and check its volume; ' +
+  'use --require-data from now on to make an empty directory an error';
+
 export interface SingleNodeConfig {
   /** These two listen on loopback without TLS, so the data holds no address that a new container would lack. */
   readonly store: StoreConfig;
   readonly alloc: AllocConfig;
   /** The ports and certificates that callers see. */
   readonly gateway: GatewayConfig & { readonly listen: string; readonly adminListen: string };
+  /** True if the directory holds no cluster yet. */
+  readonly isNew: boolean;
   /** Receives the bound `host:port` of each protocol, the admin port and the store, once the node serves. */
   readonly onReady?: ((addresses: Readonly<Record<string, string | undefined>>) => void) | undefined;
 }
@@ -50,10 +56,16 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
       return { ...running, address: grpc?.address ?? '' };
     });
 
+  const onOpened = (node: StoreNode): void => {
+    const { cluster, dataDir } = config.store;
+    if (config.isNew) context.log.write('warn', 'clusterCreated', { cluster, dataDir, advice: NEW_CLUSTER_ADVICE });
+    leadAlone(node);
+  };
+
   // The store starts first, so that a second process fails on the directory's lock, whatever its ports.
   const admin = { address: gateway.adminListen, config: gateway, telemetry, context, security: outer.callers };
   const roles = {
-    store: (own: StoreContext) => serveDataDir(config.store, { ...own, onOpened: leadAlone }, security, store),
+    store: (own: StoreContext) => serveDataDir(config.store, { ...own, onOpened }, security, store),
     alloc: (own: AllocContext) => withAdmin({ ...admin, start: () => startAlloc(own) }),
   };
   return withSecurity(outer, () => serveCombined(roles, context));

@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
@@ -141,6 +141,26 @@ describe('seqsvr serve', function () {
     await expectRefusal(launch(['--data', cluster.path('')]), 5, 'a cluster of 3 stores');
   });
 
+  it('warns of a new cluster only on the first start, and continues with --require-data', async () => {
+    const first = await serve([], { env: { SEQSVR_REQUIRE_DATA: 'false' } });
+    expect(await first.logged('clusterCreated')).to.include({ level: 'warn', dataDir: join(data, 'store-1') });
+    expect(await new RespClient(at(redis)).say('INCR orders')).to.equal(1n);
+    await first.stop();
+    const second = await serve(['--require-data']);
+    expect(second.stderr).not.to.include('clusterCreated');
+    expect(await new RespClient(at(redis)).say('INCR orders'), violation('a number was repeated')).to.equal(2n);
+    await second.stop();
+    for (const lost of ['alloc-1', 'store-1/db', 'store-1/marker']) rmSync(join(data, lost), { recursive: true });
+    await launch(['--require-data']).logged('quarantined');
+  });
+
+  it('exits with 5 on a missing directory with --require-data or its variable', async () => {
+    await expectRefusal(launch(['--require-data']), 5, 'holds no cluster');
+    await expectRefusal(launch([], { env: { SEQSVR_REQUIRE_DATA: 'true' } }), 5, 'holds no cluster');
+    await expectRefusal(launch([], { env: { SEQSVR_REQUIRE_DATA: 'maybe' } }), 2, 'must be true or false');
+    expect(readdirSync(folder)).to.deep.equal([]);
+  });
+
   it('with TLS, serves only callers that have a certificate', async () => {
     const files = { ca: ca.cert, ...(await leaf({ role: 'gateway', name: 'node' })) };
     for (const [name, pem] of Object.entries(files)) writeFileSync(join(folder, name), pem);
@@ -172,7 +192,7 @@ describe('seqsvr serve', function () {
     );
     const flags = ['--config', config, '--data-dir', restored, '--bump', 'auto', '--confirm', id];
     await seqctl('snapshot', 'restore', snapshot, ...flags);
-    await serve(['--data', restored]);
+    await serve(['--data', restored, '--require-data']);
     expect((await (await clientOf(at(0))).next(42n)) > last, violation('a number was repeated')).to.equal(true);
   });
 

@@ -17,6 +17,7 @@ services:
     security_opt: ['no-new-privileges:true']
     ulimits: { nofile: 65536 }
     logging: { driver: json-file, options: { max-size: 10m, max-file: '5' } }
+    # After the first start, add --require-data, so that a lost volume cannot restart counters at 1.
     command: [serve, --data, /var/lib/seqsvr, --host, 0.0.0.0, --insecure]
     # gRPC, the Redis protocol, the console with the metrics, and HTTP.
     ports: ['127.0.0.1:7070:7070', '127.0.0.1:7078:7078', '127.0.0.1:7079:7079', '127.0.0.1:7080:7080']

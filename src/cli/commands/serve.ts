@@ -15,6 +15,10 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
       asLeaf(command)
         .options({
           data: fromEnv('data', { ...TEXT, demandOption: true, describe: 'Directory for the data' }),
+          'require-data': fromEnv('require-data', {
+            type: 'boolean',
+            describe: 'Fail if the directory is empty or missing, instead of creating a new cluster',
+          }),
           port: fromEnv('port', {
             ...TEXT,
             default: String(DEFAULT_PORT),
@@ -35,7 +39,9 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
       choose(async () => {
         const stopLimitMs = args.stopTimeout === undefined ? undefined : parseStopLimitMs(args.stopTimeout);
         const tls = { ca: args.tlsCa, cert: args.tlsCert, key: args.tlsKey, tokens: args.tlsTokens };
-        const flags = { ...args, port: parseInteger('--port', args.port), insecure: parseInsecure(args.insecure), tls };
+        const insecure = parseSwitch('SEQSVR_INSECURE', args.insecure);
+        const requireData = parseSwitch('SEQSVR_REQUIRE_DATA', args.requireData);
+        const flags = { ...args, port: parseInteger('--port', args.port), insecure, requireData, tls };
         // Set the V8 flags BEFORE the modules of the node are loaded.
         setUpHeap();
         const config = await (await import('../serve-config.js')).singleNodeConfig(flags);
@@ -47,8 +53,8 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
 }
 
 /** The variable arrives as text, in which 'false' must not count as true. */
-function parseInsecure(value: boolean | string = false): boolean {
+function parseSwitch(variable: string, value: boolean | string = false): boolean {
   if (!/^(?:true|false|1|0)$/.test(String(value)))
-    throw invalid(`SEQSVR_INSECURE must be true or false, got ${show(value)}`);
+    throw invalid(`${variable} must be true or false, got ${show(value)}`);
   return ['true', '1'].includes(String(value));
 }
