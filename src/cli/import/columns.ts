@@ -1,5 +1,6 @@
 import { invalid, type SeqError, show } from '../../base/errors.js';
 import { isName } from './counters.js';
+import { type ColumnSample, isCandidate, otherMeaningOf } from './number-column.js';
 
 /** What identifies the counters of a source. */
 export type CounterKind = 'uid' | 'key';
@@ -58,6 +59,8 @@ const LABEL_NAMES = /^(?:title|label|nickname|display_name|desc|memo)$/;
 const EXPECTED_ROWS = 'expected_rows';
 /** How many names of a header an error lists. */
 const NAMES_SHOWN_MAX = 20;
+/** How many columns an error searches for candidates. */
+const COLUMNS_SEARCHED_MAX = 100;
 
 const DEFAULT_NAMES = { uid: 'name', seq: 'max_id' };
 
@@ -79,9 +82,58 @@ export function expectedRowsColumn(header: readonly string[]): number {
   return header.map(normalizeName).indexOf(EXPECTED_ROWS);
 }
 
-/** Finds the columns by name. Throws INVALID_ARGUMENT, prefixed with `where`, if the names are ambiguous. */
-export function columnsByName(header: readonly string[], where: string, kind: CounterKind): ImportColumns {
-  const names = header.map(normalizeName);
+/** The names of a table's columns, and its first row of data, which is empty if there is none. */
+interface TableHead {
+  readonly header: readonly string[];
+  readonly firstRow: readonly string[];
+  /** True if the names come from --columns. */
+  readonly isDeclared: boolean;
+}
+
+/**
+ * Finds the columns by name. Throws INVALID_ARGUMENT, prefixed with `where`, if the names are ambiguous or select a
+ * column that is not the counter's value.
+ */
+export function columnsByName(
+  { header, firstRow, isDeclared }: TableHead,
+  where: string,
+  kind: CounterKind,
+): ImportColumns {
+  const table = header.map((title, at) => ({ at, title, name: normalizeName(title), value: firstRow[at] ?? '' }));
+  const [uid, seq] = selectByName(table, kind);
+  const refusal = (problem: string): SeqError => invalid(`${where}: ${problem} ${adviceFor(table, uid, kind)}`);
+  if (uid === undefined || seq === undefined || uid === seq)
+    throw refusal(`which column is the ${kind}, and which the number? there are ${titlesOf(table)}:`);
+  const meaning = otherMeaningOf(seq, table);
+  if (meaning !== undefined)
+    throw refusal(`${show(seq.title)} looks like ${meaning}, not the counter's value (columns: ${titlesOf(table)}):`);
+
+  // The first row rules some rivals out: text is no number, and an id that starts at 1 only numbers the rows.
+  const others = isDeclared || firstRow.length === 0 ? [] : table.filter((other) => other !== uid && other !== seq);
+  if (others.some((other) => rivalsNumber(other, seq))) throw refusal('two columns may be the number:');
+  const names = { uid: sqlNameOf(uid.title) ?? DEFAULT_NAMES.uid, seq: sqlNameOf(seq.title) ?? DEFAULT_NAMES.seq };
+  // In MyCat's table the number is the start of the last reserved range, not its end.
+  const length = sqlNameOf(table.find(({ name }) => name.startsWith('increment'))?.title);
+  if (length !== undefined) {
+    const end = `${names.seq} + ${length}`;
+    throw invalid(
+      `${where}: numbers up to ${end} may be allocated: let the query print ${names.uid} AS ${kind}, ${end} AS seq, ` +
+        `or select ${show(seq.title)} with --columns if no number above it is in use`,
+    );
+  }
+  const rival = others.find((other) => rivalsName(other, uid, kind));
+  if (rival !== undefined) {
+    const choices = [uid, rival].map((each) => `${flagFor(table, { uid: each, seq }, kind)} for ${show(each.title)}`);
+    throw invalid(`${where}: two columns may be the ${kind}: give ${choices.join(', or ')}`);
+  }
+  return { uid: uid.at, seq: seq.at, names, step: undefined, ...sizeOf(header) };
+}
+
+function selectByName(
+  table: readonly ColumnSample[],
+  kind: CounterKind,
+): [uid: ColumnSample | undefined, seq: ColumnSample | undefined] {
+  const names = table.map(({ name }) => name);
   const isPair = names.filter((name) => name !== EXPECTED_ROWS).length === 2;
   const uid = bestOf(kind === 'uid' ? UID_NAMES : isPair ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
   const seq = bestOf(SEQ_NAMES, names);
@@ -92,72 +144,49 @@ export function columnsByName(header: readonly string[], where: string, kind: Co
     at === uid || at === seq || (OTHER_NAMES.test(name) && !doubtful.test(name)) ? [] : [at],
   );
   const remaining = others.length === 1 ? others.find((at) => !OTHER_NAMES.test(names[at] ?? '')) : undefined;
-  const found = { uid: uid ?? remaining, seq: seq ?? remaining };
-  if (found.uid === undefined || found.seq === undefined || found.uid === found.seq) {
-    const rule =
-      `name them ${kind} and seq, in the file or with AS in the query, ` +
-      `or name each column with --columns, such as ${kind},-,seq; if this line is a title, remove it`;
-    const shown = header.slice(0, NAMES_SHOWN_MAX).map(show).join(', ');
-    throw invalid(`${where}: which column is the ${kind}, and which the number? there are ${shown}: ${rule}`);
-  }
-  const sqlNames = {
-    uid: sqlNameOf(header[found.uid]) ?? DEFAULT_NAMES.uid,
-    seq: sqlNameOf(header[found.seq]) ?? DEFAULT_NAMES.seq,
-  };
-  // In MyCat's table the number is the start of the last reserved range, not its end.
-  const length = sqlNameOf(header[names.findIndex((name) => name.startsWith('increment'))]);
-  if (length !== undefined) {
-    const end = `${sqlNames.seq} + ${length}`;
-    throw invalid(
-      `${where}: numbers up to ${end} may be allocated: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`,
-    );
-  }
-  return { uid: found.uid, seq: found.seq, names: sqlNames, step: undefined, ...sizeOf(header) };
+  const counter = table[uid ?? remaining ?? -1];
+  return [counter !== undefined && isSetting(counter) ? undefined : counter, table[seq ?? remaining ?? -1]];
 }
 
-/**
- * Throws INVALID_ARGUMENT if another column could be the uid, key or number as well as the one that its name selected.
- * The first row of data rules some columns out: text is no number, and an id that starts at 1 only numbers the rows.
- */
-export function requireNoRival(
-  {
-    header,
-    firstRow,
-    columns,
-  }: { readonly header: readonly string[]; readonly firstRow: readonly string[]; readonly columns: ImportColumns },
-  where: string,
+/** Names the candidates for the number. It spells out --columns only if the uid or key is beyond doubt. */
+function adviceFor(table: readonly ColumnSample[], uid: ColumnSample | undefined, kind: CounterKind): string {
+  const others = table.slice(0, COLUMNS_SEARCHED_MAX).filter((column) => column !== uid);
+  const candidates = others.filter((column) => isCandidate(column, table));
+  const rule =
+    `name them ${kind} and seq, in the file, with AS in the query, or with --columns (- skips a column); ` +
+    'if this line is a title, remove it';
+  if (candidates.length === 0)
+    return others.some((column) => otherMeaningOf(column, table) === 'a block number')
+      ? 'let the query print (block number + 1) * block size AS seq; use --columns only for a column that holds ids'
+      : `select the ${kind} and the highest allocated number, and ${rule}`;
+  const caution = table.some(({ name }) => name === 'increment') ? '; add the increment if it reserves a range' : '';
+  if (uid === undefined || others.some((other) => !candidates.includes(other) && rivalsName(other, uid, kind)))
+    return `the number may be ${titlesOf(candidates)}${caution}; choose both columns, and ${rule}`;
+  const choices = candidates.map((seq) => `${flagFor(table, { uid, seq }, kind)} for ${show(seq.title)}`);
+  return `give ${choices.join(', or ')}, if no number above it is in use${caution}`;
+}
+
+function flagFor(
+  table: readonly ColumnSample[],
+  { uid, seq }: Record<'uid' | 'seq', ColumnSample>,
   kind: CounterKind,
-): void {
-  const names = header.map(normalizeName);
-  const sampleAt = (at: number): ColumnSample => ({ at, name: names[at] ?? '', value: firstRow[at] ?? '' });
-  for (const at of names.keys()) {
-    if (at === columns.uid || at === columns.seq) continue;
-    const other = sampleAt(at);
-    const role = rivalsName(other, sampleAt(columns.uid), kind)
-      ? 'uid'
-      : rivalsNumber(other, sampleAt(columns.seq))
-        ? 'seq'
-        : undefined;
-    if (role === undefined) continue;
-    const listWith = (chosen: number): string => {
-      const found = { ...columns, [role]: chosen };
-      return names.map((_name, each) => (each === found.uid ? kind : each === found.seq ? 'seq' : '-')).join(',');
-    };
-    const choices = [columns[role], at].map((chosen) => `--columns=${listWith(chosen)} for ${show(header[chosen])}`);
-    throw invalid(
-      `${where}: two columns may be the ${role === 'uid' ? kind : 'number'}: give ${choices.join(', or ')}`,
-    );
-  }
+): string {
+  return `--columns=${table.map((each) => (each === uid ? kind : each === seq ? 'seq' : '-')).join(',')}`;
 }
 
-/** A column's index, its normalised name, and its value in the first row of data. */
-interface ColumnSample {
-  readonly at: number;
-  readonly name: string;
-  readonly value: string;
+function titlesOf(columns: readonly ColumnSample[]): string {
+  return columns
+    .slice(0, NAMES_SHOWN_MAX)
+    .map(({ title }) => show(title))
+    .join(', ');
 }
 
-function rivalsName({ at, name, value }: ColumnSample, chosen: ColumnSample, kind: CounterKind): boolean {
+function isSetting(column: ColumnSample): boolean {
+  return otherMeaningOf(column, []) === 'a setting' && !ID_NAMES.test(column.name) && !isName(column.value);
+}
+
+function rivalsName(other: ColumnSample, chosen: ColumnSample, kind: CounterKind): boolean {
+  const { at, name, value } = other;
   if (chosen.name === kind || SEQUENCE_NAMES.test(chosen.name) || (kind === 'uid' && !/^\d+$/.test(value)))
     return false;
   // As text, a `customer` may be a name, whereas a `customer_id` identifies.
@@ -166,14 +195,16 @@ function rivalsName({ at, name, value }: ColumnSample, chosen: ColumnSample, kin
   if (OTHER_NAMES.test(name) || LABEL_NAMES.test(name) || isKnown(SEQ_NAMES, name)) return false;
   if (isKnown(KEY_NAMES, name) || ID_NAMES.test(name)) return true;
   // Digits to the right of a key are usually a setting of its counter.
-  return isWeak && (kind === 'uid' || isName(value) || at < chosen.at);
+  return isWeak && !isSetting(other) && (kind === 'uid' || isName(value) || at < chosen.at);
 }
 
-function rivalsNumber({ name, value }: ColumnSample, chosen: ColumnSample): boolean {
+function rivalsNumber(other: ColumnSample, chosen: ColumnSample): boolean {
+  const { name, value } = other;
   const mayBeNumber = isKnown(SEQ_NAMES, name) ? !isName(value) : /^\d+$/.test(value);
   if (!mayBeNumber || isKnown(KEY_NAMES, name) || name === EXPECTED_ROWS) return false;
   // A first column that starts at 1 may only number the rows, whatever its name.
   if (chosen.at === 0 && chosen.value === '1') return true;
+  if (chosen.at === 0 && /^seq.*id$/.test(chosen.name) && isCandidate(other, [])) return true;
   // `seq` beats a `value`, and `max_id` beats an unknown name, but a name of the next rank is too close to rule out.
   return !OTHER_NAMES.test(name) && rankOf(SEQ_NAMES, name) <= rankOf(SEQ_NAMES, chosen.name) + 1;
 }

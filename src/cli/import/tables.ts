@@ -2,6 +2,7 @@ import { pipeline } from 'node:stream';
 import { CsvError, parse } from 'csv-parse';
 import { invalid, SeqError, show } from '../../base/errors.js';
 import { LINE_CHARS_MAX } from '../../base/text-file.js';
+import { AlignedTable, beginsAlignedTable, EXPORT_ADVICE } from './aligned-table.js';
 import {
   type ImportColumns,
   columnsByName,
@@ -10,12 +11,12 @@ import {
   expectedRowsColumn,
   isHeader,
   isKnownHeader,
-  requireNoRival,
   SegmentRows,
 } from './columns.js';
 import { isName, type Pair, parseKeyPair, parsePair, quotedOrPlaceholder } from './counters.js';
 import { DamagedKeys } from './damaged-keys.js';
 import { decodeInput } from './input.js';
+import { isTypeLimit } from './number-column.js';
 
 /** How much text is searched for the separator and for a header below a title. */
 const LOOK_AHEAD_CHARS = 65_536;
@@ -29,6 +30,11 @@ const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt|合计|总计):?$/i;
 const CLIENT_LIMITS: ReadonlySet<number> = new Set([200, 500, 1_000, 2_000, 10_000]);
 /** Separators in order of preference. A tab is never part of a number or name, whereas a comma often is. */
 const SEPARATORS = ['\t', ';', '|', ','];
+/** An SQL dump begins with a comment or a statement, and has a banner or a statement about a table. */
+const DUMP_START =
+  /^\s*(?:--|\/\*|#|PGDMP|(?:SET|USE|PRAGMA|BEGIN|START|DROP|CREATE|LOCK|INSERT|REPLACE|COPY|SELECT)\b)/i;
+const DUMP_LINE =
+  /^(?:PGDMP|-- \w+(?:SQL|DB) .*dump|CREATE TABLE .*\(|(?:INSERT|REPLACE) INTO |COPY .* stdin|SELECT \S*setval\()/i;
 /** The backslash escapes of PostgreSQL's COPY and of mysql -B. */
 const ESCAPES: Readonly<Record<string, string>> = {
   '\\': '\\',
@@ -62,31 +68,32 @@ export interface TableInput {
 interface Row {
   /** The one-based line on which the row starts. */
   readonly line: number;
-  /** The trimmed fields. A blank line has one empty field. */
+  /** The trimmed fields, of which at least one is not empty. */
   readonly cells: readonly string[];
-  /** The fields before trimming, and the text of the whole row. Only tables with keys have the text. */
+  /** The fields before trimming, and the text of the whole row. Only CSV with keys has the text. */
   readonly fields: readonly string[];
   readonly raw: string;
   readonly separator: string;
+  readonly isAligned: boolean;
 }
 
 /**
- * Reads uids and numbers from a text table: CSV with any common separator, PostgreSQL's COPY, or mysql -B. A header row
- * identifies the columns; without one they are uid and number. Throws INVALID_ARGUMENT for every ambiguous row, because
- * skipping it would leave a counter too low.
+ * Reads uids and numbers from a text table: CSV with any common separator, PostgreSQL's COPY, or the output of psql or
+ * mysql. A header row identifies the columns; without one they are uid and number. Throws INVALID_ARGUMENT for every
+ * ambiguous row, because skipping it would leave a counter too low.
  */
 export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
   const { chunks, name, columns: declared, keys, onWarning = () => undefined } = input;
   const kind = keys === undefined ? 'uid' : 'key';
   let columns: ImportColumns | undefined;
   let header: Row | undefined;
-  let isFirstRow = true;
   const segments = new SegmentRows();
   const damaged = new DamagedKeys(input.hasVerbatimKeys === true ? onWarning : undefined);
   const count = new RowCount(name, onWarning);
-  for await (const row of rowsOf(decodeInput(chunks, name), { name, kind, onWarning })) {
+  const rows = rowsOf(decodeInput(chunks, name), { name, kind, onWarning });
+  const head = await headOf(rows);
+  for await (const row of prepend(head, rows)) {
     const { cells, line } = row;
-    if (cells.every((cell) => cell === '')) continue;
     if (repeatsHeader(cells, header?.cells)) {
       count.finish();
       continue;
@@ -94,22 +101,25 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
     const where = `${name}:${line}`;
     if (columns === undefined) {
       const names = declared ?? (isHeader(cells) ? cells : undefined);
+      const isDeclared = declared !== undefined;
+      const firstRow = isHeader(cells) ? (head[1]?.cells ?? []) : cells;
       columns =
         names === undefined
           ? columnsByPosition(cells, where, kind)
-          : columnsByName(names, declared === undefined ? where : '--columns', kind);
+          : columnsByName({ header: names, firstRow, isDeclared }, isDeclared ? '--columns' : where, kind);
       if (isHeader(cells) && !NO_HEADER.test(cells[columns.seq] ?? '')) header = row;
       count.column = expectedRowsColumn(header?.cells ?? declared ?? []);
       const titleOf = (at: number): string => header?.cells[at] ?? String(at + 1);
       input.onColumns?.({ counter: titleOf(columns.uid), seq: titleOf(columns.seq) });
       if (header !== undefined) continue;
     }
-    if (isFirstRow && header !== undefined && declared === undefined)
-      requireNoRival({ header: header.cells, firstRow: cells, columns }, `${name}:${header.line}`, kind);
-    isFirstRow = false;
     requireWidth(cells, columns, where);
     const [uid = '', seq = ''] = [cells[columns.uid], cells[columns.seq]];
     if (keys === undefined && isName(uid)) throw textKeyError(uid, columns, where);
+    if (declared === undefined && isTypeLimit(columns.names.seq, seq))
+      throw invalid(
+        `${where}: ${columns.names.seq} ${seq} is a limit: select the counter's value with AS or --columns`,
+      );
     const pair =
       keys === undefined
         ? parsePair({ uid, seq, line }, where)
@@ -122,6 +132,17 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
   segments.finish(kind);
   damaged.finish();
   count.finish();
+}
+
+/** Reads the first two rows, not counting a repeated header. */
+async function headOf(rows: AsyncGenerator<Row>): Promise<Row[]> {
+  const head: Row[] = [];
+  while (head.length < 2) {
+    const row = await rows.next();
+    if (row.done === true) break;
+    if (!isHeader(row.value.cells) || !repeatsHeader(row.value.cells, head[0]?.cells)) head.push(row.value);
+  }
+  return head;
 }
 
 /** Looks for missing rows, and for a row of totals, in one result. Concatenated files have one result per header. */
@@ -184,6 +205,8 @@ async function* rowsOf(
 ): AsyncGenerator<Row> {
   const buffered = await lookAhead(text);
   const lines = buffered.slice(0, LOOK_AHEAD_CHARS).split('\n');
+  if (DUMP_START.test(buffered) && lines.some((line) => DUMP_LINE.test(line)))
+    throw invalid(`${name} is an SQL dump: load it into a database, and ${EXPORT_ADVICE}`);
   // Excel declares the separator in a `sep=` line.
   const declared = /^"?sep=([^"])"?[,;\t]*$/i.exec(lines[0] ?? '')?.[1];
   const skippedCount = Math.max(declared === undefined ? 0 : 1, titleLength(lines));
@@ -196,20 +219,23 @@ async function* rowsOf(
     );
   // Keep leading tabs, because they are separators too.
   const first = lines.slice(skippedCount).find((line) => /\S/.test(line)) ?? '';
-  const separator = declared ?? separatorOf(first);
-  if (kind === 'key' && declared === undefined) requireOneSeparator(first, { separator, name });
+  const aligned = beginsAlignedTable(lines, skippedCount) ? new AlignedTable() : undefined;
+  const isAligned = aligned !== undefined;
+  const separator = isAligned ? '|' : (declared ?? separatorOf(first));
+  const hasQuotes = separator !== '\t' && !isAligned;
+  if (kind === 'key' && declared === undefined && !isAligned) requireOneSeparator(first, { separator, name });
   // Skipped lines become empty lines, so that the line numbers stay right.
   const all = prepend(
-    '\n'.repeat(Math.max(0, skippedCount - 1)) + buffered.slice(lines.slice(0, skippedCount).join('\n').length),
+    ['\n'.repeat(Math.max(0, skippedCount - 1)) + buffered.slice(lines.slice(0, skippedCount).join('\n').length)],
     text,
   );
   const parser = parse({
     delimiter: separator,
     record_delimiter: '\n',
     // Databases do not quote tab-separated fields, so a leading quote would swallow the following rows.
-    quote: separator === '\t' ? null : '"',
-    trim: separator !== '\t' && kind === 'uid',
-    raw: kind === 'key',
+    quote: hasQuotes ? '"' : null,
+    trim: hasQuotes && kind === 'uid',
+    raw: hasQuotes && kind === 'key',
     relax_column_count: true,
     max_record_size: LINE_CHARS_MAX,
   });
@@ -220,22 +246,20 @@ async function* rowsOf(
     for await (const parsed of parser as AsyncIterable<
       string[] | { readonly record: string[]; readonly raw: string }
     >) {
-      const { record: cells, raw } = Array.isArray(parsed) ? { record: parsed, raw: '' } : parsed;
-      yield {
-        line,
-        fields: cells,
-        raw,
-        separator,
-        cells: separator === '\t' ? cells.map(withoutQuotes) : cells.map((cell) => cell.trim()),
-      };
+      const { record, raw } = Array.isArray(parsed) ? { record: parsed, raw: '' } : parsed;
+      const fields = aligned?.fieldsOf(record.join(separator), `${name}:${line}`) ?? record;
+      const cells = separator === '\t' ? fields.map(withoutQuotes) : fields.map((field) => field.trim());
+      if (cells.some((cell) => cell !== '')) yield { line, fields, raw, separator, cells, isAligned };
       // Letting the parser report line numbers would take three times as long.
-      line += 1 + cells.reduce((count, cell) => count + (cell.includes('\n') ? cell.split('\n').length - 1 : 0), 0);
+      line += 1 + record.reduce((count, cell) => count + (cell.includes('\n') ? cell.split('\n').length - 1 : 0), 0);
     }
   } catch (error) {
     if (!(error instanceof CsvError)) throw error;
     // Buffered rows are dropped on an error, so `line` may lag. Use the parser's line number.
     throw new SeqError('INVALID_ARGUMENT', `${name}:${String(error['lines'])}: ${causeOf(error)}`, { cause: error });
   }
+  if (aligned?.hasEnded === false)
+    onWarning(`${name}: the table has no row count or bottom border, so it may be cut short`);
 }
 
 /** Reads at least LOOK_AHEAD_CHARS, or all of a shorter text. */
@@ -250,12 +274,13 @@ async function lookAhead(text: AsyncGenerator<string>): Promise<string> {
 }
 
 /**
- * Returns the number of lines above a header with known names, or 0 if there is none or one of them may be a counter.
+ * Returns the number of lines above an aligned table or a header with known names, or 0 if there is neither or one of
+ * the lines may be a counter.
  */
 function titleLength(lines: readonly string[]): number {
   for (const [at, line] of lines.slice(0, TITLE_LINES_MAX + 1).entries()) {
     const cells = line.split(separatorOf(line)).map(withoutQuotes);
-    if (isKnownHeader(cells)) return at;
+    if (beginsAlignedTable(lines, at) || (isKnownHeader(cells) && !/\bselect /i.test(cells[0] ?? ''))) return at;
     const filled = line
       .split(/[\t;|,]/)
       .map(withoutQuotes)
@@ -267,9 +292,9 @@ function titleLength(lines: readonly string[]): number {
   return 0;
 }
 
-async function* prepend(buffered: string, rest: AsyncGenerator<string>): AsyncGenerator<string> {
+async function* prepend<Item>(buffered: readonly Item[], rest: AsyncGenerator<Item>): AsyncGenerator<Item> {
   try {
-    yield buffered;
+    yield* buffered;
     yield* rest;
   } finally {
     await rest.return(undefined);
@@ -300,7 +325,7 @@ function requireOneSeparator(
  * the wrong one would leave the right one too low.
  */
 function keyIn(
-  { fields, raw, separator }: Row,
+  { fields, raw, separator, isAligned }: Row,
   {
     column,
     keys,
@@ -316,6 +341,8 @@ function keyIn(
   if (separator !== '\t' && raw.includes(`"${text.replaceAll('"', '""')}"`)) return text;
   if (text === 'NULL' || text === '\\N') report('is how databases print NULL');
   if (text !== text.trim()) report('begins or ends with white space');
+  if (isAligned && / {2}|\\(?:r|x[01][\dA-F])| \+$/.test(text))
+    report('may be how psql shows a tab or a control character');
   if (separator !== '\t' || text === '\\N') return text;
   // A spreadsheet quotes only the fields that contain a comma or a quote.
   if (keys === 'unknown' ? /\\|^".*"$/.test(text) : /^".*(?:,|"").*"$/.test(text))

@@ -9,6 +9,8 @@ const HEADERS = [
   'id,biz_type,begin_id,max_id,step',
   'biz_tag,max_id,step',
   'key,seq',
+  'name,next_hi',
+  'name,last_value,max_value',
   'a,b',
   'sep=;',
   '',
@@ -23,22 +25,27 @@ const UIDS = [
   '" a"',
   'a\\tb',
   'a|1',
+  'a | 订单',
   '\\N',
   '',
 ];
 const SEQS = ['1', '5000.0', '1,234,567', '1.2E+03', '9223372036854775807', '9223372036854775808', '-1', ''];
 const SIGNS = [',', ';', '\t', '|', '"', '\r', '\n', '\r\n', '\0', '\u001b[31m', '\ufeff', 'PK\u0003\u0004'];
+const CLIENT_WORDS = [' | ', '---+---', '+---+---+', '(1 row)', '2 rows in set', 'INSERT INTO '];
 
 /** A table of uids and numbers, as text. */
 export const importTables: Target = {
   name: 'import-tables',
   about: 'tables that seqctl import reads (cli/import/tables.ts, import-rows.ts, import-columns.ts, import-tables.ts)',
-  shape: { parts: 'one', payload: 'text', words: [...HEADERS, ...UIDS, ...SEQS, ...SIGNS] },
+  shape: { parts: 'one', payload: 'text', words: [...HEADERS, ...UIDS, ...SEQS, ...SIGNS, ...CLIENT_WORDS] },
   generate(random) {
     const header = random.pick(HEADERS);
     const width = Math.max(2, header.split(',').length);
     const rows = Array.from({ length: 1 + random.below(5) }, () => rowOf(random, width));
-    return Buffer.from([...(header === '' ? [] : [header]), ...rows].join(random.pick(['\n', '\r\n', '\r'])));
+    const lines = [...(header === '' ? [] : [header]), ...rows];
+    return Buffer.from(
+      (random.chance(0.3) ? align(lines, random.chance(0.5)) : lines).join(random.pick(['\n', '\r\n', '\r'])),
+    );
   },
   feed: (input) => feed(input, undefined),
 };
@@ -80,6 +87,15 @@ async function outcomeOf(input: Uint8Array, pieceBytes: number, keys: KeyOrigin 
 
 async function* cut(bytes: Uint8Array, pieceBytes: number): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += pieceBytes) yield bytes.subarray(at, at + pieceBytes);
+}
+
+/** Prints comma-separated lines as mysql does, in a box, or as psql does. */
+function align(lines: readonly string[], isBoxed: boolean): string[] {
+  const table = lines.map((line) => line.split(',').map((cell) => ` ${cell.padEnd(20)} `));
+  const border = table[0]!.map((cell) => '-'.repeat(cell.length)).join('+');
+  const [header = '', ...rows] = table.map((cells) => (isBoxed ? `|${cells.join('|')}|` : cells.join('|')));
+  if (!isBoxed) return [header, border, ...rows, `(${rows.length} rows)`];
+  return [`+${border}+`, header, `+${border}+`, ...rows, `+${border}+`];
 }
 
 function rowOf(random: SeededRandom, width: number): string {

@@ -2,7 +2,8 @@ import { Readable } from 'node:stream';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { SourceCounters } from '../../../../src/cli/import/counters.js';
-import { type KeyOrigin, pairsOf, type TableInput } from '../../../../src/cli/import/tables.js';
+import { type KeyOrigin, pairsOf } from '../../../../src/cli/import/tables.js';
+import { read } from './fixture.js';
 
 /** A table, and its keys or a part of the error. */
 const TABLES: readonly (readonly [text: string | Buffer, expected: readonly string[] | string, origin?: KeyOrigin])[] =
@@ -157,15 +158,3 @@ describe('a table of keys', () => {
     expect([...counters]).to.deep.equal(keys.map((key) => ({ key, seq: 3n, row: 3 })));
   });
 });
-
-async function read(text: string, options: Partial<TableInput> = {}) {
-  const [keys, warnings]: [(string | undefined)[], string[]] = [[], []];
-  const input = { chunks: Readable.from([text]), name: 'list', keys: 'unknown', ...options } as const;
-  try {
-    for await (const { key } of pairsOf({ ...input, onWarning: (warning) => warnings.push(warning) })) keys.push(key);
-    return { keys, warnings, error: undefined };
-  } catch (error) {
-    if (!SeqError.is(error, 'INVALID_ARGUMENT')) throw error;
-    return { keys, warnings, error: error.message };
-  }
-}

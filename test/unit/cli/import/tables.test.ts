@@ -66,7 +66,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['an id and its owner', 'id,owner_id,seq\n42,7,5000\n', { refused: 'two columns may be the uid' }],
   ['a known and an unknown id', 'order_id,user_id,seq\n42,7,5000\n', { refused: 'two columns may be the uid' }],
   ['seq and a maximum', 'uid,seq,max_seq\n42,17,5000\n', { refused: 'two columns may be the number' }],
-  ['a value and its limit', 'uid,value,max_value\n42,5000,999999\n', { refused: 'two columns may be the number' }],
+  ['a value and its limit', 'uid,value,max_value\n42,5000,999999\n', { refused: "'max_value' looks like a limit" }],
   [
     'a value and an unknown column of numbers',
     'uid,value,reserved\n42,17,5000\n',
@@ -173,7 +173,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     'uid,seq,note\n42,5000,"a\n43,7000,b\n',
     { refused: 'the quotes of this row do not match' },
   ],
-  ["psql's aligned format", ' uid | seq  \n-----+------\n  42 | 5000\n', { refused: 'list:2: a uid must be' }],
+  ["psql's aligned format", ' uid | seq  \n-----+------\n  42 | 5000\n', '42:5000'],
 
   ['thousands separators', '42\t1,234,567\n43\t2.345.678\n44\t3 456\n', '42:1234567 43:2345678 44:3456'],
   ['an ambiguous 1.234', 'uid;seq\n42;1.234\n', { refused: "got '1.234': are these thousands, or a fraction?" }],
