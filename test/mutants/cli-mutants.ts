@@ -74,9 +74,30 @@ export const CLI_MUTANTS: readonly Mutant[] = [
   mutant('cli-import-guesses-column', {
     rule: 'an import never chooses between two candidate columns',
     file: 'cli/import/columns.ts',
-    from: 'if (role === undefined)',
-    to: 'if (true)',
+    from: 'if (rival !== undefined)',
+    to: 'if (false)',
     test: ['cli/import/tables.test.ts', 'an id and its owner'],
+  }),
+  mutant('cli-import-takes-block-number', {
+    rule: "an import takes only the counter's value",
+    file: 'cli/import/columns.ts',
+    from: 'if (meaning !== undefined)',
+    to: 'if (false)',
+    test: ['cli/import/number-column.test.ts', 'rejects'],
+  }),
+  mutant('cli-import-ignores-footer', {
+    rule: 'an aligned table has as many rows as its footer states',
+    file: 'cli/import/aligned-table.ts',
+    from: '!== this.#rowCount',
+    to: '< 0',
+    test: ['cli/import/aligned-table.test.ts', 'a missing row'],
+  }),
+  mutant('cli-serve-ignores-require-data', {
+    rule: 'serve creates no cluster with --require-data',
+    file: 'cli/serve-config.ts',
+    from: 'isNew && flags.requireData',
+    to: 'false',
+    test: ['cli/serve-config.test.ts', 'creates nothing'],
   }),
   mutant('cli-import-takes-damaged-key', {
     rule: 'a key that looks damaged needs --verbatim-keys',
