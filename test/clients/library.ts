@@ -12,6 +12,7 @@ type Word = string | number | bigint;
 /**
  * One of the libraries in `clients`, in a process of its own language. Each line of its input and output begins with
  * the id of a call, and calls run concurrently. A name of digits is a uid. `SEQSVR_NODES` replaces the URL's address.
+ * `SEQSVR_CLUSTER` sets the option `cluster`.
  *
  * - `next NAME`, `write NAME...` and `follow|followEarly NAME CURSOR` begin a call. `hangUp` makes its caller leave.
  * - A callback prints `store SEQ...` or `read AFTER UPTO SHOWUPTO`, and waits for `reply ok|rollBack|fail`.
@@ -37,9 +38,10 @@ export class Library extends Program {
   async commit(name: Word, limitMs = PROMPT_MS): Promise<bigint> {
     const write = this.begin('write', name);
     for (;;) {
-      const [event, seq = ''] = (await write.take(limitMs)).split(' ');
+      const line = await write.take(limitMs);
+      const [event, seq = ''] = line.split(' ');
       if (event === 'ok') return BigInt(seq);
-      expect(event, seq).to.equal('store');
+      expect(event, line).to.equal('store');
       write.reply('ok');
     }
   }

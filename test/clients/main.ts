@@ -28,6 +28,8 @@ async function main(args: readonly string[]): Promise<number> {
   const mocha = new Mocha({ reporter, failZero: true });
   if (values.short) mocha.fgrep(LONG).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
+  // identity.suite.ts starts its cases ahead of their tests, so it must know which are selected.
+  process.env['SEQSVR_CLIENTS_ONLY'] = values.only ?? '';
   const folder = join(projectRoot, 'dist/test/clients');
   for (const name of readdirSync(folder).sort()) if (name.endsWith('.suite.js')) mocha.addFile(join(folder, name));
   await mocha.loadFilesAsync();
