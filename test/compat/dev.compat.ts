@@ -11,6 +11,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const UIDS = [0n, 42n, 4_294_967_295n];
 const CALLS = 20;
@@ -50,7 +51,10 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
       }
     }
     const first = numbers[0]!;
-    expect(numbers).to.deep.equal(numbers.map((_, call) => first.map((seq) => seq + BigInt(call))));
+    expectSeq(
+      numbers.flat(),
+      numbers.flatMap((_, call) => first.map((seq) => seq + BigInt(call))),
+    );
     figure(this, `${first.length} counters over ${numbers.length / CALLS} starts, 0 jumps`);
   });
 

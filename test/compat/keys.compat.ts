@@ -11,7 +11,8 @@ import { figure } from '../harness/figure.js';
 import { clientOf, describeEachRelease, hasKeys, type Release, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
 import { CallLoad, EVERY_CLIENT } from '../harness/load/call-load.js';
-import { markViolations } from '../harness/violation.js';
+import { markViolations, violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const GEOMETRY = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const UIDS = Array.from({ length: 12 }, (_, section) => BigInt(section * 100));
@@ -71,7 +72,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       read.push(...stored.filter((seq) => seq > after && seq <= upTo));
       if (upTo >= 2n) break;
     }
-    expect(read).to.have.members(await writes);
+    expect(read, violation('the follower missed a record')).to.have.members(await writes);
     expect(stored).to.deep.equal([2n, 1n]);
   });
 
@@ -152,6 +153,9 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   /** Two of these few keys share a slot in about one run of 500,000. */
   async function countKeys(): Promise<void> {
     roundCount += 1n;
-    expect(await Promise.all(KEYS.map((key) => client.key(key).next()))).to.deep.equal(KEYS.map(() => roundCount));
+    expectSeq(
+      await Promise.all(KEYS.map((key) => client.key(key).next())),
+      KEYS.map(() => roundCount),
+    );
   }
 }

@@ -15,7 +15,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import { describeEachRelease, hasOwnCeilings, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
-import { markViolations } from '../harness/violation.js';
+import { markViolations, violation } from '../harness/violation.js';
 import { LARGE_SEQ } from './own-ceilings.js';
 import { operate } from './usage.js';
 
@@ -170,11 +170,15 @@ describeEachRelease('a group of stores of both versions', function (release) {
         ? lines
         : undefined;
     });
+    expect(
+      hashes.map(({ verdict }) => verdict),
+      violation('the replicas differ'),
+    ).not.to.include('differs');
     expect(hashes.map(({ name, verdict }) => `${name} ${verdict}`)).to.deep.equal(
       cluster.storeNames.map((name) => `${name} same`),
     );
     for (const name of cluster.storeNames) {
-      expect(cluster.logHas(name, 'stateDiffers'), `${name} told of another state`).to.equal(false);
+      expect(cluster.logHas(name, 'stateDiffers'), violation(`${name} reported another state`)).to.equal(false);
       expect((await cluster.storeStatus(name)).quarantine, name).to.equal(undefined);
     }
     return `same state at entry ${hashes[0]?.appliedIndex}`;

@@ -23,6 +23,7 @@ import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy }
 import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, EVERY_CLIENT, keysAsUids } from '../harness/load/call-load.js';
 import { markViolations } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 import { LARGE_SEQ } from './own-ceilings.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
@@ -119,7 +120,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       await replaceStores(older);
       await seqctl(older, 'cluster', 'version');
     });
-    if (hasKeys(release)) expect(await withLargeKey((key) => key.next())).to.equal(LARGE_SEQ + 1n);
+    if (hasKeys(release)) expectSeq(await withLargeKey((key) => key.next()), LARGE_SEQ + 1n);
   });
 
   if (isOfLowerLevel(release)) {

@@ -6,6 +6,7 @@ import { clusterIn, portOf } from './configs.js';
 import { Machines, missingForMachines } from './machines.js';
 import { eventually } from '../harness/until.js';
 import { skip } from '../harness/skip.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const FOLDER = 'deploy/compose/config';
 
@@ -34,7 +35,7 @@ describe('the Compose config files, run in six network namespaces', function () 
     const answer = await fetch(`http://${machines.addressOf('alloc-1')}:${portOf(httpListen!)}/v1/uids/42:next`, {
       method: 'POST',
     });
-    expect(await answer.json()).to.include({ seq: '2' });
+    expectSeq(JSON.parse(await answer.text()).seq, '2');
   });
 
   it('let hand-over.mjs transfer leadership away from the leader', () => {
@@ -68,7 +69,7 @@ for (const folder of ['deploy/compose/single', 'deploy/compose/small']) {
       for (const [at, [name, { ports }]] of Object.entries(services).entries()) {
         const url = `http://${machines.addressOf(name)}:7080/v1/uids/42`;
         await untilReady(url);
-        expect(await (await fetch(`${url}:next`, { method: 'POST' })).json()).to.include({ seq: String(at + 1) });
+        expectSeq(JSON.parse(await (await fetch(`${url}:next`, { method: 'POST' })).text()).seq, String(at + 1));
         for (const port of ports) {
           const socket = connect(Number(portOf(port)), machines.addressOf(name));
           await once(socket, 'connect');

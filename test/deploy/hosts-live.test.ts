@@ -8,6 +8,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
 import { eventually } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
 import type { SiteReport } from './load-main.js';
 import { commandsOf, quotedCommandsOf, RELEASE } from './manual.js';
@@ -161,14 +162,14 @@ describe('a node that another user started by hand', function () {
     expect(machine(1).run('ss -Hltn sport 7071'), 'install.sh waits for the store').to.include(':7071');
     for (const command of commandsOf(ADD)) for (const number of [2, 3]) run(forMachine(number, command));
     await expectCluster([1, 2, 3]);
-    expect(run('seqctl seq next 42')).to.equal('2');
+    expectSeq(run('seqctl seq next 42'), '2');
   });
 
   it('removes the active machine, and keeps its counters', async () => {
     expect(await expectCluster([1, 2, 3])).to.equal(1);
     run(scriptOf('### Remove a machine'));
     await eventually('the cluster is healthy', () => run('seqctl cluster status'));
-    expect(run('seqctl seq next 42')).to.equal('3');
+    expectSeq(run('seqctl seq next 42'), '3');
   });
 });
 

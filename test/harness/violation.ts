@@ -4,8 +4,9 @@ import { showViolations, type Violation } from '../../src/verify/history.js';
 export const VIOLATION_MARKER = 'GUARANTEE VIOLATED';
 
 /**
- * Marks the report of a repeated number, a broken order or a missed record. If a job prints it, no rerun of the same
- * code can make that job pass. Use it as the message of an assertion, or in a line that only a failure prints.
+ * Marks the report of a repeated number, a broken order, a missed record or a lost write. If a job prints it, its stage
+ * fails until a commit is named as the fix. Use it as the message of an assertion, or in a line that only a failure
+ * prints.
  */
 export function violation(text: string): string {
   return `${VIOLATION_MARKER}: ${text}`;
@@ -20,4 +21,20 @@ export function markViolations(violations: readonly Violation[]): string {
 export function checkNoneMissed(missedCount: number): boolean {
   if (missedCount > 0) console.log(violation(`readers missed ${missedCount} records`));
   return missedCount === 0;
+}
+
+/** Prints a violation for the first counter whose later number is not above its earlier one. */
+export function reportRepeat({ earlier, later }: Record<'earlier' | 'later', BigInt64Array>): void {
+  const at = later.findIndex((seq, index) => seq <= (earlier[index] ?? 0n));
+  if (at >= 0) console.log(violation(`a counter got ${later[at]} after ${earlier[at]}`));
+}
+
+/** Runs a check on a planted fault. Unlike `expect().to.throw`, it cannot leak the marker into a job's log. */
+export function outcomeOfCheck(check: () => void): 'passed' | 'failed' | 'violated' {
+  try {
+    check();
+    return 'passed';
+  } catch (error) {
+    return String(error).includes(VIOLATION_MARKER) ? 'violated' : 'failed';
+  }
 }

@@ -6,7 +6,8 @@ import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { pause } from '../harness/until.js';
-import { markViolations } from '../harness/violation.js';
+import { markViolations, violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
@@ -208,9 +209,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     expect(existsSync(second.path('restored'))).to.equal(false);
 
     const { bump } = await bringUp(second, [...restore, '--bump', 'auto', '--confirm', second.clusterId]);
-    expect(BigInt(String(maxSeq)) + BigInt(String(bump)) > highest, 'above everything that was handed out').to.equal(
-      true,
-    );
+    expect(BigInt(String(maxSeq)) + BigInt(String(bump)) > highest, violation('the bump is too small')).to.equal(true);
     await load(second, 3);
     await ok(second, 'snapshot', 'save', second.path('b.snap'), '--endpoints', second.storeEndpoints);
     await second.killAll();
@@ -255,8 +254,10 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     const { bump } = await bringUp(second, ['snapshot', 'restore', snapshot, ...where, '--bump', 'auto']);
     expect(bump).to.equal('10000000');
     await using client = await SeqClient.connect({ endpoints: second.endpoints });
-    expect(await client.next(7)).to.equal(10_010_001n);
-    expect(Number(await client.next(101))).to.be.within(5_010_000_000, 10_011_000_000);
+    expectSeq(await client.next(7), 10_010_001n);
+    expect(Number(await client.next(101)))
+      .to.be.at.least(5_010_000_000, violation('a counter went back'))
+      .and.at.most(10_011_000_000, 'the bump is too large');
   });
 
   async function prepared(): Promise<TestCluster> {

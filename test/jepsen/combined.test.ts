@@ -10,6 +10,7 @@ import { RespClient } from '../harness/interfaces/resp.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { eventually, pause } from '../harness/until.js';
 import { markViolations, violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 /** Spread over the whole range, so that every AllocSvr owns some. */
 const BUSY_UIDS = Array.from({ length: 6 }, (_, at) => BigInt(at) * 800_000_000n);
@@ -46,7 +47,10 @@ describe('three processes that each run a store and an AllocSvr', function () {
     const before = await takeQuiet();
     await Promise.all(BUSY_UIDS.map((uid) => client.nextRange(uid, 50)));
     await act();
-    expect(await takeQuiet()).to.deep.equal(before.map((seq) => seq + 1n));
+    expectSeq(
+      await takeQuiet(),
+      before.map((seq) => seq + 1n),
+    );
   }
 
   async function expectNoFailedCallDuring(act: () => Promise<void>): Promise<void> {

@@ -190,9 +190,10 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     for (const uid of uids) {
       const seq = await workload.next(uid, 15_000);
       expect(seq, `uid ${uid}`).to.be.a('bigint');
-      expect((seq as bigint) > (before.get(uid) ?? 0n), `uid ${uid}: ${String(seq)} after ${before.get(uid)}`).to.equal(
-        true,
-      );
+      expect(
+        (seq as bigint) > (before.get(uid) ?? 0n),
+        violation(`uid ${uid}: ${String(seq)} after ${before.get(uid)}`),
+      ).to.equal(true);
     }
   }
 
@@ -205,7 +206,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
       const isLevel = new Set(statuses.map(({ appliedIndex }) => appliedIndex)).size === 1;
       return isLevel ? statuses.map(({ stateHash }) => stateHash) : undefined;
     });
-    expect(new Set(hashes).size, hashes.join(' ')).to.equal(1);
+    expect(new Set(hashes).size, violation(`the replicas differ: ${hashes.join(' ')}`)).to.equal(1);
   }
 
   async function seqctl(...args: string[]): Promise<Record<string, unknown>> {

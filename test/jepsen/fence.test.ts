@@ -12,6 +12,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { startMariaDb } from '../harness/processes/mariadb.js';
 import { until } from '../harness/until.js';
 import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
 
 const BLOCK_LIMIT_MS = 10_000;
 const END_OF_ANSWER = 'end of answer';
@@ -156,12 +157,12 @@ for (const database of DATABASES) {
       for (const isolation of ['READ COMMITTED', 'REPEATABLE READ']) {
         it(`makes the reader wait for a writer that holds the lock, with ${name} under ${isolation}`, async () => {
           await isolate(isolation);
-          expect(await readerInBetween(form)).to.equal('read');
+          expect(await readerInBetween(form), violation('a reader missed a record')).to.equal('read');
         });
 
         it(`rejects a writer that the reader has overtaken, with ${name} under ${isolation}`, async () => {
           await isolate(isolation);
-          expect(await readerFirst(form)).to.equal('refused');
+          expect(await readerFirst(form), violation('a record was stored behind a reader')).to.equal('refused');
         });
 
         it(`rejects a writer that locks during an uncommitted raise, with ${name} under ${isolation}`, async () => {
@@ -233,9 +234,10 @@ for (const database of DATABASES) {
     });
 
     it('never lowers the mark for a reader that is behind', async () => {
-      expect(await readerFirst({ ...right, raise: right.raise + right.raise.replaceAll(':up_to', '5') })).to.equal(
-        'refused',
-      );
+      expect(
+        await readerFirst({ ...right, raise: right.raise + right.raise.replaceAll(':up_to', '5') }),
+        violation('the mark went back'),
+      ).to.equal('refused');
     });
 
     it('lets writers hold the lock concurrently, and stores a retried record once', async () => {

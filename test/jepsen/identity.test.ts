@@ -3,6 +3,8 @@ import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const LIMIT_MS = 30_000;
 
@@ -59,13 +61,13 @@ describe('a real cluster whose stores lose their directories', function () {
         /bootstrapped again.*snapshot restore.*start-over/.test(readFileSync(cluster.logOf('alloc-1'), 'utf8')) ||
         undefined,
     );
-    expect(await nextOfNewClient(1_000)).to.be.instanceOf(Error);
+    expect(await nextOfNewClient(1_000), violation('the empty cluster gave a number')).to.be.instanceOf(Error);
     await restartStores((dataDir) => {
       rmSync(dataDir, { recursive: true });
       renameSync(`${dataDir}-unmounted`, dataDir);
     });
     await started;
-    expect(await running.key('order').next()).to.equal(5_001n);
+    expectSeq(await running.key('order').next(), 5_001n);
   });
 
   it('is degraded while its directories are deleted, and can still save a snapshot', async () => {
@@ -87,6 +89,7 @@ describe('a real cluster whose stores lose their directories', function () {
     await cluster.start('alloc-1');
     expect(await nextOfNewClient(LIMIT_MS)).to.equal(1n);
     const error = await running.next(9).catch((thrown: unknown) => thrown);
+    expect(error, violation('a running client accepted another history')).not.to.be.a('bigint');
     expect(error).to.have.property('message').that.includes('bootstrapped again');
   });
 });

@@ -21,6 +21,7 @@ import { startRedisCluster } from '../harness/processes/redis-cluster.js';
 import { pause } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { skip } from '../harness/skip.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 /** A million take minutes: asked for by name. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
@@ -76,12 +77,12 @@ describe('seqctl import into a real cluster', function () {
       behindCount: 0,
       leastAhead: '0',
     });
-    expect(await client.next(1n)).to.equal(71n);
-    expect(await client.next(2n)).to.equal(5_000_000_000_001n);
+    expectSeq(await client.next(1n), 71n);
+    expectSeq(await client.next(2n), 5_000_000_000_001n);
     const again = await seqctl('--from', 'csv', '--file', file, '--yes');
     expect([again.code, again.stdout.includes('NO OVERLAP')], 'it takes nothing back').to.deep.equal([0, true]);
     expect(again.stderr, 'no rate tells of this lift').to.contain('seqctl snapshot save');
-    expect(await client.next(1n)).to.equal(72n);
+    expectSeq(await client.next(1n), 72n);
     const wrong = await seqctl('--from', 'csv', '--file', file, '--yes', '--margin', '9223372036854775807');
     expect([wrong.code, wrong.stderr.includes('OUT_OF_RANGE')], wrong.stderr).to.deep.equal([1, true]);
   });
@@ -166,7 +167,10 @@ describe('seqctl import into a real cluster', function () {
       const final = await run(1);
       expect(final.code, final.stderr).to.equal(0);
       const [order, other, hits] = await Promise.all(after.pipeline(['INCR id:order', 'INCR id:42', 'INCR hits']));
-      expect([order, (other as bigint) > 70n, hits === 10n]).to.deep.equal([last + 1n, true, false]);
+      expectSeq(order, last + 1n);
+      expect(other).to.be.a('bigint');
+      expect((other as bigint) > 70n, violation('an imported counter went back')).to.equal(true);
+      expect(hits).not.to.equal(10n);
     } finally {
       for (const { socket } of [before, after]) socket.destroy();
       await redis.stop();
@@ -201,8 +205,7 @@ describe('seqctl import into a real cluster', function () {
       const imported = await runAfter('SEQSVR_REDIS_PASSWORD=geheim ', [...args, '--yes', '-o', 'json']);
       expect(imported.code, imported.stderr).to.equal(0);
       expect(JSON.parse(imported.stdout)).to.deep.include({ uidCount: CLUSTER_KEYS, ignoredCount: 0, behindCount: 0 });
-      for (let uid = 0; uid < CLUSTER_KEYS; uid += 97)
-        expect(await client.next(uid)).to.equal(BigInt(100_000_001 + uid));
+      for (let uid = 0; uid < CLUSTER_KEYS; uid += 97) expectSeq(await client.next(uid), BigInt(100_000_001 + uid));
 
       await redis.kill(2);
       const partly = await runAfter('SEQSVR_REDIS_PASSWORD=geheim ', [...args, '--shadow']);
@@ -273,7 +276,7 @@ describe('seqctl import into a real cluster', function () {
       const at = { program: psql, home, host: `-h 127.0.0.1 -p ${server.port} -U ${server.user} -d postgres` };
       await importAsInManual('SEGMENTS', at);
       await expectAbove(5_000n, 'pg-', TAGS);
-      expect(await client.next(7_000)).to.equal(500_000_001n);
+      expectSeq(await client.next(7_000), 500_000_001n);
       await importAsInManual('PG_ROOMS', at);
       await expectAbove(500_000_000n, 'pg-', SPELLINGS);
     } finally {
@@ -296,10 +299,8 @@ describe('seqctl import into a real cluster', function () {
           `INSERT INTO shop.tiny_id_info VALUES (1, '4999', 1, 20000001, 100000, 1, 0, NOW(), NOW(), 200)`,
       );
       const all = await ok('--from', 'mysql', '--yes', '--command', query('SELECT * FROM tiny_id_info'));
-      expect([all['uidCount'], await client.next(4_999)], 'TinyID, with all its columns').to.deep.equal([
-        1,
-        20_000_002n,
-      ]);
+      expect(all['uidCount'], 'TinyID, with all its columns').to.equal(1);
+      expectSeq(await client.next(4_999), 20_000_002n);
 
       await server.run(`INSERT INTO shop.leaf_alloc VALUES ('refund', 5, 1000)`);
       const words = query(
@@ -396,7 +397,7 @@ describe('seqctl import into a real cluster', function () {
     const imported = await ok('--from', from, '--command', command, '--yes');
     expect(imported).to.deep.include({ uidCount: SEGMENTS, behindCount: 0, leastAhead: '0' });
     const last = SEGMENTS - 1;
-    expect(await client.next(last)).to.equal(BigInt(base + last * 1_000 + 1));
+    expectSeq(await client.next(last), BigInt(base + last * 1_000 + 1));
   }
 
   /** The paths of all of them; where one is absent the test is skipped, and says so. */

@@ -7,6 +7,7 @@ import { startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
 import { skip } from '../harness/skip.js';
+import { outcomeOfCheck, violation } from '../harness/violation.js';
 
 const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
 
@@ -26,8 +27,13 @@ describe('examples/inbox-sync on a real cluster', function () {
   after(() => cluster?.dispose());
 
   it('reports missed messages and exits with 1 with --plain', async () => {
-    const { code, stdout, stderr } = await run('--plain', '--uid', '1');
+    const ran = await run('--plain', '--uid', '1');
+    const { code, stdout, stderr } = ran;
     expect([code, /WRONG: .* misses number/.test(stdout)], stdout + stderr).to.deep.equal([1, true]);
+    expect(
+      outcomeOfCheck(() => expectDelivered(ran)),
+      'the check of the other tests',
+    ).to.equal('violated');
   });
 
   it('delivers every message from PostgreSQL through kill -9 of a server', async function () {
@@ -53,6 +59,7 @@ describe('examples/inbox-sync on a real cluster', function () {
 });
 
 function expectDelivered({ code, stdout, stderr }: Ran): void {
+  expect(stdout, violation(stdout)).not.to.match(/WRONG: .* (?:misses number|shows another order)/);
   expect([code, stderr], stdout).to.deep.equal([0, '']);
   expect(stdout).to.include('another message has the id');
   expect(stdout).to.include("unread: 290 on the phone, 290 on the tablet\na friend's laptop (push): 100 messages\n");

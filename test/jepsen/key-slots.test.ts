@@ -5,6 +5,8 @@ import { Seqctl } from '../harness/releases/seqctl.js';
 import { projectRoot } from '../harness/project-root.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { until } from '../harness/until.js';
+import { expectSeq } from '../harness/expect-seq.js';
+import { violation } from '../harness/violation.js';
 
 const KEY = 'inbox/ada';
 const LIMIT_MS = 20_000;
@@ -48,14 +50,16 @@ describe('key slots of two real sets, through seqctl', function () {
     );
     await home.startAll();
     expect(await ok('keys show')).to.include({ state: 'disabled' });
-    expect(await nextAt(home).catch(messageOf)).to.include('seqctl keys enable');
+    const outcome = await nextAt(home).catch(messageOf);
+    expect(outcome, violation('a key was served without a bump')).not.to.be.a('bigint');
+    expect(outcome).to.include('seqctl keys enable');
     expect(await refusal('keys enable --yes')).to.include('--bump N');
     expect(await ok('keys enable --slots 128 --bump 500 --yes')).to.include({
       state: 'enabled',
       slotCount: 128,
       sectionCount: 8,
     });
-    expect(await nextAt(home)).to.equal(501n);
+    expectSeq(await nextAt(home), 501n);
     expect(await refusal('keys enable --slots 256 --yes')).to.include('never change');
   });
 
@@ -71,7 +75,7 @@ describe('key slots of two real sets, through seqctl', function () {
     });
     expect(await ok('section rebalance --yes')).to.include({ state: 'done' });
     expect((await ok('keys show'))['owners']).to.deep.equal(home.allocNames.map((alloc) => ({ alloc, sections: 4 })));
-    expect(await nextAt(home)).to.equal(502n);
+    expectSeq(await nextAt(home), 502n);
     for (const line of ['route show', 'section list', 'section show 27', 'cluster info'])
       expect(JSON.stringify(await ok(line))).not.to.include('secret');
   });
@@ -99,6 +103,6 @@ describe('key slots of two real sets, through seqctl', function () {
       LIMIT_MS,
       async () => (await west.allocStatus('alloc-1')).routingVersion?.value === routingVersion?.value || undefined,
     );
-    expect([await nextAt(west), await nextAt(home)]).to.deep.equal([503n, 504n]);
+    expectSeq([await nextAt(west), await nextAt(home)], [503n, 504n]);
   });
 });

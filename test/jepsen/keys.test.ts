@@ -3,6 +3,7 @@ import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
+import { violation } from '../harness/violation.js';
 
 const KEY_COUNT = 100_000;
 const BATCH_SIZE = 500;
@@ -127,7 +128,7 @@ for (const { name, config, onesRange } of ROWS) {
     function record(key: string, seq: bigint | Error): void {
       if (typeof seq !== 'bigint') throw seq;
       if (seq <= (lastSeqs.get(key) ?? 0n))
-        expect.fail(`key ${JSON.stringify(key)} got ${seq} after ${lastSeqs.get(key)}`);
+        expect.fail(violation(`key ${JSON.stringify(key)} got ${seq} after ${lastSeqs.get(key)}`));
       lastSeqs.set(key, seq);
     }
 

@@ -6,6 +6,7 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { freePorts } from '../harness/ports.js';
 import { StoreLoad } from './store-load.js';
 import { pause, until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 
 const SECTIONS = 3_000;
 /** So small that a member that was away for a moment needs a snapshot. */
@@ -202,7 +203,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await load.stop();
     await untilAgreed();
     console.log(`      ${load.count} raises acknowledged, ${load.failures.length} failed`);
-    expect(await load.lost()).to.deep.equal([]);
+    expect(await load.lost(), violation('an acknowledged write was lost')).to.deep.equal([]);
     expect(load.failures).to.deep.equal([]);
   });
 
@@ -274,7 +275,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
       const indexes = new Set(statuses.map(({ appliedIndex }) => appliedIndex));
       const hashes = new Set(statuses.map(({ stateHash }) => stateHash));
       if (indexes.size > 1) return undefined;
-      expect(hashes.size, 'state hashes at one index').to.equal(1);
+      expect(hashes.size, violation('the state hashes at one index differ')).to.equal(1);
       return true;
     });
   }

@@ -4,7 +4,7 @@ import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
-import { markViolations } from '../harness/violation.js';
+import { markViolations, violation } from '../harness/violation.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
@@ -172,8 +172,15 @@ describe('seqctl against real clusters under load', function () {
   });
 
   it('bench and check perf report no failed call and no order violation', async () => {
-    const bench = await ok('bench', '--rate', '500', '--duration', '2s', '--uids', String(BENCH_UIDS), '--yes');
-    expect(bench).to.include({ violationCount: 0, failedCount: 0, callCount: 1_000, uids: BENCH_UIDS });
+    const bench = await seqctl('bench', '--rate', '500', '--duration', '2s', '--uids', String(BENCH_UIDS), '--yes');
+    expectOrdered(bench.stdout);
+    expect(bench.code, bench.stderr).to.equal(0);
+    expect(JSON.parse(bench.stdout)).to.include({
+      violationCount: 0,
+      failedCount: 0,
+      callCount: 1_000,
+      uids: BENCH_UIDS,
+    });
     const refused = await seqctl('bench', '--duration', '1s');
     expect([refused.code, refused.stderr.includes('give --yes to proceed')], refused.stderr).to.deep.equal([5, true]);
     const check = await seqctl(
@@ -187,6 +194,7 @@ describe('seqctl against real clusters under load', function () {
       String(BENCH_UIDS),
       '--yes',
     );
+    expectOrdered(check.stdout);
     expect([0, 1], check.stdout).to.include(check.code);
     const { checks } = JSON.parse(check.stdout) as {
       readonly checks: readonly { readonly name: string; readonly isPassed: boolean }[];
@@ -215,6 +223,7 @@ describe('seqctl against real clusters under load', function () {
       '--endpoints',
       cluster.storeEndpoints,
     );
+    expectOrdered(stdout);
     expect(code, stderr).to.equal(130);
     const report = JSON.parse(stdout) as { readonly callCount: number };
     expect(report).to.include({ kind: 'Bench', isInterrupted: true, violationCount: 0, failedCount: 0 });
@@ -287,3 +296,7 @@ describe('seqctl against real clusters under load', function () {
     );
   }
 });
+
+function expectOrdered(benchJson: string): void {
+  expect(benchJson, violation(benchJson)).not.to.match(/"violationCount": *[1-9]/);
+}

@@ -10,6 +10,7 @@ import { findProgram } from '../harness/processes/find-program.js';
 import { skip } from '../harness/skip.js';
 import { pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const FOLLOW_LIMIT_MS = 20_000;
 /** HAProxy checks a node every second. */
@@ -146,7 +147,7 @@ describe('the small cluster behind HAProxy', function () {
       for (const name of [active, former]) await seqctl(`alloc resume ${name}`);
     });
     expect(errors).to.deep.equal([]);
-    expect(await withoutRetries.say('INCR stays')).to.equal(2n);
+    expectSeq(await withoutRetries.say('INCR stays'), 2n);
     withoutRetries.socket.destroy();
   });
 

@@ -6,6 +6,7 @@ import { failedOf, lastSeqsOf } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const LIMIT_MS = 15_000;
 const UID = 7n;
@@ -61,7 +62,7 @@ describe('a real AllocSvr whose stores are all replaced', function () {
     expect(await cluster.stop('alloc-1')).to.equal(0);
     await cluster.start('alloc-1');
     const last = lastSeqsOf(history.operations).get(UID)!;
-    expect(await nextAt(cluster)).to.equal(last + 1n);
+    expectSeq(await nextAt(cluster), last + 1n);
   });
 });
 

@@ -17,6 +17,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
 import { untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 /** What `docker stop` allows by default. */
@@ -88,10 +89,10 @@ describe('seqsvr serve', function () {
       expect(await node.stop(signal)).to.equal(signal === 'SIGKILL' ? signal : 0);
       expect(performance.now() - beganMs).to.be.below(CONTAINER_STOP_MS / 2);
       await calling;
+      const repeated = seqs.filter((seq, index) => seq <= (seqs[index - 1] ?? 0n));
+      expect(repeated, violation('numbers were repeated')).to.deep.equal([]);
       if (signal === 'SIGKILL') expect(seqs.at(-1), 'the clean restart left no gap').to.equal(BigInt(seqs.length));
     }
-    const repeated = seqs.filter((seq, index) => seq <= (seqs[index - 1] ?? 0n));
-    expect(repeated, violation('numbers were repeated')).to.deep.equal([]);
   });
 
   it('shows both roles in its metrics and console, and passes cluster status', async () => {
@@ -118,7 +119,7 @@ describe('seqsvr serve', function () {
     await untilTrue(() => second.stdout !== '');
     const addresses = JSON.parse(second.stdout) as { grpc: string };
     expect(addresses).to.have.keys('grpc', 'redis', 'http', 'admin', 'store');
-    expect(await (await clientOf(addresses.grpc)).next(42n)).to.equal(2n);
+    expectSeq(await (await clientOf(addresses.grpc)).next(42n), 2n);
   });
 
   it('refuses unsafe or invalid flags before it creates anything', async () => {
@@ -239,6 +240,9 @@ describe('seqsvr serve', function () {
       process.kill(pid, 'SIGTERM');
       expect(await node.ended()).to.equal(0);
     }
-    expect(seqs.map(Number)).to.deep.equal(seqs.map((_, index) => index + 1));
+    expectSeq(
+      seqs.map(Number).map(BigInt),
+      seqs.map((_, index) => BigInt(index + 1)),
+    );
   });
 });

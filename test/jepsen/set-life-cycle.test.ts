@@ -9,6 +9,7 @@ import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { markViolations, violation } from '../harness/violation.js';
+import { expectSeq } from '../harness/expect-seq.js';
 
 const SET_SIZE = 600;
 const [MAIN, WEST] = [0, 1];
@@ -60,8 +61,8 @@ describe('the life cycle of two sets', function () {
       expect(stderr).to.include('save a new snapshot');
       // These two still have a table in which the new set serves keys.
       expect(await ofWest.nextManyKeys([KEY])).to.deep.equal([1n]);
-      expect(await post(west, 'keys:next', { key: KEY })).to.equal(2n);
-      expect(await client.next(SET_SIZE + 3)).to.equal(2n);
+      expectSeq(await post(west, 'keys:next', { key: KEY }), 2n);
+      expectSeq(await client.next(SET_SIZE + 3), 2n);
       expect([await post(home, `uids/${SET_SIZE + 3}:next`), await post(west, 'uids/3:next')]).to.deep.equal([3n, 2n]);
       await expectOneKeyCounter();
     } finally {

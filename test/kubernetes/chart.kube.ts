@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import { RELOAD_EVERY_MS } from '../../src/daemon/tls-files.js';
 import { pause, until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
 import { ZONE_LABEL } from './cluster/volumes.js';
@@ -246,7 +247,9 @@ describe('chart:', function () {
     const [FILE] = /\/backup\/\S+\.snap/.exec(listing)!;
     for (const step of stepsOf('Restore', { FILE }).slice(2)) await cluster.run(step);
     expect(await idOf()).not.to.equal(oldId);
-    expect(BigInt(await seqctl('seq next 42')) - last > 1_000_000n, 'the bump lifts the counter').to.equal(true);
+    const restored = BigInt(await seqctl('seq next 42'));
+    expect(restored > last, violation(`${restored} came after ${last}`)).to.equal(true);
+    expect(restored - last > 1_000_000n, 'the bump lifts the counter').to.equal(true);
   });
 
   function nodeOf(pod: string): string {

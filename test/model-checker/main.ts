@@ -1,3 +1,4 @@
+import { violation as mark } from '../harness/violation.js';
 import { parseArgs, USAGE } from './args.js';
 import { type Bounds, SMALL } from './bounds.js';
 import { CEILING_MUTANTS, CEILING_SCOPES, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
@@ -80,13 +81,13 @@ function tellMutant(mutant: Mutant, bounds: Bounds, isTold: boolean): boolean {
     `  ${mutant.padEnd(22)} ${outcome}, ${found.stateCount.toLocaleString('en')} states, ` +
       `${seconds.toFixed(1)} s: ${withoutOf(mutant)}`,
   );
-  if (isTold) tellViolation(found);
+  if (isTold) tellViolation(found, { isPlanted: true });
   return found.violation !== undefined;
 }
 
-function tellViolation({ violation }: Partial<Pick<Exploration, 'violation'>>): void {
+function tellViolation({ violation }: Partial<Pick<Exploration, 'violation'>>, { isPlanted = false } = {}): void {
   if (violation === undefined) return;
-  console.log(`  ${violation.what}`);
+  console.log(`  ${isPlanted ? violation.what : mark(violation.what)}`);
   for (const [index, step] of violation.trace.entries()) console.log(`  ${String(index + 1).padStart(4)}  ${step}`);
 }
 

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { violation } from '../harness/violation.js';
 import { type Bounds, leaseTermsOf, SMALL, waitTicksOf } from './bounds.js';
 import { CEILING_MUTANTS, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
 import { explore } from './explore.js';
@@ -25,7 +26,7 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
   for (const [name, bounds] of Object.entries(SCOPES)) {
     it(`is safe and can always recover: ${name}`, () => {
       const found = explore({ bounds: { ...SMALL, ...bounds }, recoverEvery: 10 });
-      expect(found.violation).to.equal(undefined);
+      expect(found.violation, violation('the model breaks an invariant')).to.equal(undefined);
       expect(found.isWhole).to.equal(true);
       expect(found.stuckCount).to.equal(0);
       expect(found.stateCount).to.be.greaterThan(1_000);
@@ -35,15 +36,15 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
 
   for (const mutant of MUTANTS) {
     it(`violates a guarantee when ${withoutOf(mutant)}`, () => {
-      const { violation } = explore({ bounds: boundsOf(mutant), mutant });
-      expect(violation?.what).to.match(/^[0-4]\. /);
-      expect(violation?.trace).to.have.length.greaterThan(1);
+      const found = explore({ bounds: boundsOf(mutant), mutant });
+      expect(found.violation?.what).to.match(/^[0-4]\. /);
+      expect(found.violation?.trace).to.have.length.greaterThan(1);
     });
   }
 
   it('stops exploring at statesMax and returns isWhole: false', () => {
-    const { isWhole, violation } = explore({ bounds: SMALL, statesMax: 100, recoverEvery: 1_000 });
-    expect({ isWhole, violation }).to.deep.equal({ isWhole: false, violation: undefined });
+    const found = explore({ bounds: SMALL, statesMax: 100, recoverEvery: 1_000 });
+    expect(found).to.include({ isWhole: false, violation: undefined });
   });
 
   it('waitTicksOf returns the lease plus the skew', () => {
@@ -61,9 +62,9 @@ describe('own ceilings of keys, in every order within small bounds', function ()
   this.timeout(0);
 
   it('never repeat a number through folds, lost replies, handoffs, crashes, restores and an AllocSvr of 0.2.0', () => {
-    const { violation, stateCount } = exploreCeilings({ slots: 2, epochs: 2, seqMax: 2, restores: true });
-    expect(violation).to.equal(undefined);
-    expect(stateCount).to.be.greaterThan(1_000);
+    const found = exploreCeilings({ slots: 2, epochs: 2, seqMax: 2, restores: true });
+    expect(found.violation, violation('the model breaks an invariant')).to.equal(undefined);
+    expect(found.stateCount).to.be.greaterThan(1_000);
   });
 
   for (const [mutant, without] of Object.entries(CEILING_MUTANTS)) {

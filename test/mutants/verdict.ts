@@ -1,3 +1,4 @@
+import { VIOLATION_MARKER } from '../harness/violation.js';
 import { CPU_BUDGET_S } from './child.js';
 import type { Mutant } from './mutant.js';
 import { testsOf, type TestRun } from './run-tests.js';
@@ -26,7 +27,13 @@ export function verdictOf({ test }: Pick<Mutant, 'test'>, run: TestRun): Verdict
   const named = testsOf(test, run);
   const failed = named.find(({ state }) => state === 'failed');
   const isByTimeLimit = failed?.isTimeLimit === true;
-  const verdict = (type: Verdict['type'], how: string): Verdict => ({ type, how, isByTimeLimit, cpuSeconds });
+  const verdict = (type: Verdict['type'], how: string): Verdict => ({
+    type,
+    // A planted bug must not enter the release record as a violation.
+    how: how.replaceAll(VIOLATION_MARKER, 'violation'),
+    isByTimeLimit,
+    cpuSeconds,
+  });
   if (run.isOverBudget) return verdict('missed', `nothing failed within ${CPU_BUDGET_S} CPU seconds`);
   if (failed !== undefined)
     return verdict(CUT_UP.test(failed.why) ? 'broken' : 'found', failed.why.split('\n')[0] ?? '');

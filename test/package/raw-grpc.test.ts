@@ -4,6 +4,7 @@ import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { type MemorySeqInjection, MemorySeqServer } from '../../src/client/testing.js';
 import { projectRoot } from '../harness/project-root.js';
+import { violation } from '../harness/violation.js';
 import { installation, type Installation } from './installation.js';
 
 type RawCounter = bigint | { readonly key: string };
@@ -195,7 +196,7 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
       let count = 0;
       while (!moved.signal.aborted) {
         const { first } = await client.next(5_000_042n, { floor: highest });
-        expect(first > highest, `${first} after ${highest}`).to.equal(true);
+        expect(first > highest, violation(`${first} after ${highest}`)).to.equal(true);
         highest = first;
         count++;
       }

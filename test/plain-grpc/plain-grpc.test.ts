@@ -7,6 +7,7 @@ import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { skip } from '../harness/skip.js';
+import { expectSeq } from '../harness/expect-seq.js';
 import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
 
 /** Where a gRPC server or client of ours is real. */
@@ -72,7 +73,7 @@ describe('with a grpc-js that has different internals', function () {
       return JSON.parse(out) as Record<string, unknown>;
     };
     const [first, second] = [await ask('seq', 'next', '42'), await ask('seq', 'next', '42')];
-    expect(Number(second['seq'])).to.equal(Number(first['seq']) + 1);
+    expectSeq(BigInt(String(second['seq'])), BigInt(String(first['seq'])) + 1n);
     // The supervisor has one, too, and serves no gRPC.
     const logs = readdirSync(join(dev.folder, 'logs')).filter((name) => /^(store|alloc)-/.test(name));
     expect(logs).to.have.length(2);

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { violation } from '../harness/violation.js';
 import type { MistakeKind } from './fault-kinds.js';
 import { CALM } from './net.js';
 import { drawMistakeOptions, type SimOptions } from './options.js';
@@ -44,14 +45,14 @@ describe('simulated sets under operator mistakes', function () {
     it(title, async () => {
       for (const seed of seeds) {
         const { violations } = await simulate(drawMistakeOptions(seed, TWO_SETS), [{ atMs: 0, kind, dice: seed }]);
-        expect(violations, `seed ${seed}`).to.deep.equal([]);
+        expect(violations, violation(`seed ${seed}`)).to.deep.equal([]);
       }
     });
   }
 
   for (const seed of [990_124, 990_179]) {
     it(`serves a new set to a client that asks a node which is behind, with seed ${seed}`, async () => {
-      expect((await simulate(drawMistakeOptions(seed))).violations).to.deep.equal([]);
+      expect((await simulate(drawMistakeOptions(seed))).violations, violation(`seed ${seed}`)).to.deep.equal([]);
     });
   }
 
@@ -68,7 +69,7 @@ describe('simulated sets under operator mistakes', function () {
         return false;
       },
     });
-    expect(failures).to.deep.equal([]);
+    expect(failures, violation('the simulator found a broken invariant')).to.deep.equal([]);
   });
 
   it('replays a seed exactly, including its restores and commands', async () => {

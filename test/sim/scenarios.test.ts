@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { stableAfterMsOf } from '../../src/model/stable.js';
+import { violation } from '../harness/violation.js';
 import { SimCluster } from './cluster.js';
 import { showEarly } from './early-reader.js';
 import { type Fault, type FaultKind, MOVE_FAULTS } from './fault-kinds.js';
@@ -159,7 +160,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     const { violations, situations } = await simulate(
       drawOptions(1, { ...ORDINARY, safetyMs: 40_000, sync: { ...sync, moves } }),
     );
-    expect(violations).to.deep.equal([]);
+    expect(violations, violation('the simulator found a broken invariant')).to.deep.equal([]);
     expect([...situations.keys()]).to.include.members([
       'move.withReservation',
       'move.withPlainNumbers',
@@ -202,7 +203,7 @@ describe('fixed scenarios of a simulated cluster', function () {
       drawOptions(1, { ...ORDINARY, sync, safetyMs: 35_000 }),
       schedule,
     );
-    expect(violations).to.deep.equal([]);
+    expect(violations, violation('the simulator found a broken invariant')).to.deep.equal([]);
     expect([...situations.keys()]).to.include.members([
       'timeout.raisedWhileLowering',
       'timeout.raisedAfterLowering',
@@ -226,7 +227,7 @@ async function play(kind: FaultKind, everyMs: number, overrides: Partial<SimOpti
     (_, at): Fault => ({ kind, atMs: (at + 0.5) * everyMs, dice: at }),
   );
   const result = await simulate(drawOptions(1, { ...ORDINARY, faults: [kind], ...overrides }), schedule);
-  expect(result.violations).to.deep.equal([]);
+  expect(result.violations, violation('the simulator found a broken invariant')).to.deep.equal([]);
   return result;
 }
 

@@ -2,6 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
+import { violation } from '../harness/violation.js';
 import type { Fault } from './fault-kinds.js';
 import { drawOptions, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';
@@ -83,12 +84,12 @@ describe('a simulated cluster under faults', function () {
         schedule: readonly Fault[];
       };
       const { violations } = await simulate(options, schedule);
-      expect(violations).to.deep.equal([]);
+      expect(violations, violation('the simulator found a broken invariant')).to.deep.equal([]);
     });
   }
 });
 
 function show({ seed, failure }: RunSummary): string {
-  const why = failure?.violations.map((violation) => `${violation.kind}: ${violation.why}`).join('; ');
-  return `seed ${seed}: ${why ?? ''}; again: npm run sim -- --seed ${seed}`;
+  const why = failure?.violations.map((found) => `${found.kind}: ${found.why}`).join('; ');
+  return violation(`seed ${seed}: ${why ?? ''}; again: npm run sim -- --seed ${seed}`);
 }

@@ -5,6 +5,7 @@ import * as thisClient from '../../../src/client/client.js';
 import { figure } from '../../harness/figure.js';
 import { ReplyError } from '../../harness/interfaces/resp.js';
 import { clientOf, isAtLeast, type Release, type Released } from '../../harness/releases/released.js';
+import { expectSeq } from '../../harness/expect-seq.js';
 import { addressOf, type Cluster, type Port } from './cluster.js';
 import { callEveryMethod, seqServiceOf } from './grpc-calls.js';
 import { commandsOf, connectRedis, converse, REFUSED } from './redis-commands.js';
@@ -95,7 +96,7 @@ export function defineGatewayCases(release: Release, versionsOf: () => Versions)
         expect(await client.writeMany(counters, () => undefined)).to.deep.equal([1n, 1n]);
         for (const counter of counters)
           expect((await counter.follow(0n).next()).value).to.include({ after: 0n, upTo: 1n });
-        expect(await Promise.all(counters.map((counter) => counter.next()))).to.deep.equal([2n, 2n]);
+        expectSeq(await Promise.all(counters.map((counter) => counter.next())), [2n, 2n]);
       }
     }
   });

@@ -1,5 +1,6 @@
 import { SeqClient } from '../../../src/client/client.js';
 import { cpuMicrosOf } from '../processes/process-figures.js';
+import { reportRepeat } from '../violation.js';
 import { type ClusterOptions, runProgram, TestCluster } from './cluster.js';
 import { PROGRAM } from './node-process.js';
 import { callUntil, DEFAULT_SECTIONS, type LiveStop, spareBeside, takeAll, uidsOf } from './planned-stop.js';
@@ -81,6 +82,7 @@ export async function handOffActive(options: ActiveHandoffOptions): Promise<Acti
       const calls = await callUntil(ended, ordinary, uids, CALLER_COUNT);
       const earlier = seqs;
       seqs = await takeAll(patient, uids);
+      reportRepeat({ earlier, later: seqs });
       const jumpedCount = seqs.filter((seq, at) => seq !== (earlier[at] ?? 0n) + 1n).length;
       results.push({ trigger, ...(await ended), ...calls, jumpedCount });
     }

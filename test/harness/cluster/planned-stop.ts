@@ -5,6 +5,7 @@ import { SeededRandom } from '../seeded-random.js';
 import { type ClusterOptions, TestCluster } from './cluster.js';
 import { meteredPlace, type Turns, turnsIn } from '../processes/turns.js';
 import { until } from '../until.js';
+import { reportRepeat } from '../violation.js';
 
 export const DEFAULT_SECTIONS = sectionCountOf(DEFAULT_GEOMETRY);
 const { uidsPerSection } = DEFAULT_GEOMETRY;
@@ -85,6 +86,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
       nodes.push(...(await readMeter(name, name === STOPPED ? `${name}, started again` : name)));
     }
     const after = await takeAll(patient, uids);
+    reportRepeat({ earlier: before, later: after });
     return {
       ...stop,
       startMs,

@@ -129,7 +129,7 @@ describe('the load generators', function () {
 
     it('reports a repeated number of a record', async () => {
       const { failures } = await reportOf(FOLLOWED, () => (plant.write = () => 1n), { usesNewCalls: false });
-      expect(failures).to.include(violation(`two records of uid ${FOLLOWED} have the number 1`));
+      expect(failures.includes(violation(`two records of uid ${FOLLOWED} have the number 1`))).to.equal(true);
     });
 
     it('reports a jump', async () => {
@@ -141,7 +141,7 @@ describe('the load generators', function () {
     it('reports a record that was stored behind the cursor', async () => {
       const report = await reportOf(FOLLOWED, () => (plant.write = (seq) => -seq), { usesNewCalls: false });
       expect(report.failures).to.deep.equal([]);
-      expect(report.missed.join()).to.match(/GUARANTEE VIOLATED: planted missed -\d+ of uid 8/);
+      expect(/GUARANTEE VIOLATED: planted missed -\d+ of uid 8/.test(report.missed.join())).to.equal(true);
       expect(() => assertUndisturbed(report)).to.throw('to deeply equal');
     });
   });

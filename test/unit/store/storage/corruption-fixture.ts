@@ -7,6 +7,7 @@ import type { StorageBatch } from '../../../../src/raft/driver/ports.js';
 import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
 import type { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { bytesOf, entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { violation } from '../../../harness/violation.js';
 import { dataFilesIn, NOTHING, openAt, put, type WholeContent, wholeContentOf } from './disk.js';
 import { Opener } from './opener.js';
 
@@ -111,7 +112,7 @@ export function tell({ detected, crashed, harmless, silent }: Tally, what: strin
     `      ${what}: ${detected} detected, ${crashed} ended the process, ` +
       `${harmless} harmless, ${silent.length} silent losses`,
   );
-  expect(silent).to.deep.equal([]);
+  expect(silent, violation('an acknowledged write was lost')).to.deep.equal([]);
   // How many are harmless depends on what LevelDB has tidied up by then, so there is no finer number to expect.
   if (!isRedundant) expect(detected + crashed, 'a sweep that hits nothing shows nothing').to.be.greaterThan(0);
 }

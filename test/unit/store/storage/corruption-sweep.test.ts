@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { SeededRandom } from '../../../harness/seeded-random.js';
+import { violation } from '../../../harness/violation.js';
 import { type Corruption, CorruptionFixture, flipOf, tell } from './corruption-fixture.js';
 
 /** Flipped bits in each kind of file: in small ones every bit, some more than once. */
@@ -30,6 +31,7 @@ describe('a corrupt data directory', function () {
 
   it('control case: an undamaged copy loses no acknowledged write', async () => {
     const tally = await fixture.sweep([{ what: 'nothing', files: new Map() }]);
+    expect(tally.silent, violation('an acknowledged write was lost')).to.deep.equal([]);
     expect(tally).to.deep.equal({ detected: 0, crashed: 0, harmless: 1, silent: [] });
   });
 
@@ -83,6 +85,7 @@ describe('a corrupt data directory', function () {
         files: new Map([['marker', image.get('marker')]]),
       })),
     );
+    expect(tally.silent, violation('an acknowledged write was lost')).to.deep.equal([]);
     expect(tally).to.deep.equal({ detected: 0, crashed: 0, harmless: fixture.earlier.length, silent: [] });
   });
 
@@ -129,7 +132,8 @@ describe('a corrupt data directory', function () {
     for (const { name, files } of KINDS) {
       const zeroed = new Map(fixture.filesLike(files).map((file) => [file, fixture.bytesOf(file).fill(0)]));
       const tally = await fixture.sweep([{ what: `all of ${name} zeroed`, files: zeroed }]);
-      expect([tally.harmless, tally.silent], name).to.deep.equal([0, []]);
+      expect(tally.silent, violation('an acknowledged write was lost')).to.deep.equal([]);
+      expect(tally.harmless, name).to.equal(0);
     }
   });
 });

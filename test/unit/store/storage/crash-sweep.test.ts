@@ -2,10 +2,11 @@ import { existsSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect } from 'chai';
+import { AssertionError, expect } from 'chai';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
+import { violation } from '../../../harness/violation.js';
 import { errorOf, fail, NODE, NOTHING } from './disk.js';
 import { FailingDisk, type Failure } from './failing-disk.js';
 import { type Call, contentIn, isSame, randomCalls } from './random-batches.js';
@@ -40,7 +41,7 @@ describe('a disk that fails once', function () {
     const { disk, done, hasEnded } = await live(folder, { failAt: 0, failure: 'before', code: 'EIO' });
     expect([done, hasEnded]).to.deep.equal([calls.length, false]);
     expect(disk.count).to.be.greaterThan(PLACES);
-    expect(isSame(await found(join(folder, 'data')), contents.at(-1)!)).to.equal(true);
+    expect(isSame(await found(join(folder, 'data')), contents.at(-1)!), violation('a write was lost')).to.equal(true);
     const kinds = calls.map(({ type, batch }) =>
       type === 'install' ? 'install' : 'compactTo' in batch && batch.compactTo !== undefined ? 'compaction' : 'write',
     );
@@ -69,7 +70,8 @@ describe('a disk that fails once', function () {
         tally.acknowledged += done;
         if (!isThere) tally.lost += 1;
         if (!hasEnded) tally.notEnded += 1;
-        expect([isThere, hasEnded], `${where}, after ${done} calls`).to.deep.equal([true, true]);
+        expect(isThere, violation(`a write was lost: ${where}, after ${done} calls`)).to.equal(true);
+        expect(hasEnded, violation(`a disk error was ignored: ${where}, after ${done} calls`)).to.equal(true);
       }
       const { runs, acknowledged, lost, notEnded } = tally;
       console.log(
@@ -105,11 +107,11 @@ async function live(
       }
       const hadFailed = disk.isFailed;
       await carryOut(opened, call);
-      expect(hadFailed, `call ${done} began after the failure and was acknowledged`).to.equal(false);
+      expect(hadFailed, violation(`call ${done} began after the failure and was acknowledged`)).to.equal(false);
       done += 1;
     }
   } catch (error) {
-    if (!disk.isFailed) throw error;
+    if (!disk.isFailed || error instanceof AssertionError) throw error;
     hasEnded = true;
   }
   hasEnded ||= told.length > 0;
