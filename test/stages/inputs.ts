@@ -24,7 +24,6 @@ export interface Fingerprint {
 export function fingerprintOf(stage: Stage, root: string): Fingerprint {
   const [code, all] = [createHash('sha256'), createHash('sha256').update(JSON.stringify(stage))];
   for (const file of projectFiles(root).filter((each) => dependsOn(stage, each))) {
-    if (!statSync(join(root, file), { throwIfNoEntry: false })?.isFile()) continue;
     const bytes = readFileSync(join(root, file));
     for (const hash of PAGE.test(file) ? [all] : [all, code]) hash.update(`${file}\0${bytes.length}\0`).update(bytes);
   }
@@ -37,7 +36,16 @@ export function dependsOn({ reads }: Stage, file: string): boolean {
   return reads.some((path) => file === path || (file.startsWith(path) && !file.endsWith('/README.md')));
 }
 
-function projectFiles(root: string): string[] {
+/** Whether the file is code or data that the stage depends on, rather than a page. */
+export function isCodeOf(stage: Stage, file: string): boolean {
+  return dependsOn(stage, file) && !PAGE.test(file);
+}
+
+/** Returns the files of the working tree that Git does not ignore. */
+export function projectFiles(root: string): string[] {
   const args = ['ls-files', '-z', '--cached', '--others', '--exclude-standard'];
-  return execFileSync('git', args, { cwd: root, encoding: 'utf8' }).split('\0').slice(0, -1).sort();
+  return execFileSync('git', args, { cwd: root, encoding: 'utf8' })
+    .split('\0')
+    .filter((file) => statSync(join(root, file), { throwIfNoEntry: false })?.isFile())
+    .sort();
 }

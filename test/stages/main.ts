@@ -9,19 +9,32 @@ import { projectRoot } from '../harness/project-root.js';
 import { fingerprintOf } from './inputs.js';
 import { filesOf, mochaCommandOf, runJobProcess } from './job-process.js';
 import { Ledger } from './ledger.js';
-import { failureOf, notesOf, resultsOf, slowestFilesOf, type StageRecord, tableOf, verdictOfStage } from './report.js';
+import {
+  failureOf,
+  notesOf,
+  resultsOf,
+  slowestFilesOf,
+  type StageRecord,
+  tableOf,
+  verdictOfStage,
+  violationNotesOf,
+} from './report.js';
 import { sumOf } from './result.js';
 import { runStage } from './runner.js';
 import { jobsOf, type Stage } from './stage.js';
-import { PLANS } from './table.js';
+import { PLANS, STAGES } from './table.js';
+import { UsageError } from './usage-error.js';
+import { type RecordedViolation, ViolationRecord } from './violations.js';
 
 const USAGE = `npm run release -- [STAGE...] [--again | --status]
+npm run release -- --fixed-by COMMIT LOG...
 
-Runs what the gate leaves out, or the named stages, and ends with a table of all stages.
+Runs the release stages, or the named ones, and ends with a table of all stages.
 A job that has passed runs again only after a change to a file that its stage depends on.
-  STAGE     ${PLANS.release.map(({ name }) => name).join(', ')}
-  --again   run the chosen stages even if they have passed; earlier failures stay on record
-  --status  run nothing, and print the table
+  STAGE       ${PLANS.release.map(({ name }) => name).join(', ')}
+  --again     run the chosen stages even if they have passed; earlier failures stay on record
+  --status    run nothing, and print the table
+  --fixed-by  run nothing, and record that COMMIT fixes the violations in these logs
 
 The exit code is 0 if the chosen stages have passed, 1 if one failed, 2 for bad usage,
 3 if one has skipped tests or has not run, and 130 after an interruption.`;
@@ -31,8 +44,10 @@ const CACHE = join(projectRoot, 'node_modules', '.cache');
 const LANE_COUNT = Math.min(availableParallelism() + 1, 8);
 const INTERRUPTED = 130;
 
-/** What was asked for cannot be done as it is. */
-class UsageError extends Error {}
+/** A stage whose results stay in the clone. */
+interface KeptStage extends StageRecord {
+  readonly isUnchanged: () => boolean;
+}
 
 const interruption = new AbortController();
 for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => interruption.abort());
@@ -45,7 +60,8 @@ try {
   if (!Object.hasOwn(PLANS, plan)) throw new UsageError(`no plan is called '${plan}'`);
   const stages = PLANS[plan as keyof typeof PLANS];
   if (plan === 'release') process.exitCode = await release(args);
-  else process.exitCode = args.length === 0 ? await runOnce(stages) : runMocha(stages, args);
+  else if (args.length > 0) process.exitCode = runMocha(stages, args);
+  else process.exitCode = await (plan === 'gate' ? gate() : runOnce(stages));
 } catch (error) {
   if (!(error instanceof UsageError)) throw error;
   console.error(`${error.message}\n\n${USAGE}`);
@@ -71,36 +87,79 @@ function runMocha(stages: readonly Stage[], args: readonly string[]): number {
   return spawnSync(command, rest, { cwd: projectRoot, stdio: 'inherit' }).status ?? INTERRUPTED;
 }
 
+/** Runs every job of the gate, even if it has passed before. Outside a Git clone there is no record to add to. */
+async function gate(): Promise<number> {
+  const violations = ViolationRecord.of(projectRoot);
+  if (violations === undefined) return runOnce(PLANS.gate);
+  const records = PLANS.gate.map((stage) => keptIn(violations.folder, stage));
+  for (const { ledger } of records) ledger.forgetResults();
+  for (const record of records) await run(record, { violations });
+
+  const found = violations.list().filter(({ stageName }) => PLANS.gate.some(({ name }) => name === stageName));
+  const judged = records.map((record) => withViolations(record, found));
+  report(judged, found);
+  const hasFailed = judged.map(verdictOfStage).includes('FAILED');
+  // An edit does not stop the gate, but its results then describe no single version of the files.
+  for (const { ledger, isUnchanged } of records) if (!isUnchanged()) ledger.forgetResults();
+  if (interruption.signal.aborted) return INTERRUPTED;
+  return hasFailed ? 1 : 0;
+}
+
 async function release(args: readonly string[]): Promise<number> {
   const { values, positionals } = parse(args);
   if (values.help) {
     console.log(USAGE);
     return 0;
   }
-  const stages = positionals.length === 0 ? PLANS.release : positionals.map(stageCalled);
-  const folder = releaseFolder();
-  const recordOf = (stage: Stage) => {
-    const { code, all } = fingerprintOf(stage, projectRoot);
-    const isUnchanged = (): boolean => fingerprintOf(stage, projectRoot).all === all;
-    return { stage, ledger: new Ledger(join(folder, stage.name, code), all), isUnchanged };
-  };
-  console.log(`The logs are in ${folder}`);
+  const violations = ViolationRecord.of(projectRoot);
+  if (violations === undefined)
+    throw new UsageError(`a release must run in a Git clone, and ${projectRoot} is not one`);
+  if (values['fixed-by'] !== undefined) {
+    if (values.again || values.status) throw new UsageError('--fixed-by cannot be combined with --again or --status');
+    violations.nameFix(
+      values['fixed-by'],
+      positionals.map((file) => resolve(file)),
+    );
+    console.log(violationNotesOf(violations.list()).join('\n'));
+    return 0;
+  }
+  const isWhole = positionals.length === 0;
+  const stages = isWhole ? PLANS.release : positionals.map(stageCalled);
+  const recordOf = (stage: Stage): KeptStage => keptIn(violations.folder, stage);
+  console.log(`The logs are in ${violations.folder}`);
 
   // All fingerprints are taken BEFORE the first job, so that they describe the sources of the build.
   const chosen = values.status ? [] : stages.map(recordOf);
   if (values.again) for (const { ledger } of chosen) ledger.forgetResults();
-  for (const record of chosen) await run(record, record.isUnchanged);
+  for (const record of chosen) await run(record, { violations, isUnchanged: record.isUnchanged });
 
-  const records = PLANS.release.map(recordOf);
-  report(records);
+  const found = violations.list();
+  const records = STAGES.map((stage) => withViolations(recordOf(stage), found));
+  report(records, found);
   if (interruption.signal.aborted) return INTERRUPTED;
+  // A whole release also answers for the gate, and for stages that were renamed or removed.
+  if (isWhole && (found.some(({ isOpen }) => isOpen) || records.map(verdictOfStage).includes('FAILED'))) return 1;
   const verdicts = records.filter(({ stage }) => stages.includes(stage)).map(verdictOfStage);
   if (verdicts.includes('FAILED')) return 1;
   return verdicts.every((verdict) => verdict === 'passed') ? 0 : 3;
 }
 
+function keptIn(folder: string, stage: Stage): KeptStage {
+  const { code, all } = fingerprintOf(stage, projectRoot);
+  const isUnchanged = (): boolean => fingerprintOf(stage, projectRoot).all === all;
+  return { stage, ledger: new Ledger(join(folder, stage.name, code), all), isUnchanged };
+}
+
+function withViolations(record: StageRecord, found: readonly RecordedViolation[]): StageRecord {
+  const hasOpenViolation = found.some(({ stageName, isOpen }) => isOpen && stageName === record.stage.name);
+  return { ...record, hasOpenViolation };
+}
+
 /** The whole run stops as soon as the stage's files change, because a result would prove other code. */
-async function run(record: StageRecord, isUnchanged = (): boolean => true): Promise<void> {
+async function run(
+  record: StageRecord,
+  { violations, isUnchanged = () => true }: { violations?: ViolationRecord; isUnchanged?: () => boolean } = {},
+): Promise<void> {
   const { stage, ledger } = record;
   const { signal } = interruption;
   if (signal.aborted || verdictOfStage(record) === 'passed') return;
@@ -117,7 +176,9 @@ async function run(record: StageRecord, isUnchanged = (): boolean => true): Prom
     signal,
     print: console.log,
     runJob: async (job, options) => {
+      violations?.beginAttempt(options.logFile);
       const result = await runJobProcess(job, { ledger, signal, ...options });
+      violations?.endAttempt(options.logFile);
       if (!isUnchanged()) {
         rmSync(ledger.fileOf(job, 'progress'), { force: true });
         stop();
@@ -129,19 +190,23 @@ async function run(record: StageRecord, isUnchanged = (): boolean => true): Prom
   ledger.addSeconds((performance.now() - startMs) / 1_000);
 }
 
-function report(records: readonly StageRecord[]): void {
+function report(records: readonly StageRecord[], violations: readonly RecordedViolation[] = []): void {
   const slowest = slowestFilesOf(records);
   if (slowest.length > 0) console.log(['', 'The slowest files:', ...slowest].join('\n'));
   console.log(`\n${tableOf(records)}\n`);
-  const notes = records.flatMap(notesOf);
+  const notes = [...records.flatMap(notesOf), ...violationNotesOf(violations)];
   if (notes.length > 0) console.log(`${notes.join('\n')}\n`);
-  console.log(closingLineOf(sumOf(records.flatMap(resultsOf))));
+  const sum = sumOf(records.flatMap(resultsOf));
+  // Scripts read the last line, so it must not say "0 failed" while a violation is open.
+  const failed = Math.max(sum.failed, violations.filter(({ isOpen }) => isOpen).length);
+  console.log(closingLineOf({ ...sum, failed }));
 }
 
 function parse(args: readonly string[]) {
   const flag = { type: 'boolean', default: false } as const;
+  const options = { again: flag, status: flag, help: flag, 'fixed-by': { type: 'string' } } as const;
   try {
-    return parseArgs({ args: [...args], options: { again: flag, status: flag, help: flag }, allowPositionals: true });
+    return parseArgs({ args: [...args], options, allowPositionals: true });
   } catch (cause) {
     throw new UsageError(messageOf(cause), { cause });
   }
@@ -151,14 +216,4 @@ function stageCalled(name: string): Stage {
   const stage = PLANS.release.find((each) => each.name === name);
   if (stage === undefined) throw new UsageError(`unknown stage '${name}'`);
   return stage;
-}
-
-/** The results are in Git's own folder, which all worktrees share and which `npm ci` and `git clean` leave alone. */
-function releaseFolder(): string {
-  const { status, stdout } = spawnSync('git', ['rev-parse', '--git-common-dir'], {
-    cwd: projectRoot,
-    encoding: 'utf8',
-  });
-  if (status !== 0) throw new UsageError(`a release must run in a Git clone, and ${projectRoot} is not one`);
-  return resolve(projectRoot, stdout.trim(), 'release-results');
 }

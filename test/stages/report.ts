@@ -2,6 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import type { Attempt, Ledger } from './ledger.js';
 import { type Result, skipReasonsOf, sumOf, type Verdict, verdictOf } from './result.js';
 import { type Job, jobsOf, type Stage } from './stage.js';
+import type { RecordedViolation } from './violations.js';
 
 const SLOWEST_FILES_SHOWN = 10;
 const LOG_LINES_SHOWN = 150;
@@ -10,10 +11,13 @@ const LOG_LINES_SHOWN = 150;
 export interface StageRecord {
   readonly stage: Stage;
   readonly ledger: Ledger;
+  /** Whether a run of the stage on any version of the code violated a guarantee, and HEAD has no fix. */
+  readonly hasOpenViolation?: boolean;
 }
 
 /** A stage has passed only if every one of its jobs has. */
 export function verdictOfStage(record: StageRecord): Verdict | 'unfinished' | 'not run' {
+  if (record.hasOpenViolation) return 'FAILED';
   const verdicts = resultsOf(record).map(verdictOf);
   if (verdicts.length === 0 && record.ledger.seconds === 0) return 'not run';
   if (verdicts.includes('FAILED')) return 'FAILED';
@@ -29,7 +33,8 @@ export function resultsOf({ stage, ledger }: StageRecord): Result[] {
 /** Returns a stage's result in words, such as "passed on attempt 2" or "passed, 16 skipped". */
 export function summaryOf(record: StageRecord): string {
   const { stage, ledger } = record;
-  if (jobsOf(stage).some((job) => ledger.violationOf(job) !== undefined)) return 'FAILED: violated a guarantee';
+  if (record.hasOpenViolation || jobsOf(stage).some((job) => ledger.violationOf(job) !== undefined))
+    return 'FAILED: violated a guarantee';
   const verdict = verdictOfStage(record);
   const { passed, skipped } = sumOf(resultsOf(record));
   const hasPassed = verdict === 'passed' || (verdict === 'skipped' && passed > 0 && skipped > 0);
@@ -45,8 +50,7 @@ export function notesOf({ stage, ledger }: StageRecord): string[] {
     const violating = ledger.violationOf(job)?.logFile;
     const failures = attempts.flatMap((attempt) => {
       const { logFile, result } = attempt;
-      if (logFile === violating)
-        return `${job.name} violated a guarantee, and fails until the code changes: ${logFile}`;
+      if (logFile === violating) return `${job.name} violated a guarantee with the current code: ${logFile}`;
       if (!isUnsuccessful(attempt)) return [];
       return `${job.name} ${result === undefined ? 'is running or was interrupted' : 'failed'}: ${logFile}`;
     });
@@ -55,6 +59,18 @@ export function notesOf({ stage, ledger }: StageRecord): string[] {
     return [...failures, ...skipReasonsOf(readFileSync(last.logFile, 'utf8')).map((reason) => `skipped: ${reason}`)];
   });
   return notes.length === 0 ? [] : [`${stage.name}:`, ...new Set(notes.map((note) => `  ${note}`))];
+}
+
+/** Returns the lines that list violations with their fixes, and say how to clear the open ones. */
+export function violationNotesOf(violations: readonly RecordedViolation[]): string[] {
+  const lines = violations.map(({ logFile, fix, isOpen }) => {
+    if (fix === undefined) return `OPEN violation: ${logFile}`;
+    return isOpen
+      ? `OPEN violation, because HEAD lacks its fix ${fix}: ${logFile}`
+      : `Violation fixed by ${fix}: ${logFile}`;
+  });
+  const advice = 'Commit the fix, and then name it: npm run release -- --fixed-by COMMIT LOG...';
+  return violations.some(({ isOpen }) => isOpen) ? [...lines, advice] : lines;
 }
 
 /** An interrupted attempt counts, because a test may have failed before the interruption. */

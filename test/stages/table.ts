@@ -27,12 +27,13 @@ const E2E: Stage = { name: 'e2e', serial: [files('jepsen/e2e')] };
 
 const SLOW_UNITS: Stage = {
   name: 'slow-units',
-  reads: ['test/unit/'],
+  reads: ['test/unit/', 'test/stages/'],
   parallel: [
     files('unit/store/storage/corruption-sweep'),
     files('unit/store/storage/crash-sweep'),
     files('unit/cli/dev/dev'),
     files('unit/daemon/heap'),
+    files('stages/main'),
   ],
 };
 
@@ -116,7 +117,7 @@ const DEPLOY: Stage = {
 
 const GATE = [CHECK, UNIT, E2E, GUARANTEES];
 
-/** Everything that the gate leaves out. */
+/** The tests that are too slow for the gate. */
 const RELEASE: readonly Stage[] = [
   SLOW_UNITS,
   { name: 'fuzz', reads: ['test/fuzz/', 'deploy/config/'], parallel: [files('fuzz/')] },
@@ -191,6 +192,7 @@ const RELEASE: readonly Stage[] = [
     serial: [script('scale:sets', { limitMinutes: 60 })],
   },
   { name: 'guards', reads: ['test/bench/', ...CLUSTER_PAGES], serial: [script('bench --guards', { needs: 'wrk' })] },
+  { name: 'model', reads: ['test/model-checker/'], serial: [script('model', { limitMinutes: 60 })] },
   {
     name: 'mistakes',
     reads: ['test/sim/'],
