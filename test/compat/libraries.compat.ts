@@ -57,17 +57,19 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   for (const { name, tool, build } of LANGUAGES) {
     it(`in ${name} builds and runs with either library and the other version's server`, async function () {
       need(this, tool);
-      const withOld = await build(released.root, join(folder, `${name}-released`));
-      const withNew = await build(projectRoot, join(folder, `${name}-current`));
+      const withOld = await build(released.root, join(folder, `${name}-released`), release);
+      const withNew = await build(projectRoot, join(folder, `${name}-current`), release);
       const pairs = [
         ['released library, current server', withOld, newServer],
         ['current library, current server', withNew, newServer],
         ['current library, released server', withNew, oldServer],
       ] as const;
-      const results = await Promise.all(
-        pairs.map(async ([pair, program, server]) => `${pair}: ${await outputOf(program, server)}`),
-      );
-      expect(results, results.join('\n')).to.deep.equal(pairs.map(([pair]) => `${pair}: passed\n`));
+      for (const at of withOld.keys()) {
+        const results = await Promise.all(
+          pairs.map(async ([pair, programs, server]) => `${pair}: ${await outputOf(programs[at]!, server)}`),
+        );
+        expect(results, results.join('\n')).to.deep.equal(pairs.map(([pair]) => `${pair}: passed\n`));
+      }
     });
   }
 

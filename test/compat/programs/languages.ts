@@ -1,7 +1,8 @@
-import { cpSync, readFileSync, writeFileSync } from 'node:fs';
-import { delimiter, join } from 'node:path';
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { basename, delimiter, join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
+import { isAtLeast, type Release } from '../../harness/releases/released.js';
 
 const PROGRAMS = join(projectRoot, 'test', 'compat', 'programs');
 /** The version that an application had installed at the time of release 0.4.0. */
@@ -14,8 +15,8 @@ const QUICK_GO = { GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buil
 export interface Language {
   readonly name: string;
   readonly tool: string;
-  /** Builds the program in the new `folder` with the library of `checkout`, and returns the command that runs it. */
-  readonly build: (checkout: string, folder: string) => Promise<Command>;
+  /** Builds the programs for `release` in the new `folder` with the library of `checkout`. Returns their commands. */
+  readonly build: (checkout: string, folder: string, release: Release) => Promise<Command[]>;
 }
 
 /** Each program gets its library through the language's package manager, under the released name. */
@@ -25,28 +26,36 @@ export const LANGUAGES: readonly Language[] = [
   { name: 'Java', tool: 'mvn', build: buildJava },
 ];
 
-async function buildGo(checkout: string, folder: string): Promise<Command> {
+/** Whether the second program applies, which uses what 0.5.0 added. */
+function hasFailover(release: Release): boolean {
+  return isAtLeast(release, '0.5.0');
+}
+
+async function buildGo(checkout: string, folder: string, release: Release): Promise<Command[]> {
   cpSync(join(PROGRAMS, 'go'), folder, { recursive: true });
   const go = (...args: string[]) => run(['go', ...args], { cwd: folder, env: QUICK_GO });
   await go('mod', 'init', 'program');
   await go('mod', 'edit', '-require', 'seqsvr@v0.0.0', '-replace', `seqsvr=${join(checkout, 'clients', 'go')}`);
   await go('mod', 'tidy');
-  await go('vet');
-  await go('build');
-  return [join(folder, 'program')];
+  const packages = hasFailover(release) ? ['program', 'program/failover'] : ['program'];
+  await go('vet', ...packages);
+  await go('build', '-o', 'bin/', ...packages);
+  return packages.map((name) => [join(folder, 'bin', basename(name))]);
 }
 
-async function buildPython(checkout: string, folder: string): Promise<Command> {
+async function buildPython(checkout: string, folder: string, release: Release): Promise<Command[]> {
   const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
   await run(['python3', '-m', 'pip', 'install', ...flags, REDIS_PY, join(checkout, 'clients', 'python')]);
-  return ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', 'program.py')];
+  const files = hasFailover(release) ? ['program.py', 'failover.py'] : ['program.py'];
+  return files.map((file) => ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', file)]);
 }
 
 /** Builds library and program as two modules, so that nothing is installed in the user's Maven repository. */
-async function buildJava(checkout: string, folder: string): Promise<Command> {
+async function buildJava(checkout: string, folder: string, release: Release): Promise<Command[]> {
   const [library, program] = [join(folder, 'library'), join(folder, 'program')];
   cpSync(join(checkout, 'clients', 'java'), library, { recursive: true });
   cpSync(join(PROGRAMS, 'java'), program, { recursive: true });
+  if (!hasFailover(release)) rmSync(join(program, 'Failover.java'));
   writeFileSync(
     join(folder, 'pom.xml'),
     `<project>
@@ -60,5 +69,6 @@ async function buildJava(checkout: string, folder: string): Promise<Command> {
   const env = { MAVEN_OPTS: [process.env['MAVEN_OPTS'] ?? '', ...QUICK_JVM].join(' ') };
   await run(['mvn', ...flags, 'compile', MAVEN_CLASS_PATH], { cwd: folder, env });
   const classPath = [join(program, 'target', 'classes'), readFileSync(join(program, 'jars'), 'utf8').trim()];
-  return ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), 'Program'];
+  const classes = hasFailover(release) ? ['Program', 'Failover'] : ['Program'];
+  return classes.map((name) => ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), name]);
 }

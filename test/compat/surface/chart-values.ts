@@ -100,8 +100,18 @@ const CHANGES_SINCE_0_4: Readonly<Record<string, Values>> = {
   'own Secrets, an own claim and maintenance': { openShift: true, store: { spread: 'machines' } },
 };
 
+const CHANGES_SINCE_0_5: Readonly<Record<string, Values>> = {
+  'sizes, places and names': { store: { terminationGracePeriodSeconds: 600 } },
+};
+
 /** The changes that set every value of a release. Each is a list of values files, which Helm merges. */
 export function changesOf(release: Release): (readonly [what: string, files: readonly Values[]])[] {
-  const added = isAtLeast(release, '0.4.0') ? CHANGES_SINCE_0_4 : {};
-  return Object.entries(CHANGES).map(([what, values]) => [what, [values, added[what] ?? {}]]);
+  const added = [
+    isAtLeast(release, '0.4.0') ? CHANGES_SINCE_0_4 : {},
+    isAtLeast(release, '0.5.0') ? CHANGES_SINCE_0_5 : {},
+  ];
+  return Object.entries(CHANGES).map(([what, values]) => [
+    what,
+    [values, ...added.map((changes) => changes[what] ?? {})],
+  ]);
 }

@@ -78,7 +78,7 @@ export function fullConfigsOf(release: Release): readonly FullConfig[] {
   const alloc = hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC;
   const since04 = isAtLeast(release, '0.4.0') ? { redisIgnoreExpire: true } : {};
   return [
-    { ...store, nodeId: 1 },
+    { ...store, nodeId: 1, ...(isAtLeast(release, '0.5.0') ? { standbys: ['alloc-1', 'alloc-2'] } : {}) },
     { ...store, join: true },
     ...(isAtLeast(release, '0.3.0')
       ? [

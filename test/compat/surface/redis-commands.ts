@@ -85,9 +85,21 @@ const COMMANDS_SINCE_0_4: readonly string[] = [
   'UNSUBSCRIBE',
 ];
 
+/** What 0.5.0 added. It continues with `$chat`. */
+const COMMANDS_SINCE_0_5: readonly string[] = [
+  'SEQ.RESERVE ID given-up KEY $chat',
+  'SEQ.CANCEL ID given-up KEY $chat',
+  'SEQ.STABLE BLOCK 30000 KEY $chat 2',
+  'SEQ.CANCEL ID never-sent KEY $chat',
+];
+
 /** The conversation with all commands that the release has, except SUBSCRIBE, which has more than one reply. */
 export function commandsOf(release: Release): readonly string[] {
-  return [...(isAtLeast(release, '0.4.0') ? COMMANDS_SINCE_0_4 : []), ...COMMANDS];
+  return [
+    ...(isAtLeast(release, '0.4.0') ? COMMANDS_SINCE_0_4 : []),
+    ...(isAtLeast(release, '0.5.0') ? COMMANDS_SINCE_0_5 : []),
+    ...COMMANDS,
+  ];
 }
 
 /** Commands that must stay errors, whatever their words: each would repeat numbers or mislead its caller. */

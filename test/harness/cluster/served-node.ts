@@ -15,6 +15,8 @@ export interface ServedOptions {
   readonly env?: Readonly<Record<string, string>>;
   /** What comes before the command, such as a network namespace. */
   readonly prefix?: readonly string[];
+  /** The main.js of a release, instead of this build's. */
+  readonly program?: string;
 }
 
 /** A server command without a terminal or a supervisor, as a container or a service manager runs it. */
@@ -24,8 +26,8 @@ export class ServedNode {
   stdout = '';
   stderr = '';
 
-  constructor(args: readonly string[], { env = {}, prefix = [] }: ServedOptions = {}) {
-    const [command = '', ...rest] = [...prefix, process.execPath, PROGRAM, ...args];
+  constructor(args: readonly string[], { env = {}, prefix = [], program = PROGRAM }: ServedOptions = {}) {
+    const [command = '', ...rest] = [...prefix, process.execPath, program, ...args];
     this.#child = spawn(command, rest, { stdio: ['ignore', 'pipe', 'pipe'], env: { ...process.env, ...env } });
     this.#child.stdout?.setEncoding('utf8').on('data', (text: string) => (this.stdout += text));
     this.#child.stderr?.setEncoding('utf8').on('data', (text: string) => (this.stderr += text));

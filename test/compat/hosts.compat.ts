@@ -1,0 +1,177 @@
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
+import { expectSeq } from '../harness/expect-seq.js';
+import { RespClient } from '../harness/interfaces/resp.js';
+import { freeBasePort } from '../harness/ports.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import {
+  describeEachRelease,
+  isAtLeast,
+  type Release,
+  type Released,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
+import { violation } from '../harness/violation.js';
+
+/** How far the admin ports of a bundle lie above the port of `serve`. Its other ports are the same. */
+const ADMIN_OFFSETS = [101, 121];
+
+describeEachRelease('serve directories and host bundles', defineSuite, (release) => isAtLeast(release, '0.5.0'));
+
+/** Machine N is the address 127.0.0.N with a folder of its own. It runs its unit's command without systemd. */
+function defineSuite(this: Mocha.Suite, release: Release): void {
+  this.timeout(600_000);
+  const running = new Map<number, ServedNode>();
+  let released: Released;
+  let folder: string;
+  let port: number;
+  let lastSeq: bigint;
+
+  before(async function () {
+    released = await releasedOrSkip(this, release);
+  });
+  beforeEach(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-compat-hosts-'));
+    port = await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]);
+    lastSeq = 0n;
+  });
+  afterEach(async () => {
+    await Promise.all([...running.values()].map((node) => node.stop('SIGKILL')));
+    running.clear();
+    rmSync(folder, { recursive: true });
+  });
+
+  it('opens a serve directory after an upgrade, a rollback and kill -9', async () => {
+    for (const program of [released.main, PROGRAM, released.main]) {
+      await serve(program);
+      expectSeq(await increment(), (lastSeq += 1n));
+    }
+    await running.get(1)!.stop('SIGKILL');
+    running.delete(1);
+    await serve(PROGRAM);
+    expect((await increment()) > lastSeq, violation('a number was repeated after kill -9')).to.equal(true);
+  });
+
+  it('creates a cluster from released bundles, and runs them with either version', async () => {
+    const machines = [1, 2, 3];
+    await init(released, `--hosts ${machines.map(addressOf).join()}`);
+    await Promise.all(machines.map((machine) => startBundle(machine, PROGRAM)));
+    await expectNext();
+    for (const program of [released.main, PROGRAM]) {
+      for (const machine of machines) {
+        await seqctl(PROGRAM, `cluster can-stop store-${machine} --wait --timeout 1m`);
+        await startBundle(machine, program);
+      }
+      await expectNext();
+    }
+  });
+
+  it('grows an adopted node from a released nodes folder, with the bundles of both versions', async () => {
+    await adopt(released);
+    await add(2, released);
+    for (const machine of [1, 2]) await startBundle(machine, PROGRAM);
+    await add(3, { root: projectRoot, main: PROGRAM });
+    await seqctl(PROGRAM, 'cluster can-stop store-1 --wait --timeout 1m');
+    await startBundle(3, released.main);
+    await seqctl(PROGRAM, 'cluster can-stop store-1 --wait --timeout 1m');
+    await stop(1);
+    // Two stores have no quorum while one restarts, so the counter may have jumped.
+    expect(BigInt(await next()) > lastSeq, violation('a number was repeated after growing')).to.equal(true);
+  });
+
+  it('adopts a released serve directory with the current init, and rolls back', async () => {
+    await adopt({ root: projectRoot, main: PROGRAM });
+    await startBundle(1, released.main);
+    await expectNext();
+  });
+
+  /** Makes a `serve` node of the release the first machine of a cluster, with the commands of `version`. */
+  async function adopt(version: Released): Promise<void> {
+    await serve(released.main);
+    lastSeq = await increment();
+    const { clusterId } = JSON.parse(readFileSync(pathOn(1, 'data/store-1/identity.json'), 'utf8'));
+    await init(version, `--hosts ${addressOf(1)} --adopt ${clusterId}`);
+    await startBundle(1, version.main);
+    await expectNext();
+  }
+
+  async function init({ root, main }: Released, flags: string): Promise<void> {
+    await seqctl(main, `init ${flags} --out nodes --tls --release ${await archiveOf(root)} --save-context prod`);
+  }
+
+  async function add(machine: number, { root, main }: Released): Promise<void> {
+    await seqctl(main, `host bundle ${addressOf(machine)} --out nodes --release ${await archiveOf(root)}`);
+    await Promise.all([startBundle(machine, main), seqctl(main, `host add ${addressOf(machine)}`)]);
+  }
+
+  /** Packs the part of a server release that goes into a bundle's units and install script. */
+  async function archiveOf(root: string): Promise<string> {
+    cpSync(join(root, 'deploy/systemd'), join(folder, 'release/deploy/systemd'), { recursive: true });
+    writeFileSync(join(folder, 'release/SHA256SUMS'), '\n');
+    await run(['tar', '-czf', 'release.tgz', 'release'], { cwd: folder });
+    return 'release.tgz';
+  }
+
+  function serve(program: string): Promise<void> {
+    return restart(1, program, ['serve', '--data', pathOn(1, 'data'), '--port', String(port)]);
+  }
+
+  /** Installs the bundle at the machine's first start, and changes nothing in it but the absolute paths. */
+  function startBundle(machine: number, program: string): Promise<void> {
+    const bundle = join(folder, 'nodes/hosts', `127.0.0.${machine}`);
+    const relocate = (text: string): string =>
+      text.replaceAll('/etc/seqsvr', pathOn(machine, 'etc')).replaceAll('/var/lib/seqsvr', pathOn(machine, 'data'));
+    cpSync(join(bundle, 'etc'), pathOn(machine, 'etc'), { recursive: true, force: false });
+    for (const file of ['etc/store.yaml', 'etc/alloc.yaml'].map((name) => pathOn(machine, name)))
+      writeFileSync(file, relocate(readFileSync(file, 'utf8')));
+    const unit = readFileSync(join(bundle, 'units/seqsvr.service'), 'utf8').replaceAll('\\\n', '');
+    return restart(machine, program, /^ExecStart=.*main\.js (.+)/m.exec(unit)![1]!.split(/ +/).map(relocate));
+  }
+
+  async function restart(machine: number, program: string, args: readonly string[]): Promise<void> {
+    await stop(machine);
+    const node = new ServedNode(args, { program });
+    running.set(machine, node);
+    await node.logged('processReady');
+  }
+
+  async function stop(machine: number): Promise<void> {
+    const node = running.get(machine);
+    if (node !== undefined) expect(await node.stop(), node.stderr).to.equal(0);
+  }
+
+  async function increment(): Promise<bigint> {
+    const redis = new RespClient(`127.0.0.1:${port + SERVE_OFFSETS.redis}`);
+    const seq = await redis.say('INCR orders');
+    await redis.say('QUIT');
+    expect(seq).to.be.a('bigint');
+    return seq as bigint;
+  }
+
+  async function expectNext(): Promise<void> {
+    expectSeq(BigInt(await next()), (lastSeq += 1n));
+  }
+
+  function next(): Promise<string> {
+    return seqctl(PROGRAM, 'seq next --key orders --timeout 1m');
+  }
+
+  /** Runs in the operator's home, which has the `nodes` folder and the context. */
+  function seqctl(program: string, line: string): Promise<string> {
+    const env = { HOME: folder, XDG_CONFIG_HOME: join(folder, '.config') };
+    return run([process.execPath, program, ...line.split(' ')], { cwd: folder, env });
+  }
+
+  function addressOf(machine: number): string {
+    return `127.0.0.${machine}:${port + SERVE_OFFSETS.store}`;
+  }
+
+  function pathOn(machine: number, path: string): string {
+    return join(folder, `machine-${machine}`, path);
+  }
+}
