@@ -115,6 +115,7 @@ final class FakeGateway {
         }
         if (isSilent || isFrozen) continue;
         synchronized (this) {
+          if (socket.isClosed()) return; // A blocked read may still return data after a disconnect.
           commands.add(words);
           String reply = replyTo(words, socket);
           if (reply.equals(HANG_UP)) return;
