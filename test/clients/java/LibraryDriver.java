@@ -13,6 +13,7 @@ import java.util.stream.Collectors;
 import seqsvr.Counter;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
+import seqsvr.SeqError;
 
 /** Runs the requests of library.ts with the library in clients/java. */
 public final class LibraryDriver {
@@ -86,7 +87,8 @@ public final class LibraryDriver {
             SeqClient.RolledBack.class, "rolledBack",
             SeqClient.LateException.class, "late",
             Follower.CursorAheadException.class, "cursorAhead");
-    say("error", List.of(kinds.getOrDefault(error.getClass(), error + " " + error.getCause())));
+    String text = SeqError.codeOf(error) + " " + error + " " + error.getCause();
+    say("error", List.of(kinds.getOrDefault(error.getClass(), text)));
   }
 
   private void say(String event, List<?> values) {
