@@ -22,7 +22,7 @@ const OUTVOTING_ENDPOINTS_MIN = 3;
 
 const WHOLE_ROUTE: GetRouteRequest = { routingVersion: undefined, setsVersion: 0n, strict: undefined };
 
-interface Vote {
+interface Ballot {
   readonly address: string;
   readonly identity: NodeIdentity;
 }
@@ -43,7 +43,7 @@ export class EndpointVote {
   readonly #config: ClientConfig;
   readonly #sets: { readonly home: Home; readonly map: SetMap };
   readonly #endpoints: readonly string[];
-  readonly #votes = new Map<string, Vote>();
+  readonly #votes = new Map<string, Ballot>();
   readonly #asking = new Map<string, Promise<void>>();
   readonly #closing = new Canceller();
   #recheckAtMs = Number.POSITIVE_INFINITY;
@@ -156,13 +156,13 @@ export class EndpointVote {
     return home.cache.table && nodeIdentityOf(home.cache.table, map);
   }
 
-  #groups(): Vote[][] {
+  #groups(): Ballot[][] {
     const { cluster } = this.#config;
-    const counts = ({ identity }: Vote): boolean => cluster === undefined || isSameCluster(cluster, identity);
+    const counts = ({ identity }: Ballot): boolean => cluster === undefined || isSameCluster(cluster, identity);
     return groupByHistory([...this.#votes.values()].filter(counts), ({ identity }) => identity);
   }
 
-  #isMajority(group: readonly Vote[]): boolean {
+  #isMajority(group: readonly Ballot[]): boolean {
     return 2 * group.length > this.#endpoints.length;
   }
 }
@@ -176,7 +176,7 @@ function isOneHistory(identities: readonly NodeIdentity[]): boolean {
   return groupByHistory(identities, (identity) => identity).length === 1;
 }
 
-function disagreementError(groups: readonly (readonly Vote[])[]): SeqError {
+function disagreementError(groups: readonly (readonly Ballot[])[]): SeqError {
   const ids = groups.map(([first]) => first?.identity.clusterId);
   const clusters = groups.map((group, at) => `${ids[at]} at ${group.map(({ address }) => address).join(', ')}`);
   const advice =
