@@ -16,6 +16,8 @@ const MAXIMUM = wordsOf('max|maxseq|maximum');
 const BLOCK = wordsOf('hi|hilo|high(?!_?(?:id|seq))|(?:block|blk|chunk|segment|bucket|batch|page)s?');
 /** The edge of a block is an ordinary number. */
 const BLOCK_EDGE = /water|_(?:end|max|mark)(?:_id|_value)?$|^next_.*start$/;
+/** These count an application's own batches or pages. */
+const COUNTS_BLOCKS = /(?:batch|page)_?(?:seq|sequence|counter)$|^(?:last|latest|max)_?(?:batch|page)/;
 const SETTING = wordsOf(
   '[a-z]*limit|allowed|cap|capacity|quota|threshold|min|minimum|lo|low|lower|start|begin|first|init|initial|seed|step' +
     '|(?<!auto_|last_)(?:increment|incr|inc)|interval|delta|remainder|cache|allocation|prefetch|[a-z]*size|length|len' +
@@ -40,7 +42,7 @@ export function otherMeaningOf(column: ColumnSample, table: readonly ColumnSampl
   // The author of the query has already chosen or computed the number.
   if (name === 'seq' || /[\w)] ?[+*] ?[\w(]/.test(title)) return undefined;
   if (SETTING.test(name) && !BLOCK_EDGE.test(name)) return 'a setting';
-  if (BLOCK.test(name) && !BLOCK_EDGE.test(name)) return 'a block number';
+  if (BLOCK.test(name) && !BLOCK_EDGE.test(name) && !COUNTS_BLOCKS.test(name)) return 'a block number';
   if (TIME.test(name) || (ATTRIBUTE.test(name) && !new RegExp(`^(?:${PROGRESS}|max)`).test(name))) return 'metadata';
   if (isLimit(column, table)) return 'a limit';
   // Only a hi/lo generator has a low part.
@@ -73,7 +75,7 @@ function isLimit({ name, title, value }: ColumnSample, table: readonly ColumnSam
   const hasValue = others.some((other) => isCandidate(other, []));
   const mayHaveValue = hasValue || others.some(mayCount);
   // A segment often ends at a power of ten.
-  const isRound = ROUND_LIMIT.test(digits) && (hasValue || !digits.endsWith('0') || !has(/^step$/));
+  const isRound = ROUND_LIMIT.test(digits) && (hasValue || !digits.endsWith('0') || (mayHaveValue && !has(/^step$/)));
   // PostgreSQL names an aggregate `max`, which often stands beside `min` and `count`.
   if (name === 'max') return hasValue || (isRound && digits.endsWith('9'));
   if (/(?:id|seq|end)$/.test(name)) return (isRound && mayHaveValue) || /^9{9,}$/.test(digits);

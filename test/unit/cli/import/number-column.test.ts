@@ -7,6 +7,7 @@ const ACCEPTED = [
     'next_val last_value LAST_NUMBER current_value seq AUTO_INCREMENT next_not_cached_value gen_value max_id max_value',
     'max MAX(value) coalesce zaehler 当前值 high_water_mark high_seqno block_end next_block_start last_version revision',
     'last_offset next_key last_increment_id message_id ceiling (next_hi+1)*50 current_value+increment',
+    'batch_seq page_counter last_page max_batch_no',
   ].flatMap((names) => names.split(' ').map((name) => `name,${name}\norder,2050`)),
   'biz_tag,max_id,step,description,update_time\norder,2050,1000,,2026-01-01',
   'id,biz_type,begin_id,max_id,step,delta,remainder,version\n1,order,1,2050,100,1,0,3',
@@ -83,6 +84,10 @@ describe('the choice of the number column', () => {
 
   it("takes a round number in Leaf's max_id", async () => {
     for (const seq of [999_999, 1_000_000]) expect((await read(`biz_tag,max_id\na,${seq}`)).seqs).to.deep.equal([seq]);
+  });
+
+  it('takes a power of ten from a max_value that is the only number', async () => {
+    expect((await read('name,max_value\na,1000000')).seqs).to.deep.equal([1_000_000]);
   });
 
   it('takes any column that --columns names seq', async () => {
