@@ -68,7 +68,7 @@ for config in "$ETC/store.yaml" "$ETC/alloc.yaml"; do
   is_installed=true
 done
 if [ -e adopt ]; then
-  # Without its data, this store would found the cluster anew, and numbers would repeat.
+  # Without its data, this store would wait forever to be added to a cluster.
   store=$(setting dataDir etc/store.yaml)
   grep -qsF "$(cat adopt)" "$store/identity.json" ||
     stop 5 "nothing was changed: $store holds no data of cluster $(cat adopt); move the data of 'seqsvr serve' to $DATA"

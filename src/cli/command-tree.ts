@@ -183,7 +183,17 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
   config: {
     summary: 'Validate node config files and manage contexts',
     load: async () => (await import('./commands/config.js')).configCommand,
-    subcommands: ['check', 'show', 'schema', 'get-contexts', 'use-context', 'set-context', 'delete-context', 'view'],
+    subcommands: [
+      'check',
+      'join',
+      'show',
+      'schema',
+      'get-contexts',
+      'use-context',
+      'set-context',
+      'delete-context',
+      'view',
+    ],
     withIds: ['get-contexts'],
     seeAlso: ['cluster info', 'start'],
   },

@@ -48,6 +48,7 @@ const ALARM_RUNBOOKS: Readonly<Record<string, string>> = {
   ORDER: 'SeqsvrSecondOwner',
   CERTIFICATE: 'SeqsvrFileRefused',
   TOKENS: 'SeqsvrFileRefused',
+  FOUNDER: 'SeqsvrSoleFounder',
 } satisfies Record<AlarmKind, string>;
 
 export interface ShownDecision {

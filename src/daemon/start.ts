@@ -1,3 +1,4 @@
+import { resolve } from 'node:path';
 import { assert } from '../base/assert.js';
 import { systemClock } from '../base/clock.js';
 import { invalid, omitStackTraces, SeqError } from '../base/errors.js';
@@ -69,7 +70,7 @@ export async function start(options: StartFlags): Promise<never> {
       return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
     if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
     if (config.role === 'gateway') return (await import('./gateway.js')).serveGateway(config, context);
-    return (await import('./store.js')).serveStore(config, context);
+    return (await import('./store.js')).serveStore(config, { ...context, configFile: resolve(file) });
   });
 }
 
@@ -97,7 +98,10 @@ function startCombined(
     ]);
     const log = logOf(allocConfig);
     return serveCombined(
-      { store: (own) => serveStore(storeConfig, own), alloc: (own) => serveAlloc(allocConfig, { ...own, log }) },
+      {
+        store: (own) => serveStore(storeConfig, { ...own, configFile: store.file && resolve(store.file) }),
+        alloc: (own) => serveAlloc(allocConfig, { ...own, log }),
+      },
       context,
     );
   });

@@ -14,6 +14,7 @@ import { withAdmin } from './admin.js';
 import { DiskMonitor, storeAlarms } from './alarms.js';
 import { arbiterRole } from './arbiter.js';
 import { RefusedError } from './exit.js';
+import { type FounderWatch, watchFounder } from './founder-alarm.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { SyncProbe } from './sync-probe.js';
@@ -44,6 +45,8 @@ export const STORE_LEVELS = {
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
 export interface StoreContext extends ProcessContext {
+  /** The absolute path of the store's config, if it has a file. */
+  readonly configFile?: string | undefined;
   /** Called once the data is loaded, BEFORE the store listens or dials. It may throw to refuse the start. */
   readonly onOpened?: (node: StoreNode) => void;
   /** Called when the cluster has removed the store. It must end the process, and defaults to `fail`. */
@@ -123,6 +126,7 @@ async function startStore(
   const arbiterLog = log.component('arbiter');
   const { alarms } = security;
   let disk: DiskMonitor | undefined;
+  let founder: FounderWatch | undefined;
   let probe: SyncProbe | undefined;
   const observe = observeAll(
     logEvent,
@@ -133,7 +137,7 @@ async function startStore(
     ...config,
     alarms,
     diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
-    adminStatus: () => telemetry?.adminStatus(),
+    adminStatus: () => ({ ...telemetry?.adminStatus(), ...founder?.status() }),
     consoleService: telemetry?.consoleService,
     nodeId: join ? undefined : config.nodeId,
     wire: security.transport,
@@ -174,6 +178,10 @@ async function startStore(
         ),
       ),
   });
+  const { node } = server;
+  const mustJoin = (): boolean =>
+    node.state.members.length > 1 || node.state.lineage.length > 0 || node.identity.nodeId !== config.nodeId;
+  founder = watchFounder({ config, file: context.configFile, mustJoin, alarms, clock });
   telemetry?.watch(server);
   disk = new DiskMonitor({ alarms, clock, observe, folder: config.dataDir });
   probe = new SyncProbe({ clock, dataDir: config.dataDir, onFatal });
@@ -181,6 +189,7 @@ async function startStore(
     address: server.address,
     stop: () => {
       disk?.stop();
+      founder?.stop();
       probe?.stop();
       return server.stop();
     },

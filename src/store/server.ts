@@ -64,7 +64,7 @@ export interface StoreServerOptions {
   readonly alarms?: ActiveAlarms;
   /** Disk usage for the status. Unknown by default. */
   readonly diskUse?: () => DiskUse | undefined;
-  /** The admin port's part of the status. */
+  /** The daemon's part of the status, such as the admin port. */
   readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
   /** Creates the service of the console, if there is one. */
   readonly consoleService?: ((handlers: Handlers) => Service) | undefined;

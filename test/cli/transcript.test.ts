@@ -245,6 +245,7 @@ const STEPS: readonly Step[] = [
   { line: 'config delete-context old', codes: [2], says: 'there are here, nowhere' },
   { line: 'config get-contexts', kind: 'ContextList' },
   { line: 'init --peers a=127.0.0.1:7071 --out FOLDER/init', kind: 'ConfigWritten', says: 'start ALL stores' },
+  { line: 'config join FOLDER/init', kind: 'ConfigJoined' },
   { line: 'init --peers a=127.0.0.1:7071 --out FOLDER/init', codes: [5], says: 'nothing was written' },
   { line: 'doctor', codes: [0, 4], kind: 'Doctor' },
   { line: 'check tls', kind: 'Doctor' },

@@ -33,6 +33,7 @@ const COMMANDS = [
   'start --config wrong',
   'config check wrong',
   'config show wrong',
+  'config join wrong',
   'store recover --force-new-cluster --config wrong --dry-run',
   'snapshot status wrong',
   'cert inspect wrong',

@@ -306,6 +306,13 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     to: 'span.from',
     test: ['store/state/imports.test.ts', 'counts a repeated span once'],
   }),
+  mutant('adopted-config-bootstraps', {
+    rule: 'a config for existing data never bootstraps',
+    file: 'cli/init/configs.ts',
+    from: 'options.adopt === undefined',
+    to: 'true',
+    test: ['cli/config-join.test.ts', 'is not needed for an adopted node'],
+  }),
   mutant('import-beyond-max-seq', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
     file: 'store/state/imports.ts',

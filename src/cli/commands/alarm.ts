@@ -3,6 +3,7 @@ import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { alarmsOf } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { gatewayAlarmsOf, type NodeAnswer } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
@@ -19,7 +20,7 @@ export function alarmCommand(streams: Streams, choose: Choose): CliCommand {
       .options(CONNECTION_OPTIONS)
       .command(
         'list',
-        'List the alarms of all nodes (exit code 4 if there are any)',
+        'List the alarms of all nodes (exit code 4 if there are any except FOUNDER)',
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
@@ -70,7 +71,7 @@ const COLUMNS: readonly TableColumn<AlarmRow>[] = [
   { title: 'WHAT', cell: ({ what }) => what },
 ];
 
-/** `seqctl alarm list`. Exits with 4 if there are alarms, otherwise with 3 if a node did not respond. */
+/** `seqctl alarm list`. Exits with 4 for any alarm but FOUNDER, otherwise with 3 if a node did not respond. */
 function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withNodes(args, (answers) => {
     const rows = answers.flatMap(({ status }) => (status === undefined ? [] : alarmRows(status)));
@@ -82,7 +83,7 @@ function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
       table: renderTable(COLUMNS, rows, args.output),
     });
     if (silent.length > 0) streams.output.talk(`no response from ${silent.join(', ')}; their alarms are unknown`);
-    if (rows.length > 0) return EXIT.unhealthy;
+    if (rows.some(({ alarm }) => alarm !== 'FOUNDER')) return EXIT.unhealthy;
     return silent.length > 0 ? EXIT.unreachable : EXIT.ok;
   });
 }
@@ -143,7 +144,7 @@ export function alarmRows(status: GetStatusResponse): AlarmRow[] {
     quarantine === undefined
       ? []
       : [{ node: status.name, alarm: 'CORRUPT', since, last: since, what: `quarantined: ${quarantine.reason}` }];
-  return [...quarantined, ...rowsOf(status.name, status.alarms)];
+  return [...quarantined, ...rowsOf(status.name, alarmsOf(status))];
 }
 
 function rowsOf(node: string, alarms: readonly Alarm[]): AlarmRow[] {

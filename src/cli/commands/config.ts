@@ -14,6 +14,7 @@ import { parseTokens } from '../../daemon/token-file.js';
 import { parseName } from '../../model/ids.js';
 import { TlsIdentity } from '../../rpc/auth/tls.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
+import { configJoin } from '../config-join.js';
 import {
   CONNECTION_DEFAULTS,
   CONNECTION_OPTIONS,
@@ -57,6 +58,7 @@ export function configCommand(streams: Streams, choose: Choose): CliCommand {
       addDeleteContext,
       addView,
       addCheck,
+      addJoin,
       addShow,
       addSchema,
     ])
@@ -173,6 +175,19 @@ function addCheck(group: Argv, { output }: Streams, choose: Choose): void {
         .example('$0 config check /etc/seqsvr', 'Validate all YAML files in a directory'),
     (args) =>
       choose(() => configCheck({ path: args.path, isStrict: args.strict, output: parseFormat(args.output) }, output)),
+  );
+}
+
+function addJoin(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'join <path>',
+    "Set 'join: true' in store configs, so that an empty disk never bootstraps a second cluster",
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('path', { type: 'string', demandOption: true, describe: 'Config file (YAML) or directory' })
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 config join nodes', "Correct all store configs and bundles that 'init --out nodes' wrote"),
+    (args) => choose(() => configJoin(args.path, parseFormat(args.output), output)),
   );
 }
 

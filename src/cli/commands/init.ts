@@ -142,8 +142,6 @@ interface InitArgs extends Omit<InitOptions, 'clusterId' | 'tlsRoot'> {
   readonly release?: string | undefined;
   /** The name of the context to save. Absent: none. */
   readonly context?: string | undefined;
-  /** The cluster id of the `serve` node that the files are for. Absent: a new cluster. */
-  readonly adopt?: string | undefined;
   readonly isDryRun: boolean;
   readonly output: Format;
 }

@@ -19,7 +19,7 @@ import { checkAdd, checkChange, checkUpdate } from '../member/checks.js';
 import { memberConfig } from '../member/config.js';
 import { memberReplace } from '../member/replace.js';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from '../member/rows.js';
-import { reportStaleConfigs } from '../member/stale-configs.js';
+import { reportSoleFounder, reportStaleConfigs } from '../member/stale-configs.js';
 import { fetchJoiningMember, type JoiningMember, type MemberArgs, parseTarget } from '../member/target.js';
 import { print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
@@ -306,12 +306,14 @@ export function memberAdd(
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     const request = { ...joining, isLearner: args.isLearner, replacesId: 0 };
     // A repeated command resumes where the previous one stopped.
-    const isAdded = (await session.list()).members.some(isNew);
+    const { members: before } = await session.list();
+    const isAdded = before.some(isNew);
     if (!isAdded) await checkAdd(session, joining);
     if (args.isDryRun) {
       const change = isAdded ? `nothing changes: ${name} is a member already` : addText(joining, args.isLearner);
       return printDryRun(streams, args, { command: 'member add', change });
     }
+    await reportSoleFounder(session, streams, before);
     if (!isAdded) {
       await session.change(
         (channel, options) => channel.call(Admin.addMember, request, options),
@@ -359,6 +361,7 @@ function memberRemove(
     const consequence = `this removes ${name} (id ${id}) for good: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+    await reportSoleFounder(session, streams, before);
     const isRemoved = (members: readonly StoreMember[]): boolean => members.every((member) => member.id !== id);
     await session.change((channel, options) => channel.call(Admin.removeMember, { name }, options), isRemoved);
     if (args.waits)

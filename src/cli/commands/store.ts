@@ -6,6 +6,7 @@ import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
+import { joinOrWarn } from '../config-join.js';
 import { CONNECTION_OPTIONS, DRY_RUN, fromEnv, parseConnection, parseFormat } from '../connection.js';
 import { liveNodes } from '../inspect.js';
 import { type Format, print } from '../output.js';
@@ -136,6 +137,7 @@ export async function storeRecover(args: StoreRecoverArgs, streams: Streams, rec
     random: systemRandom,
   });
   print(streams.output, args.output, { kind: 'StoreRecovery', body: report, table: tableOf(report) });
+  await joinOrWarn({ name: config.name, file: args.config }, streams.output);
   streams.output.talk(
     `start this store now; for every other store, 'seqctl member config NAME --from OLD.yaml --out NEW.yaml' ` +
       `writes its file (join: true); start it with an empty dataDir and run 'seqctl member add'`,

@@ -43,6 +43,8 @@ export interface InitOptions {
   readonly isCombined?: boolean;
   /** 32 hex digits. */
   readonly clusterId: string;
+  /** The cluster id of the `serve` node that the files are for. Absent: a new cluster. */
+  readonly adopt?: string | undefined;
   /** The parent of the data directories, which are named after the nodes. */
   readonly dataRoot: string;
   /** The uids of a set that will join another. Absent: the default uids, with key slots. */
@@ -120,9 +122,12 @@ export function initFiles(options: InitOptions): InitFile[] {
     requireValid({ name, text });
     return { name, role, address, admin, tls, text };
   };
+  // A config for existing data must never bootstrap, or a missing volume would restart the counters at 1.
+  const identityOf = ({ id, address, peerAddress }: (typeof members)[number]): object =>
+    options.adopt === undefined ? { nodeId: id } : { join: true, advertise: address, peerAdvertise: peerAddress };
   return [
     ...members.map((member) =>
-      fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), ...shared }),
+      fileOf('store', member, { ...identityOf(member), peerListen: listenFor(member.peerAddress), ...shared }),
     ),
     ...allocs.map((alloc) =>
       fileOf('alloc', alloc, {

@@ -11,7 +11,7 @@ import { type StoreSession, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { checkAdd } from './checks.js';
 import { printMember, promotionProgress } from './rows.js';
-import { reportStaleConfigs } from './stale-configs.js';
+import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';
 import {
   fetchJoiningMember,
   type JoiningMember,
@@ -55,6 +55,7 @@ export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<numb
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member replace', change: consequence });
     if (inProgress === undefined)
       await confirm({ consequence, word: old.name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+    await reportSoleFounder(session, streams, members);
     const joining = await prepare();
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     if (inProgress === undefined) {

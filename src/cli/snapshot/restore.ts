@@ -16,6 +16,7 @@ import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
 import { BUMP_MAX, type BumpEstimate, highestTraffic, safeBump } from '../../store/snapshot/restart-state.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
 import type { StoreState } from '../../store/state/state.js';
+import { joinOrWarn } from '../config-join.js';
 import { liveNodes } from '../inspect.js';
 import { type Format, print } from '../output.js';
 import { confirm, type Streams } from '../terminal.js';
@@ -48,7 +49,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     );
   }
   const given = args.bump === 'auto' ? undefined : parseBump(args.bump);
-  const config = loadBootstrapConfig(args.config, voices);
+  const config = loadRestoreConfig(args.config, voices);
   const file = resolve(args.file);
   const snapshot = await readSnapshotFile(file);
   const { header } = snapshot;
@@ -99,6 +100,8 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     body: { ...report, oldGeneration, newGeneration, arithmetic: estimate },
     table,
   });
+  // A bootstrap needs every member, so one joining config protects the whole cluster.
+  if (!args.isRehearsal) await joinOrWarn({ name: config.name, file: args.config }, voices.output);
   voices.output.talk(
     'move each folder to the dataDir of its store, then start all stores, and any AllocSvrs that run separately',
   );
@@ -162,15 +165,17 @@ function parseBump(text: string): bigint {
   return bump;
 }
 
-function loadBootstrapConfig(file: string, { output }: Streams): StoreConfig {
+function loadRestoreConfig(file: string, { output }: Streams): StoreConfig {
   const config = loadNewConfig(file, (line) => output.talk(line));
   if (config.role !== 'store')
     throw new SeqError('INVALID_ARGUMENT', `${file} is not the config of a store: only stores have data to restore`);
-  if (config.join)
+  const { name, members, advertise, peerAdvertise } = config;
+  const own = members.find((member) => member.name === name);
+  if (own?.address !== advertise || own.peerAddress !== peerAdvertise || ![1, 3, 5].includes(members.length))
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `${file} is the config of a store that joins: ` +
-        'use the config of an initial member, which lists all initial members',
+      `${file}: members must list all 1, 3 or 5 stores of the restored cluster, including ${name} ` +
+        `at ${advertise} and ${peerAdvertise}, got ${members.map((one) => `${one.name} at ${one.address}`).join(', ')}`,
     );
   return config;
 }

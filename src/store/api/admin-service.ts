@@ -269,7 +269,7 @@ export interface StatusParts {
   readonly alarms: ActiveAlarms;
   /** Returns `undefined` while the usage is unknown. */
   readonly diskUse?: (() => DiskUse | undefined) | undefined;
-  /** The admin port's part of the status. */
+  /** The daemon's part of the status, such as the admin port. */
   readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
   readonly placement?: Pick<PlacementPort, 'blockedBy' | 'waitLeftMs'>;
   readonly routes?: Pick<RouteHistory, 'unownedSinceMs'>;

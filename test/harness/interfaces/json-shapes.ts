@@ -424,6 +424,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
       },
     ],
   },
+  ConfigJoined: { files: [{ file: 'text', isChanged: 'boolean' }] },
   ConfigCheck: {
     ok: 'boolean',
     files: [

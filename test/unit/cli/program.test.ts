@@ -194,7 +194,7 @@ describe('program', () => {
     [['section', 'pin', 'all'], "sections must be ID or FIRST..LAST, whole numbers from 0, got 'all'"],
     [
       ['alarm', 'disarm', '--alarm', 'FIRE'],
-      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
+      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, FOUNDER, got 'FIRE'",
     ],
     [['seq', 'next', '42', '--timeout', '5'], "got '5'"],
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],

@@ -56,7 +56,15 @@ export interface GetStatusResponse {
     | string
     | undefined;
   /** Absent if the node has no admin port or runs 0.1.0. */
-  vitals?: NodeVitals | undefined;
+  vitals?:
+    | NodeVitals
+    | undefined;
+  /** The alarm FOUNDER, if active. It is not in `alarms`, where it would change the exit code of older tools. */
+  founderAlarm?:
+    | Alarm
+    | undefined;
+  /** StoreSvr: the path of its config if that bootstraps without other stores, or else empty. Absent before 0.6.0. */
+  foundingFile?: string | undefined;
 }
 
 /** A digest of a node's metrics, for the console and for tools. */
@@ -118,7 +126,7 @@ export interface GatewayStatus {
 }
 
 export interface Alarm {
-  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE or TOKENS. */
+  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS or FOUNDER. */
   kind: string;
   /** A human-readable description of the latest occurrence. */
   what: string;
@@ -579,6 +587,8 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     knownLevel: undefined,
     adminAddress: undefined,
     vitals: undefined,
+    founderAlarm: undefined,
+    foundingFile: undefined,
   };
 }
 
@@ -621,6 +631,12 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.vitals !== undefined) {
       NodeVitals.encode(message.vitals, writer.uint32(90).fork()).join();
+    }
+    if (message.founderAlarm !== undefined) {
+      Alarm.encode(message.founderAlarm, writer.uint32(98).fork()).join();
+    }
+    if (message.foundingFile !== undefined) {
+      writer.uint32(106).string(message.foundingFile);
     }
     return writer;
   },
@@ -724,6 +740,22 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             }
 
             message.vitals = NodeVitals.decode(reader, reader.uint32());
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.founderAlarm = Alarm.decode(reader, reader.uint32());
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.foundingFile = reader.string();
             continue;
           }
         }
