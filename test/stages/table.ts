@@ -74,6 +74,7 @@ const LIVE: Stage = {
     'combined',
     'crowd',
     'dead-set',
+    'empty-disk',
     'faulty-disk',
     'fence',
     'forgotten-connections',

@@ -1,0 +1,137 @@
+import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { expect } from 'chai';
+import { loadConfig } from '../../src/config/config.js';
+import { findIdentity } from '../../src/store/storage/data-dir.js';
+import { ServedNode } from '../harness/cluster/served-node.js';
+import { pause } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+import { Machines } from './machines.js';
+
+/** Longer than a sole founder needs to bootstrap and serve. */
+const WATCH_MS = 5_000;
+const SERVE_LIMIT_MS = 90_000;
+
+describe('a machine that starts with an empty disk', function () {
+  this.timeout(600_000);
+  let machines: Machines;
+  let highest: bigint;
+
+  beforeEach(async () => {
+    machines = await Machines.prepare();
+    highest = 0n;
+  });
+  afterEach(() => machines.dispose());
+
+  const HISTORIES: Record<string, readonly (() => Promise<void>)[]> = {
+    'a new cluster': [() => create(1, 2, 3)],
+    'an adopted node': [adopt],
+    'an adopted node grown to three': [adopt, () => grow(2, 3)],
+    'a sole founder grown to three': [() => create(1), growAndCorrect],
+    'three machines grown to five': [() => create(1, 2, 3), () => grow(4, 5)],
+    // The second restore is given the config that the first one corrected.
+    'a restored cluster': [() => create(1), () => restore('a'.repeat(32)), () => restore('b'.repeat(32))],
+    'a cluster after a forced recovery': [() => create(1), recover],
+  };
+
+  for (const [history, steps] of Object.entries(HISTORIES))
+    it(`repeats no number at any Redis port of ${history}`, async () => {
+      for (const step of steps) {
+        await step();
+        await checkNumbers();
+      }
+      const all = [...machines.running.keys()];
+      for (const machine of all) {
+        const [data, unmounted] = [machines.path(`${machine}/data`), machines.path('unmounted')];
+        await machines.kill(machine);
+        renameSync(data, unmounted);
+        mkdirSync(data);
+        const node = await machines.start(machine);
+        await checkNumbers({ except: machine, forMs: WATCH_MS });
+        expect(node.stderr, `machine ${machine} bootstrapped`).not.to.include('"event":"initialised"');
+        await machines.kill(machine);
+        rmSync(data, { recursive: true });
+        renameSync(unmounted, data);
+        await machines.start(machine);
+        await checkNumbers();
+      }
+    });
+
+  /** Calls every machine for at least `forMs`, and until all but `except` have returned a number. */
+  async function checkNumbers({ except = 0, forMs = 0 } = {}): Promise<void> {
+    const silent = new Set([...machines.running.keys()].filter((machine) => machine !== except));
+    const startMs = performance.now();
+    while (silent.size > 0 || performance.now() - startMs < forMs) {
+      expect(performance.now() - startMs, `no number from ${[...silent].join()}`).to.be.below(SERVE_LIMIT_MS);
+      for (const machine of machines.running.keys()) {
+        const seq = await machines.increment(machine);
+        if (seq === undefined) continue;
+        expect(seq > highest, violation(`machine ${machine} returned ${seq} after ${highest}`)).to.equal(true);
+        highest = seq;
+        silent.delete(machine);
+      }
+      await pause(100);
+    }
+  }
+
+  async function create(...founders: number[]): Promise<void> {
+    await machines.init(founders);
+    await Promise.all(founders.map((machine) => machines.start(machine)));
+  }
+
+  async function adopt(): Promise<void> {
+    machines.running.set(1, new ServedNode(['serve', '--data', machines.path('1/data'), '--port', `${machines.port}`]));
+    await checkNumbers();
+    await machines.kill(1);
+    await machines.init([1], '--adopt', await clusterId());
+    await machines.start(1);
+  }
+
+  async function grow(...added: number[]): Promise<void> {
+    for (const machine of added) expect(await machines.add(machine)).not.to.include('config join');
+    expect(await alarms()).not.to.include('FOUNDER');
+  }
+
+  async function growAndCorrect(): Promise<void> {
+    expect(await alarms()).not.to.include('FOUNDER');
+    await machines.add(2);
+    const commands = (await machines.add(3)).match(/(?<='seqctl )config join [^']+/g) ?? [];
+    expect(commands).to.have.length(2);
+    expect(await alarms())
+      .to.include('FOUNDER')
+      .and.include(commands[0]);
+    await machines.seqctl('cluster can-stop store-1 --wait');
+    await machines.seqctl('cluster status');
+    for (const command of commands) await machines.offline(command.replace(/DIR$/, machines.path('nodes')));
+    expect(await alarms()).not.to.include('FOUNDER');
+    const corrected = loadConfig(machines.path('1/store.yaml'));
+    machines.install(1);
+    expect(loadConfig(machines.path('1/store.yaml')), 'the kept bundle').to.deep.equal(corrected);
+  }
+
+  async function restore(newId: string): Promise<void> {
+    const [oldId, snapshot, data] = [await clusterId(), machines.path(`${newId}.snap`), machines.path('1/data')];
+    await machines.seqctl(`snapshot save ${snapshot}`);
+    await machines.kill(1);
+    rmSync(data, { recursive: true });
+    for (const file of [machines.path('1/store.yaml'), machines.path('1/alloc.yaml')])
+      writeFileSync(file, readFileSync(file, 'utf8').replace(oldId, newId));
+    const target = `--config ${machines.path('1/store.yaml')} --data-dir ${data}`;
+    await machines.offline(`snapshot restore ${snapshot} ${target} --bump auto --confirm ${newId}`);
+    await machines.start(1);
+  }
+
+  async function recover(): Promise<void> {
+    await machines.kill(1);
+    const target = `--config ${machines.path('1/store.yaml')} --confirm ${await clusterId()}`;
+    await machines.offline(`store recover --force-new-cluster ${target}`);
+    await machines.start(1);
+  }
+
+  async function clusterId(): Promise<string> {
+    return (await findIdentity(machines.path('1/data/store-1')))!.clusterId;
+  }
+
+  async function alarms(): Promise<string> {
+    return (await machines.seqctl('alarm list')).out;
+  }
+});

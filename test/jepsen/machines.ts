@@ -1,0 +1,114 @@
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
+import { RespClient } from '../harness/interfaces/resp.js';
+import { freeBasePort } from '../harness/ports.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import { Seqctl, type Told } from '../harness/releases/seqctl.js';
+import { makeScratch } from '../harness/scratch.js';
+
+const REPLY_LIMIT_MS = 1_000;
+const ADMIN_OFFSETS = [101, 121];
+
+/** Machines that run host bundles. Machine N has the address 127.0.0.N, and a folder in place of its disks. */
+export class Machines {
+  readonly running = new Map<number, ServedNode>();
+  /** The --port of a `serve` node whose other ports are those of machine 1. */
+  readonly port: number;
+  readonly #scratch = makeScratch('machines');
+  readonly #seqctl: Seqctl;
+
+  private constructor(port: number, seqctl: Seqctl) {
+    this.port = port;
+    this.#seqctl = seqctl;
+  }
+
+  static async prepare(): Promise<Machines> {
+    const port = await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]);
+    const machines = new Machines(port, await Seqctl.of(projectRoot));
+    // A bundle needs only these files of a release.
+    writeFileSync(machines.path('SHA256SUMS'), '');
+    const files = ['./SHA256SUMS', '-C', projectRoot, './deploy/systemd'];
+    await run(['tar', '-czf', 'release.tgz', '--transform', 's,^.,release,', ...files], { cwd: machines.path('.') });
+    return machines;
+  }
+
+  path(name: string): string {
+    return join(this.#scratch.folder, name);
+  }
+
+  addressOf(machine: number): string {
+    return `127.0.0.${machine}:${this.port + SERVE_OFFSETS.store}`;
+  }
+
+  /** Runs a command that must succeed, and that takes no endpoints. */
+  async offline(line: string): Promise<Told> {
+    const told = await this.#seqctl.run(line.split(' '));
+    expect(told.code, `${line}: ${told.talk}${told.out}`).to.equal(0);
+    return told;
+  }
+
+  /** Runs a command that must succeed, against the running machines. */
+  seqctl(line: string): Promise<Told> {
+    const endpoints = [...this.running.keys()].map((machine) => this.addressOf(machine));
+    return this.offline(`${line} --timeout 90s --endpoints ${endpoints.join()}`);
+  }
+
+  async init(machines: readonly number[], ...flags: string[]): Promise<void> {
+    const hosts = machines.map((machine) => this.addressOf(machine)).join();
+    await this.offline(['init --hosts', hosts, this.#bundleFlags, ...flags].join(' '));
+    for (const machine of machines) this.install(machine);
+  }
+
+  /** Follows "Add a machine", and returns the notices of `host add`. */
+  async add(machine: number): Promise<string> {
+    await this.seqctl(`host bundle ${this.addressOf(machine)} ${this.#bundleFlags}`);
+    this.install(machine);
+    await this.start(machine);
+    return (await this.seqctl(`host add ${this.addressOf(machine)}`)).talk;
+  }
+
+  /** Installs the configs of the kept bundle, over any that the machine has. */
+  install(machine: number): void {
+    mkdirSync(this.path(`${machine}/data`), { recursive: true });
+    for (const file of ['store.yaml', 'alloc.yaml']) {
+      const text = readFileSync(this.path(`nodes/hosts/127.0.0.${machine}/etc/${file}`), 'utf8');
+      writeFileSync(this.path(`${machine}/${file}`), text.replaceAll('/var/lib/seqsvr', this.path(`${machine}/data`)));
+    }
+  }
+
+  /** Resolves once the store listens. */
+  async start(machine: number): Promise<ServedNode> {
+    const configs = ['store', 'alloc'].flatMap((role) => ['--config', this.path(`${machine}/${role}.yaml`)]);
+    const node = new ServedNode(['start', '--combined', ...configs]);
+    this.running.set(machine, node);
+    await node.logged('started');
+    return node;
+  }
+
+  async kill(machine: number): Promise<void> {
+    await this.running.get(machine)?.stop('SIGKILL');
+    this.running.delete(machine);
+  }
+
+  /** Sends INCR on a new connection. Resolves to `undefined` if the machine returns no number. */
+  async increment(machine: number): Promise<bigint | undefined> {
+    const socket = connect(this.port + SERVE_OFFSETS.redis, `127.0.0.${machine}`);
+    socket.setTimeout(REPLY_LIMIT_MS, () => socket.destroy());
+    const reply = await new RespClient(socket).say('INCR orders');
+    socket.destroy();
+    return typeof reply === 'bigint' ? reply : undefined;
+  }
+
+  async dispose(): Promise<void> {
+    for (const machine of this.running.keys()) await this.kill(machine);
+    this.#scratch.dispose();
+  }
+
+  get #bundleFlags(): string {
+    return `--out ${this.path('nodes')} --release ${this.path('release.tgz')}`;
+  }
+}
