@@ -37,7 +37,7 @@ export interface Inspection {
 /** Describes nodes that belong to several histories. */
 export interface Split {
   readonly problem: string;
-  /** The nodes outside the history that prevails. Empty if none prevails. */
+  /** The nodes that may stop because another history prevails. Empty if none prevails. */
   readonly strays: readonly { readonly name: string | undefined; readonly address: string }[];
 }
 
@@ -348,7 +348,7 @@ function stepToOneHistory(nodes: readonly NodeView[]): NextStep {
   return names.length > 0
     ? {
         command: `seqctl cluster can-stop ${names.join(' ')}`,
-        why: `to stop ${names.join(' and ')} now, and then bring back the former data or rejoin (${manual})`,
+        why: `before you stop ${names.join(' and ')}; then bring back the former data, or rejoin (${manual})`,
       }
     : {
         command: 'seqctl cluster status --endpoints HOST:PORT',

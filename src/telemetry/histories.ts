@@ -28,24 +28,26 @@ export function judgeHistories(
   const strongest = groups.find((group) => groups.every((other) => other === group || outweighs(group, other)));
   const prevailing = inspections.find((inspection) => strongest !== undefined && isOf(strongest, inspection));
   const own = prevailing ?? first;
-  const foreign = groups.filter((group) => !isOf(group, own)).flat();
+  const foreign = groups.filter((group) => !isOf(group, own));
   const answers = inspections.flatMap((inspection) => inspection.answers);
   const nameOf = ({ address, table }: Sighting): string | undefined =>
     nameAt(address, own.table) ??
     nameAt(address, table) ??
     answers.find((answer) => answer.address === address && answer.status !== undefined)?.status?.name;
   const describe = (group: readonly Sighting[]): string =>
-    group.map((node) => `${nameOf(node) ?? 'the node'} at ${node.address}`).join(', ');
-  const sides = groups.map((group) => `${describe(group)} (${identityText(group[0]?.identity)})`);
-  const strays = foreign.map((node) => ({ name: nameOf(node), address: node.address }));
-  const split: Split = {
-    strays: prevailing === undefined ? [] : strays,
-    problem:
-      `the nodes belong to ${groups.length} histories, so numbers can repeat: ${sides.join(' against ')}. ` +
-      (prevailing === undefined ? 'It is unclear which one is right' : `Stray: ${describe(foreign)}`),
-  };
+    `${group.map((node) => `${nameOf(node) ?? 'the node'} at ${node.address}`).join(', ')} (${originOf(group, own)})`;
+  // A replicated cluster that is merely among the endpoints has a quorum of its own to lose.
+  const strays = foreign
+    .flat()
+    .filter(({ address, table }) => table.stores.length === 1 || own.answers.some((one) => one.address === address))
+    .map((node) => ({ name: nameOf(node), address: node.address }));
+  const fact = `the nodes belong to ${groups.length} histories, so numbers can repeat`;
+  const split: Split =
+    prevailing === undefined
+      ? { strays: [], problem: `${fact}. It is unclear which is right: ${groups.map(describe).join(' or ')}` }
+      : { strays, problem: `${fact}. Stray: ${foreign.map(describe).join('; ')}` };
   const hidden = (answer: NodeAnswer): NodeAnswer =>
-    foreign.some(({ address }) => address === answer.address)
+    foreign.flat().some(({ address }) => address === answer.address)
       ? { address: answer.address, status: undefined, error: 'a node of another history has its address' }
       : answer;
   return { table: own.table, answers: own.answers.map(hidden), split };
@@ -135,8 +137,9 @@ function nameAt(address: string, { stores, allocs }: RoutingTable): string | und
   return stores.find((store) => store.address === address)?.name ?? allocs.find((one) => one.address === address)?.id;
 }
 
-function identityText(identity: NodeIdentity | undefined): string {
-  return `cluster ${identity?.clusterId}, founding ${identity?.foundingId?.slice(0, 8) ?? 'unknown'}`;
+function originOf(group: readonly Sighting[], own: Inspection): string {
+  const id = group[0]?.identity.clusterId;
+  return id === own.table.clusterId && !isOf(group, own) ? 'another founding of the same cluster id' : `cluster ${id}`;
 }
 
 /** Returns the answers of running nodes. Another cluster is free to use the address of a removed AllocSvr. */
@@ -148,13 +151,9 @@ function reachedIn({ table, answers }: Inspection): NodeAnswer[] {
   return answers.filter(({ address, status, isForeign }) => status !== undefined || (isForeign && isInUse(address)));
 }
 
-/** Whether the leader knows this very store, or renews this AllocSvr's lease. Without a leader, equal tables suffice. */
+/** Whether the leader knows this store's data directory, or this AllocSvr has a table of the same generation. */
 function isConfirmed({ status }: NodeAnswer, { table, answers }: Inspection): boolean {
-  const leader = leaderAmong(answers);
   const role = status?.role;
-  if (role === undefined) return false;
-  if (role.$case === 'store') return leader?.members.some(({ nodeUuid }) => nodeUuid === role.value.nodeUuid) ?? false;
-  if (leader === undefined) return role.value.routingVersion?.value === BigInt(table.version.value);
-  const heardMsAgo = leader.allocs.find(({ id }) => id === role.value.allocId)?.heardMsAgo ?? -1n;
-  return role.value.isServing && heardMsAgo >= 0n && heardMsAgo < (leader.lease?.leaseMs ?? 0);
+  if (role?.$case === 'alloc') return Number(role.value.routingVersion?.generation) === table.version.generation;
+  return leaderAmong(answers)?.members.some(({ nodeUuid }) => nodeUuid === role?.value.nodeUuid) ?? false;
 }

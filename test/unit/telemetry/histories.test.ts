@@ -5,8 +5,8 @@ import { checkStop } from '../../../src/cli/stop-check.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { NO_SETS, type SetMap } from '../../../src/model/sets.js';
 import { ChannelPool, type Dialer } from '../../../src/rpc/client/channel-pool.js';
-import { setMapToWire, tableToWire } from '../../../src/rpc/codec/model.js';
-import type { GetStatusResponse, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { setMapToWire, tableToWire, versionToWire } from '../../../src/rpc/codec/model.js';
+import type { GetStatusResponse } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type CallTarget, misdirected } from '../../../src/rpc/misdirected.js';
 import { leaderAmong, viewOf } from '../../../src/telemetry/cluster-health.js';
@@ -25,9 +25,9 @@ interface FakeNode {
 }
 type Nodes = Record<string, FakeNode | undefined>;
 
-/** A host `s1` or `s1.far` runs the store s1, and `a1` an AllocSvr. The last store leads, and hears no a1. */
+/** A host `s1` or `s1.far` runs the store s1, and `a1` an AllocSvr. The last store leads. */
 function clusterOf(identity: Partial<RoutingTable>, hosts = NAMES, removed = ''): Nodes {
-  const sample = sampleOf({ heardMsAgo: 10n });
+  const sample = sampleOf();
   const base = leaderAmong(sample.answers)!;
   const placed = (name: string) => hosts.filter((host) => host.startsWith(name)).map((host) => `${host}:1`);
   const uuidOf = (name: string) => `${identity.foundingId}${name}`;
@@ -39,17 +39,23 @@ function clusterOf(identity: Partial<RoutingTable>, hosts = NAMES, removed = '')
       ...one,
       address,
       isRemoved: one.id === removed,
-      heardMsAgo: one.id === 'a1' ? -1n : 10n,
     })),
   );
   const runs = sample.table.runs.map((run) => ({ ...run, alloc: undefined }));
-  const table = { ...sample.table, ...identity, stores: members, allocs, runs } as unknown as RoutingTable;
+  const version = { generation: Number(identity.foundingId?.[0] ?? 9), value: 1 };
+  const table = { ...sample.table, version, ...identity, stores: members, allocs, runs } as unknown as RoutingTable;
   const nodes = hosts.map((host) => {
     const status = sample.answers[NAMES.indexOf(host.slice(0, 2))]!.status!;
     const { name, role } = status;
     const raftRole = name === members.at(-1)?.name ? 'leader' : 'follower';
-    const lease = { leaseMs: 3_000 } as StoreStatus['lease'];
-    const value = { ...role!.value, members, allocs, lease, raftRole, nodeUuid: uuidOf(name), allocId: name };
+    const value = {
+      ...role!.value,
+      members,
+      allocs,
+      routingVersion: versionToWire(version),
+      raftRole,
+      nodeUuid: uuidOf(name),
+    };
     return [host, { table, status: { ...status, clusterId: identity.clusterId, role: { ...role, value } } }];
   });
   return Object.fromEntries(nodes);
@@ -135,6 +141,11 @@ describe('the search for two histories', () => {
     Object.entries({ ...own, ...far }).map(([host, node]) => [host, { ...node!, sets }]),
   );
   for (const [title, nodes, endpoints] of [
+    [
+      'a restored cluster beside its predecessor',
+      clusterOf({ ...OWN, clusterId: OTHER.clusterId, formerClusterIds: [OWN.clusterId] }, ['s1.far']),
+      ['s1', 's1.far'],
+    ],
     ['a linked set', linked, ['s1', 's1.far']],
     ['a store that waits to join', { s1: { ...refounded['s1']!, table: undefined } }, ['s1', 's2']],
     [
@@ -156,8 +167,15 @@ describe('the search for two histories', () => {
     });
   }
 
-  it('fetches only one routing table if the leader confirms every node', async () => {
-    const { tableRequests } = await inspect(clusterOf(OWN, ['s1', 's2', 's3', 'a2']), ['s1', 's2']);
+  it('lets a single foreign store among the endpoints stop, but no voter of a replicated cluster', async () => {
+    const pair = clusterOf(OWN, ['s1', 's2', 'a1']);
+    const single = await inspect({ ...pair, ...clusterOf(OTHER, ['s3.far']) }, ['s3.far', 's1']);
+    const voter = await inspect({ ...pair, 's3.far': far['s3.far'] }, ['s3.far', 's1']);
+    expect([single.canStop('s3'), voter.canStop('s3')]).to.deep.equal([true, false]);
+  });
+
+  it('fetches only one routing table from a healthy cluster', async () => {
+    const { tableRequests } = await inspect(own, ['s1', 's2']);
     expect(tableRequests).to.deep.equal(['s1:1']);
   });
 });
