@@ -19,7 +19,7 @@ const STATUS_CALLS_MAX = 32;
 /** The console's connections to other nodes are closed after this long without a viewer. */
 const IDLE_LIMIT_MS = 60_000;
 
-/** Calls `ask` for each of `addresses`, which must belong to the cluster if one is named. Answers are sorted by address. */
+/** Calls `ask` for each of `addresses`, which must belong to the cluster if it has an id. Sorts by address. */
 export type QueryNodes = <Answer extends { readonly address: string }>(
   cluster: Pick<RoutingTable, 'clusterId'>,
   addresses: readonly string[],

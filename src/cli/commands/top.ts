@@ -116,7 +116,7 @@ export function remoteSampler(options: SamplerOptions): () => Promise<Sample> {
     ]);
     const added = [...addressesOf(table, first)].filter((address) => !asked.has(address));
     const answers = [...first, ...(await fetchStatuses(added, query))];
-    last = { ...(await inspectHistories(endpoints, query, async () => ({ table, answers }))), decisions };
+    last = { ...(await inspectHistories(endpoints, query, () => Promise.resolve({ table, answers }))), decisions };
     return last;
   };
 }

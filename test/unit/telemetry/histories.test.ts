@@ -120,7 +120,9 @@ describe('the search for two histories', () => {
       for (const order of [endpoints, endpoints.toReversed()]) {
         const { view, canStop } = await inspect({ ...own, ...nodes }, order);
         expect(view.health).to.equal('degraded');
-        expect(view.problems[0]).to.include('2 histories');
+        expect(view.problems[0])
+          .to.include('2 histories')
+          .and.include(title.includes('no stray') ? 'unclear' : 'Stray');
         expect(view.nodes.filter(({ state }) => state === 'stray').map(({ name }) => name)).to.deep.equal(strays);
         expect(NAMES.filter((name) => canStop(name))).to.deep.equal(strays);
         expect([canStop(...strays, 's2'), canStop('unknown')]).to.deep.equal([false, false]);
