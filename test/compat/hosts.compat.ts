@@ -16,6 +16,7 @@ import {
   type Released,
   releasedOrSkip,
 } from '../harness/releases/released.js';
+import { eventually } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 
 /** How far the admin ports of a bundle lie above the port of `serve`. Its other ports are the same. */
@@ -50,6 +51,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     for (const program of [released.main, PROGRAM, released.main]) {
       await serve(program);
       expectSeq(await increment(), (lastSeq += 1n));
+      await eventually('the node reports that it is active', expectActive);
     }
     await running.get(1)!.stop('SIGKILL');
     running.delete(1);
@@ -146,11 +148,26 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   }
 
   async function increment(): Promise<bigint> {
-    const redis = new RespClient(`127.0.0.1:${port + SERVE_OFFSETS.redis}`);
-    const seq = await redis.say('INCR orders');
-    await redis.say('QUIT');
+    const seq = await askRedis('INCR orders');
     expect(seq).to.be.a('bigint');
     return seq as bigint;
+  }
+
+  /** Load balancers and the libraries look for these replies. */
+  async function expectActive(): Promise<void> {
+    expect((await fetch(`http://127.0.0.1:${port + SERVE_OFFSETS.admin}/primary`, { method: 'HEAD' })).status).to.equal(
+      200,
+    );
+    expect(await askRedis('INFO'))
+      .to.include('seqsvr_ready:1\r\n')
+      .and.include('seqsvr_primary:1\r\n');
+  }
+
+  async function askRedis(command: string): Promise<unknown> {
+    const redis = new RespClient(`127.0.0.1:${port + SERVE_OFFSETS.redis}`);
+    const reply = await redis.say(command);
+    await redis.say('QUIT');
+    return reply;
   }
 
   async function expectNext(): Promise<void> {
