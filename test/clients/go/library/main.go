@@ -92,7 +92,7 @@ func (it call) report(values any, err error) {
 		}
 	}
 	if err != nil {
-		fmt.Printf("%s error %q\n", it.id, err)
+		fmt.Printf("%s error %s %q\n", it.id, seqsvr.Code(err), err)
 	} else {
 		fmt.Println(it.id, "ok", strings.Trim(fmt.Sprint(values), "[]"))
 	}
