@@ -4,6 +4,7 @@ import { SeqClient } from '../../../src/client/client.js';
 import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.js';
 import { untilReady } from '../../harness/cluster/fronted-clusters.js';
 import { NodeProcess, PROGRAM } from '../../harness/cluster/node-process.js';
+import { RespClient } from '../../harness/interfaces/resp.js';
 import { freePorts } from '../../harness/ports.js';
 import { findProgram } from '../../harness/processes/find-program.js';
 import { startRedis } from '../../harness/processes/redis.js';
@@ -11,6 +12,7 @@ import { projectRoot } from '../../harness/project-root.js';
 import { RELEASES, releasedOrSkip } from '../../harness/releases/released.js';
 import { Seqctl } from '../../harness/releases/seqctl.js';
 import { skip } from '../../harness/skip.js';
+import { until } from '../../harness/until.js';
 import { Tap } from '../tap.js';
 
 /** Each history issues numbers in (base, base + BAND_SIZE), so a number shows where it came from. */
@@ -136,6 +138,16 @@ async function startLearner(server: Server, folderPrefix: string, stops: Stops):
   const node = new NodeProcess({ name, configFile, logFolder });
   stops.push(() => upstream.close());
   stops.push(() => node.stop('SIGKILL'));
-  await node.start();
+  // The start completes only with the first routing table.
+  await Promise.race([node.start(), untilLearning(redisListen)]);
   return { redis: redisListen, gateway: listen, alloc: listen, learn: () => void (upstream.target = server.alloc) };
+}
+
+async function untilLearning(address: string): Promise<void> {
+  await until(`${address} answers INFO`, CALL_LIMIT_MS, async () => {
+    const client = new RespClient(address);
+    const info = await client.call('INFO');
+    client.socket.destroy();
+    return (typeof info === 'string' && info.includes('seqsvr_ready:0')) || undefined;
+  });
 }
