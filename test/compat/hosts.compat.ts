@@ -66,7 +66,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     await expectNext();
     for (const program of [released.main, PROGRAM]) {
       for (const machine of machines) {
-        await seqctl(PROGRAM, `cluster can-stop store-${machine} --wait --timeout 1m`);
+        await seqctl(PROGRAM, `cluster can-stop store-${machine} alloc-${machine} --wait --timeout 1m`);
         await startBundle(machine, program);
       }
       await expectNext();
