@@ -5,6 +5,7 @@ import type { AlarmKind } from '../model/alarms.js';
 import { type Geometry, sectionCountOf } from '../model/geometry.js';
 import { type RoutingTable, type SectionRange, splitRanges } from '../model/routing.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
+import { alarmsOf } from '../rpc/codec/model.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import {
   type ClusterReport,
@@ -570,7 +571,9 @@ function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus
 
 /** Returns one check for each kind of active alarm. */
 function alarmChecks({ answers }: Sample, { nodes }: ClusterReport, { atUnixMs }: Moment): OverviewCheck[] {
-  const own = answers.flatMap(({ status }) => status?.alarms.map((alarm) => ({ name: status.name, ...alarm })) ?? []);
+  const own = answers.flatMap(({ status }) =>
+    status === undefined ? [] : alarmsOf(status).map((alarm) => ({ name: status.name, ...alarm })),
+  );
   const all = [...own, ...gatewayAlarmsOf(answers)];
   if (all.length === 0) {
     const isWhole = nodes.every(({ state }) => state !== 'unreachable');

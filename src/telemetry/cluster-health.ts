@@ -3,7 +3,7 @@ import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../bas
 import type { RoutingTable } from '../model/routing.js';
 import { type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
-import { versionToWire } from '../rpc/codec/model.js';
+import { alarmsOf, versionToWire } from '../rpc/codec/model.js';
 import {
   AdminServiceService,
   type Alarm,
@@ -201,7 +201,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
   };
   const alarmCount = answers.reduce(
-    (sum, { status }) => sum + (status?.alarms.length ?? 0),
+    (sum, { status }) => sum + (status === undefined ? 0 : alarmsOf(status).length),
     gatewayAlarmsOf(answers).length,
   );
   const deleted = answers.flatMap(({ status }) =>
