@@ -11,7 +11,7 @@ import { Machines } from './machines.js';
 const WATCH_MS = 5_000;
 const SERVE_LIMIT_MS = 90_000;
 
-describe('a machine that starts with an empty disk', function () {
+describe('a machine whose disk is emptied or recovered', function () {
   this.timeout(600_000);
   let machines: Machines;
   let highest: bigint;
@@ -30,6 +30,7 @@ describe('a machine that starts with an empty disk', function () {
     'three machines grown to five': [() => create(1, 2, 3), () => grow(4, 5)],
     // The second restore is given the config that the first one corrected.
     'a restored cluster': [() => create(1), () => restore('a'.repeat(32)), () => restore('b'.repeat(32))],
+    'three restored machines': [() => create(1, 2, 3), () => restore('a'.repeat(32))],
     'a cluster after a forced recovery': [() => create(1), recover],
   };
 
@@ -55,6 +56,15 @@ describe('a machine that starts with an empty disk', function () {
         await checkNumbers();
       }
     });
+
+  it('refuses a forced recovery beside members that joined later', async () => {
+    await adopt();
+    await grow(2, 3);
+    const outcome = await recover().catch((error: unknown) => error);
+    expect(String(outcome)).to.include('other stores of the cluster are running');
+    await machines.start(1);
+    await checkNumbers();
+  });
 
   /** Calls every machine for at least `forMs`, and until all but `except` have returned a number. */
   async function checkNumbers({ except = 0, forMs = 0 } = {}): Promise<void> {
@@ -109,15 +119,21 @@ describe('a machine that starts with an empty disk', function () {
   }
 
   async function restore(newId: string): Promise<void> {
-    const [oldId, snapshot, data] = [await clusterId(), machines.path(`${newId}.snap`), machines.path('1/data')];
+    const [oldId, snapshot, restored] = [await clusterId(), machines.path(`${newId}.snap`), machines.path(newId)];
+    const all = [...machines.running.keys()];
     await machines.seqctl(`snapshot save ${snapshot}`);
-    await machines.kill(1);
-    rmSync(data, { recursive: true });
-    for (const file of [machines.path('1/store.yaml'), machines.path('1/alloc.yaml')])
-      writeFileSync(file, readFileSync(file, 'utf8').replace(oldId, newId));
-    const target = `--config ${machines.path('1/store.yaml')} --data-dir ${data}`;
+    for (const machine of all) {
+      await machines.kill(machine);
+      rmSync(machines.path(`${machine}/data`), { recursive: true });
+      mkdirSync(machines.path(`${machine}/data`));
+      for (const file of [machines.path(`${machine}/store.yaml`), machines.path(`${machine}/alloc.yaml`)])
+        writeFileSync(file, readFileSync(file, 'utf8').replace(oldId, newId));
+    }
+    const target = `--config ${machines.path('1/store.yaml')} --data-dir ${restored}`;
     await machines.offline(`snapshot restore ${snapshot} ${target} --bump auto --confirm ${newId}`);
-    await machines.start(1);
+    for (const machine of all)
+      renameSync(`${restored}/store-${machine}`, machines.path(`${machine}/data/store-${machine}`));
+    await Promise.all(all.map((machine) => machines.start(machine)));
   }
 
   async function recover(): Promise<void> {

@@ -104,7 +104,7 @@ type RecoverStore = (options: {
 
 /**
  * `seqsvr store recover --force-new-cluster` works offline. It requires that the operator confirms the cluster ID and
- * that no other store of the config responds.
+ * that no other store responds.
  */
 export async function storeRecover(args: StoreRecoverArgs, streams: Streams, recover?: RecoverStore): Promise<number> {
   if (!args.isForced) throw new SeqError('INVALID_ARGUMENT', '--force-new-cluster is required');
@@ -128,7 +128,10 @@ export async function storeRecover(args: StoreRecoverArgs, streams: Streams, rec
     { consequence, word: cluster, isConfirmed: args.confirm !== undefined, flag: `--confirm ${cluster}` },
     streams,
   );
-  await requireOthersStopped(config);
+  await requireOthersStopped(
+    config,
+    config.members.map(({ address }) => address),
+  );
   const report = await (recover ?? recoverFromDisk)({
     dataDir,
     config,
@@ -158,9 +161,12 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
 }
 
 /** Throws RefusedError if another store is running, because the old cluster may then still have a quorum. */
-async function requireOthersStopped({ cluster, members, advertise, tls }: StoreConfig): Promise<void> {
+async function requireOthersStopped(
+  { cluster, advertise, tls }: StoreConfig,
+  addresses: readonly string[],
+): Promise<void> {
   quietGrpc();
-  const others = members.map(({ address }) => address).filter((address) => address !== advertise);
+  const others = addresses.filter((address) => address !== advertise);
   const alive = await liveNodes(others, {
     clusterId: cluster,
     tls: tls && { ...tls, tokenFile: undefined },
@@ -198,6 +204,8 @@ const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, clock, ran
     member: { name, peerAddress, address },
     bump,
     wallMs: clock.wallMs(),
+    // The config does not list the members that joined later.
+    checkMembers: (addresses) => requireOthersStopped(config, addresses),
     random,
   });
   const { oldGeneration, newGeneration, lastIndex } = report;

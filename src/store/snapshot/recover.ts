@@ -25,6 +25,8 @@ export interface RecoverOptions {
   readonly bump: bigint | undefined;
   readonly wallMs: number;
   readonly random: Random;
+  /** Gets the addresses of the members in the data. If it rejects, the directory stays unchanged. */
+  readonly checkMembers?: (addresses: readonly string[]) => Promise<void>;
 }
 
 export interface RecoveryReport {
@@ -50,9 +52,12 @@ export async function recoverStore(options: RecoverOptions): Promise<RecoveryRep
   const { dataDir, clusterId, random } = options;
   const next: Identity = { clusterId, nodeId: drawJoiningId(random), nodeUuid: random.id128() };
   let report: RecoveryReport | undefined;
-  const identity = await reidentify(dataDir, next, async (opened, target) => {
+  const change = async (opened: OpenedStorage, target: Identity): Promise<void> => {
     report = await recover(opened, target, options);
-  });
+  };
+  const check = ({ state }: OpenedStorage) =>
+    options.checkMembers?.(new Replica(state, () => undefined).state.members.map(({ address }) => address));
+  const identity = await reidentify(dataDir, next, change, check);
   assert(report !== undefined, 'a recovery produces a report');
   return { ...report, nodeId: identity.nodeId, nodeUuid: identity.nodeUuid };
 }
@@ -60,7 +65,7 @@ export async function recoverStore(options: RecoverOptions): Promise<RecoveryRep
 /**
  * Gives an offline data directory the identity `next`, after `change` has rewritten its contents. An interrupted call
  * can be repeated, and no store starts on the directory until it completes. The repeat keeps the identity of the first
- * attempt, and `change` may see its own earlier result. Returns the final identity.
+ * attempt, and `change` may see its own earlier result. `check` can reject before any write. Returns the final identity.
  *
  * Throws INVALID_ARGUMENT if the directory is in use or empty, and CorruptionError if it is corrupt.
  */
@@ -68,6 +73,7 @@ export async function reidentify(
   path: string,
   next: Identity,
   change: (opened: OpenedStorage, target: Identity) => Promise<void>,
+  check?: (opened: OpenedStorage) => Promise<void> | undefined,
 ): Promise<Identity> {
   const quarantine = await readQuarantine(path);
   if (quarantine !== undefined)
@@ -80,6 +86,7 @@ export async function reidentify(
   // Open BEFORE writing anything, so that a directory that is in use or corrupt stays untouched.
   const opened = await DiskStorage.open(dataDir, { type: 'joining' }, (error) => failures.push(error));
   try {
+    await check?.(opened);
     // The database lock is held. From here on, a starting store reports an interrupted recovery.
     await replaceIdentityFile(path, { ...found, next: target });
     await change(opened, target);
