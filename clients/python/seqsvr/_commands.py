@@ -1,11 +1,10 @@
 """Sends commands until they have a final answer or their time is up."""
 
-import functools
 import math
 import numbers
 import re
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 import redis
 
@@ -17,10 +16,9 @@ from ._errors import (
     SeqError,
     UnreachableError,
     WrongClusterError,
-    log,
     with_code,
 )
-from ._guard import REMEMBERED_WARNINGS_MAX, Guard, RefusalTimer
+from ._guard import Guard, RefusalTimer
 from ._io import Io, Reply, T, Transport, Words
 
 Counter = str | int
@@ -30,8 +28,9 @@ DEFAULT_TIMEOUT_S = 30
 TIMEOUT_MAX_S = 86_400
 RESEND_EVERY_S = 0.2
 STABLE_WAIT_MAX_S = 60
+MIGRATED_MAX = 10_000
+"""Further migrated keys are not remembered, so each of their writes checks again."""
 _RETRY_AFTER = re.compile(r"\(retry in (\d+) ms\)$")
-_warn_once = functools.lru_cache(REMEMBERED_WARNINGS_MAX)(log.warning)
 
 
 class Commands:
@@ -48,11 +47,26 @@ class Commands:
         self.guard = guard
         self.transport = transport or io
         self.timeout_s = timeout_s
+        self._migrated: set[tuple[str, str]] = set()
 
     def within(self, timeout_s: float | None) -> "Commands":
         if timeout_s is None:
             return self
-        return Commands(self.io, self.guard, timeout_s, self.transport)
+        commands = Commands(self.io, self.guard, timeout_s, self.transport)
+        commands._migrated = self._migrated
+        return commands
+
+    async def migrate(self, counters: Sequence[Counter]) -> None:
+        """Advances a key above the counter `str(key)`, which writes used before 0.6.0."""
+        for counter in counters:
+            names = (str(counter), name_of(counter))
+            if not isinstance(counter, str) or names[0] == names[1] or names in self._migrated:
+                continue
+            former, current = [int((await self.send("SEQ.CURRENT", "key", it))[0]) for it in names]
+            if former > current:
+                await self.advance(counter, former)
+            if len(self._migrated) < MIGRATED_MAX:
+                self._migrated.add(names)
 
     async def next(self, counter: Counter) -> int:
         return int(await self.send("SEQ.NEXT", kind_of(counter), plain(counter)))
@@ -74,6 +88,7 @@ class Commands:
             words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), name_of(counter), after)
             return await self.request(words, limit_s=left_s, block_s=block_s)
 
+        await self.migrate([counter])
         rows = await self.retry(attempt, extra_s=wait_s)
         answer = rows[0][1] if rows else after
         if isinstance(answer, Exception):
@@ -137,11 +152,4 @@ def plain(counter: Counter) -> Counter:
 
 
 def name_of(counter: Counter) -> str:
-    """Returns the counter's name in writes and reads."""
-    name = str(plain(counter))
-    if isinstance(counter, str) and str(counter) != name:
-        _warn_once(
-            f"before 0.6.0, writes and reads of the key {name!r} used the counter "
-            f"{str(counter)!r}: if you stored its numbers, advance {name!r} above them"
-        )
-    return name
+    return str(plain(counter))

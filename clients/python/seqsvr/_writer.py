@@ -40,11 +40,13 @@ class Write:
         self._io = commands.io
         self._limiter = limiter
         self._kind, self._names = names_of(counters)
+        self._counters = counters
         self._store = store
         self._independent = independent
         self._seqs: dict[str, int] = {}
 
     async def run(self) -> list[int]:
+        await self._commands.migrate(self._counters)
         late = await self._round(self._names, is_repeat=False)
         for _ in range(ROUNDS_MAX - 1):
             try:
@@ -138,6 +140,7 @@ class BaseReservation:
 
 async def reserve(commands: Commands, counters: Sequence[Counter]) -> Ticket:
     ticket = Ticket(commands, *names_of(counters))
+    await commands.migrate(counters)
     await ticket.reserve()
     return ticket
 

@@ -58,6 +58,8 @@ class Gateway(socketserver.ThreadingTCPServer):
             self.last += 1
             ticket = f"{words[1]}.{LASTS_S * 1000}:{self.last}"
             return self.last if command == "SEQ.NEXT" else [ticket, *[self.last] * len(words[3:])]
+        if command == "SEQ.CURRENT":
+            return [0, "upperBound"]
         if command == "INFO":
             return self.info.encode()
         if command == "SEQ.SETTLE":

@@ -55,12 +55,14 @@ def test_equal_counters_have_one_name_in_every_operation(gateway, counter, kind,
         assert {words[words.index(kind) + 1] for words in gateway.got[command]} == {name}
 
 
-def test_write_warns_once_about_a_key_that_had_another_counter(client, caplog):
+@pytest.mark.parametrize(("method", "args"), [("write", [str]), ("reserve", []), ("stable", [41])])
+def test_enum_key_is_advanced_once_above_its_former_counter(gateway, client, method, args):
     key = enum.Enum("Key", {"ORDERS": "orders"}, type=str).ORDERS
+    gateway.script.update({"SEQ.CURRENT": [[41, "upperBound"]], "SEQ.ADVANCE": [41]})
     for it in key, key, SafeString("safe"):
-        client.write(it, str)
-    (warning,) = caplog.messages
-    assert "'orders' used the counter 'Key.ORDERS'" in warning
+        getattr(client, method)(it, *args, timeout_s=LIMIT_S)
+    assert gateway.got["SEQ.CURRENT"] == [["key", "Key.ORDERS"], ["key", "orders"]]
+    assert gateway.got["SEQ.ADVANCE"] == [["key", "orders", "41"]]
 
 
 @pytest.mark.parametrize("counter", [True, None])
