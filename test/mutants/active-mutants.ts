@@ -32,7 +32,7 @@ export const ACTIVE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('unready-node-is-primary', {
     rule: 'INFO calls only a ready node primary',
-    file: 'gateway/redis/commands.ts',
+    file: 'gateway/redis/info.ts',
     from: 'isReady && backend',
     to: 'backend',
     test: ['gateway/redis/commands.test.ts', 'only while it is ready and active'],

@@ -65,7 +65,8 @@ export async function recoverStore(options: RecoverOptions): Promise<RecoveryRep
 /**
  * Gives an offline data directory the identity `next`, after `change` has rewritten its contents. An interrupted call
  * can be repeated, and no store starts on the directory until it completes. The repeat keeps the identity of the first
- * attempt, and `change` may see its own earlier result. `check` can reject before any write. Returns the final identity.
+ * attempt, and `change` may see its own earlier result. `check` can reject before any write. Returns the final
+ * identity.
  *
  * Throws INVALID_ARGUMENT if the directory is in use or empty, and CorruptionError if it is corrupt.
  */

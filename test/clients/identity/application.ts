@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import type { Command } from '../../harness/processes/run.js';
-import { pause } from '../../harness/until.js';
+import { pause, until } from '../../harness/until.js';
 import { violation } from '../../harness/violation.js';
 import { Library, type LibraryCall } from '../library.js';
 import { Tap } from '../tap.js';
@@ -116,11 +116,11 @@ export class Application {
     const readers = { 'the running reader': this.#reader, 'a new reader': this.#follow() };
     this.#reader = undefined;
     await this.expectFailedCalls(reason, answer);
-    // A Node reader ends only when every endpoint has answered for another cluster.
-    const mayWait = this.usesGrpc && [DIFFERENT_CLUSTERS, NOT_SEQSVR].includes(reason);
+    // The Node client warns instead, and its readers wait for the right cluster.
+    if (this.usesGrpc) await until('the client warns', PATIENT_MS, () => /SeqsvrWarning/.exec(this.warnings)?.[0]);
     for (const [name, reader] of Object.entries(readers)) {
       if (reader === undefined) continue;
-      if (mayWait) for (const event of reader.events) checkOrigin(event, [...this.#accepted]);
+      if (this.usesGrpc) for (const event of reader.events) checkOrigin(event, [...this.#accepted]);
       else this.#checkRefusal(await this.#readToEnd(reader), { reason, name });
     }
   }

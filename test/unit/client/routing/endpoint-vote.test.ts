@@ -96,7 +96,7 @@ describe('a client whose endpoints lead to several clusters', () => {
     ['ours, other, other', 'refused'],
     ['ours, refounded, refounded', 'refused', { cluster: id('a') }],
   ] as const)
-    it(`continues as ${expected} when it later sees [${listed}]${options ? ' with the cluster option' : ''}`, async () => {
+    it(`continues as ${expected} after [${listed}]${options ? ' with the cluster option' : ''}`, async () => {
       start('ours, down, down', options);
       expect(await outcome()).to.equal('ours');
       expect(await outcomeAfterChange(listed)).to.equal(expected);

@@ -288,7 +288,8 @@ describe('the commands of the Redis port', () => {
     expect(await redis.say('INFO')).to.include(`seqsvr_founding:${'0'.repeat(32)}\r\nseqsvr_former_clusters:\r\n`);
     table = { ...table, foundingId: 'f1', formerClusterIds: ['a1', 'a0'] };
     expect(await redis.say('INFO')).to.include(
-      'seqsvr_cluster:own\r\nseqsvr_founding:f1\r\nseqsvr_former_clusters:a1,a0\r\nseqsvr_linked_sets:b/f2/b1,b0;c//\r\n',
+      'seqsvr_cluster:own\r\nseqsvr_founding:f1\r\nseqsvr_former_clusters:a1,a0\r\n' +
+        'seqsvr_linked_sets:b/f2/b1,b0;c//\r\n',
     );
     expect(await redis.say('INFO seqsvr')).to.equal(await redis.say('INFO'));
   });
