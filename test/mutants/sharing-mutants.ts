@@ -167,8 +167,8 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
   mutant('unplaced-watch-is-silent', {
     rule: 'a watch that cannot be placed warns',
     file: 'client/transport/watch.ts',
-    from: 'this.#warnOfRefusal(subscriber, error);',
-    to: ';',
+    from: "if (error.code === 'RESOURCE_EXHAUSTED') this.#warnOfRefusal(",
+    to: 'if (false) this.#warnOfRefusal(',
     test: ['client/reader.test.ts', 'warns once and keeps retrying while the owner returns RESOURCE_EXHAUSTED'],
   }),
   mutant('large-batch-keeps-its-turn', {

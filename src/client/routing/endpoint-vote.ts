@@ -10,13 +10,14 @@ import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from
 import { misdirected } from '../../rpc/misdirected.js';
 import { closedError } from '../errors.js';
 import type { ClientConfig } from '../options.js';
+import type { FetchWaits } from './route-refresh.js';
 import type { RoutingCache } from './table.js';
 
 /** A client in use asks one endpoint for its history this often, in turn. */
 export const RECHECK_EVERY_MS = 5_000;
 const RECHECK_TIMEOUT_MS = 2_000;
-/** A new client waits for silent endpoints for this share of a fetch's timeout or of its own, whichever is shorter. */
-const FIRST_WAIT_SHARE = 0.5;
+/** Each of a new client's two waits for silent endpoints takes at most this share of a call's timeout. */
+const FIRST_WAIT_SHARE = 0.25;
 /** With fewer endpoints, a history that has one of them cannot be outvoted. */
 const OUTVOTING_ENDPOINTS_MIN = 3;
 
@@ -59,12 +60,12 @@ export class EndpointVote {
    * Resolves if a new client may take its first table from this reply. Rejects with UNAVAILABLE if the endpoints show
    * several histories and this one has no majority of them, or if one of them shows its successor.
    */
-  async admit(address: string, reply: GetRouteResponse, timeoutMs: number): Promise<void> {
+  async admit(address: string, reply: GetRouteResponse, waits: FetchWaits): Promise<void> {
     const isOpen = this.#endpoints.length > 1 && this.#sets.home.cache.table === undefined;
     const identity = isOpen ? identityIn(reply) : undefined;
     if (identity === undefined) return;
     this.#votes.set(address, { address, identity });
-    await this.#askOthers(address, timeoutMs);
+    await this.#askOthers(reply, waits);
     if (this.#closing.aborted) throw closedError();
     const groups = this.#groups();
     const own = groups.find((group) => group.some((vote) => vote.address === address)) ?? [];
@@ -87,17 +88,34 @@ export class EndpointVote {
     this.#closing.abort(closedError());
   }
 
-  /** Resolves once a majority agrees, all endpoints have answered or failed, or the wait is over. */
-  async #askOthers(answered: string, timeoutMs: number): Promise<void> {
-    const decided = new Canceller();
+  /**
+   * Connections are costly when many clients start together. So this first asks only enough endpoints for a majority,
+   * and prefers AllocSvrs, which the client will call anyway.
+   */
+  async #askOthers({ routing }: GetRouteResponse, { timeoutMs, hedgeMs }: FetchWaits): Promise<void> {
+    const isAlloc = (address: string): boolean => routing?.allocs.some((alloc) => alloc.address === address) === true;
+    const rankOf = (address: string): number => (this.#votes.has(address) ? 2 : Number(isAlloc(address)));
+    const endpoints = this.#endpoints.toSorted((one, other) => rankOf(other) - rankOf(one));
+    const majority = endpoints.slice(this.#votes.size, Math.floor(endpoints.length / 2) + 1);
+    const limitMs = FIRST_WAIT_SHARE * this.#config.timeoutMs;
+    await this.#askUntilDecided(majority, { timeoutMs, waitMs: Math.min(hedgeMs, limitMs) });
+    await this.#askUntilDecided(endpoints, { timeoutMs, waitMs: Math.min(timeoutMs / 2, limitMs) });
+  }
+
+  /** Resolves once a majority agrees, all these endpoints have answered or failed, or the wait is over. */
+  async #askUntilDecided(
+    addresses: readonly string[],
+    { timeoutMs, waitMs }: { readonly timeoutMs: number; readonly waitMs: number },
+  ): Promise<void> {
+    const isDecided = (): boolean => this.#groups().some((group) => this.#isMajority(group));
+    if (isDecided()) return;
+    const waiting = new Canceller();
     const ask = async (address: string): Promise<void> => {
       await this.#ask(address, timeoutMs);
-      if (this.#groups().some((group) => this.#isMajority(group))) decided.abort(undefined);
+      if (isDecided()) waiting.abort(undefined);
     };
-    const answers = Promise.all(this.#endpoints.filter((address) => address !== answered).map(ask));
-    const waitMs = FIRST_WAIT_SHARE * Math.min(timeoutMs, this.#config.timeoutMs);
-    await Promise.race([answers, sleep(this.#config.clock, waitMs, decided)]);
-    decided.abort(undefined);
+    await Promise.race([Promise.all(addresses.map(ask)), sleep(this.#config.clock, waitMs, waiting)]);
+    waiting.abort(undefined);
   }
 
   async #recheck(): Promise<void> {

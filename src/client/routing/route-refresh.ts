@@ -22,11 +22,17 @@ const KNOWN_NODES_MAX = 8;
 /** One fetch in this many ignores failures. The only node that has not failed may be cut off, with an old table. */
 const RETRY_FAILING_EVERY = 4;
 
+/** How long one node may take, and how long until another is queried as well. */
+export interface FetchWaits {
+  readonly timeoutMs: number;
+  readonly hedgeMs: number;
+}
+
 export interface RouteRefreshOptions {
   readonly clock: Clock;
   readonly random: Random;
   /** Fetches the table from one node. */
-  readonly fetchFrom: (address: string, options: ChannelCallOptions) => Promise<void>;
+  readonly fetchFrom: (address: string, options: ChannelCallOptions & FetchWaits) => Promise<void>;
   readonly seeds: () => readonly string[];
   /** The addresses in the cached table. */
   readonly known: () => readonly string[];
@@ -102,7 +108,7 @@ export class RouteRefresh {
     return timeoutFactorAt(clock.nowMs(), dueMs) > 1;
   }
 
-  #fetch({ hedgeMs, timeoutMs }: typeof BUSY_START_WAITS): Promise<SeqError | undefined> {
+  #fetch({ hedgeMs, timeoutMs }: FetchWaits): Promise<SeqError | undefined> {
     const { clock, fetchFrom } = this.#options;
     const queue = this.#candidates();
     const canceller = this.#canceller;
@@ -132,7 +138,7 @@ export class RouteRefresh {
         }
         openCount++;
         cancelHedge = clock.after(hedgeMs, queryNext);
-        fetchFrom(address, { timeoutMs, signal }).then(
+        fetchFrom(address, { timeoutMs, hedgeMs, signal }).then(
           () => finish(() => resolve(undefined)),
           (thrown: unknown) => {
             openCount--;

@@ -177,7 +177,7 @@ export class Attempts {
    */
   async getRoute(
     address: string,
-    { strict, ...options }: ChannelCallOptions & { readonly strict?: true },
+    { strict, hedgeMs = 0, ...options }: ChannelCallOptions & { readonly strict?: true; readonly hedgeMs?: number },
   ): Promise<void> {
     const fetch = (isChecked: boolean) => {
       const request = {
@@ -193,7 +193,7 @@ export class Attempts {
       const { vote } = this.#events;
       if (vote?.refusal !== undefined) throw vote.refusal;
       let reply = await fetch(true);
-      await vote?.admit(address, reply, options.timeoutMs);
+      await vote?.admit(address, reply, { timeoutMs: options.timeoutMs, hedgeMs });
       // Only a whole table shows whose set map this is.
       if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined)
         reply = await fetch(false);

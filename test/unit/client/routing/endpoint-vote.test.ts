@@ -77,6 +77,11 @@ describe('a client whose endpoints lead to several clusters', () => {
       }
     });
 
+  it('asks only a majority of endpoints that agree', async () => {
+    start('ours, ours, ours, ours, ours');
+    expect([await outcome(), cluster.routeCount]).to.deep.equal(['ours', 3]);
+  });
+
   it('does not wait for a frozen endpoint once a majority agrees', async () => {
     start('ours, ours, frozen');
     expect(await outcome(150)).to.equal('ours');
