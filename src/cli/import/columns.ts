@@ -150,14 +150,16 @@ function selectByName(
 
 /** Names the candidates for the number. It spells out --columns only if the uid or key is beyond doubt. */
 function adviceFor(table: readonly ColumnSample[], uid: ColumnSample | undefined, kind: CounterKind): string {
-  const others = table.slice(0, COLUMNS_SEARCHED_MAX).filter((column) => column !== uid);
+  const searched = table.slice(0, COLUMNS_SEARCHED_MAX);
+  const others = searched.filter((column) => column !== uid);
   const candidates = others.filter((column) => isCandidate(column, table));
   const rule =
     `name them ${kind} and seq, in the file, with AS in the query, or with --columns (- skips a column); ` +
     'if this line is a title, remove it';
   if (candidates.length === 0)
-    return others.some((column) => otherMeaningOf(column, table) === 'a block number')
-      ? 'let the query print (block number + 1) * block size AS seq; use --columns only for a column that holds ids'
+    return searched.some((column) => otherMeaningOf(column, table) === 'a block number')
+      ? 'let the query print (block number + 1) * block size AS seq, where a hi/lo block has max_lo + 1 ids; ' +
+          'use --columns only for a column that holds ids'
       : `select the ${kind} and the highest allocated number, and ${rule}`;
   const caution = table.some(({ name }) => name === 'increment') ? '; add the increment if it reserves a range' : '';
   if (uid === undefined || others.some((other) => !candidates.includes(other) && rivalsName(other, uid, kind)))

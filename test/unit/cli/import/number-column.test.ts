@@ -90,6 +90,11 @@ describe('the choice of the number column', () => {
     expect((await read('name,max_value\na,1000000')).seqs).to.deep.equal([1_000_000]);
   });
 
+  for (const text of ['next_hi\n41', 'name,next_hi\norder,41'])
+    it(`says how to compute the number of ${JSON.stringify(text)}`, async () => {
+      expect((await read(text)).error).to.include('max_lo + 1');
+    });
+
   it('takes any column that --columns names seq', async () => {
     expect((await read('name,next_hi\norder,2050', { columns: ['key', 'seq'] })).seqs).to.deep.equal([2050]);
   });
