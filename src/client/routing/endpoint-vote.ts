@@ -65,7 +65,8 @@ export class EndpointVote {
     const identity = isOpen ? identityIn(reply) : undefined;
     if (identity === undefined) return;
     this.#votes.set(address, { address, identity });
-    await this.#askOthers(reply, waits);
+    // A busy process would not read the votes in time. A stray or unrelated node does not list the other endpoints.
+    if (!waits.isBusy || !listsAll(reply, this.#endpoints)) await this.#askOthers(reply, waits);
     if (this.#closing.aborted) throw closedError();
     const groups = this.#groups();
     const own = groups.find((group) => group.some((vote) => vote.address === address)) ?? [];
@@ -188,6 +189,11 @@ export class EndpointVote {
 /** Returns `undefined` if the reply has no whole table, or one of release 0.1.0. */
 function identityIn({ routing, sets }: GetRouteResponse): NodeIdentity | undefined {
   return routing && nodeIdentityOf(tableFromWire(routing), sets === undefined ? NO_SETS : setMapFromWire(sets));
+}
+
+function listsAll({ routing }: GetRouteResponse, endpoints: readonly string[]): boolean {
+  const nodes = routing === undefined ? [] : [...routing.allocs, ...routing.stores];
+  return endpoints.every((endpoint) => nodes.some(({ address }) => address === endpoint));
 }
 
 function isOneHistory(identities: readonly NodeIdentity[]): boolean {

@@ -14,7 +14,7 @@ const HEDGE_MS = 100;
 /**
  * In a busy process the replies lie unread, and hedging or retrying would multiply the connections that keep it busy.
  */
-const BUSY_START_WAITS = { timeoutMs: 4_000, hedgeMs: 3_000 };
+const BUSY_START_WAITS = { timeoutMs: 4_000, hedgeMs: 3_000, isBusy: true };
 /** The minimum interval between fetches, however many calls are waiting for a newer table. */
 const FETCH_INTERVAL_MIN_MS = 50;
 /** The maximum number of nodes from the table that one refresh queries in addition to the seeds. */
@@ -26,6 +26,8 @@ const RETRY_FAILING_EVERY = 4;
 export interface FetchWaits {
   readonly timeoutMs: number;
   readonly hedgeMs: number;
+  /** Whether the process is too busy for connections that it can do without. */
+  readonly isBusy?: boolean;
 }
 
 export interface RouteRefreshOptions {
@@ -108,7 +110,7 @@ export class RouteRefresh {
     return timeoutFactorAt(clock.nowMs(), dueMs) > 1;
   }
 
-  #fetch({ hedgeMs, timeoutMs }: FetchWaits): Promise<SeqError | undefined> {
+  #fetch(waits: FetchWaits): Promise<SeqError | undefined> {
     const { clock, fetchFrom } = this.#options;
     const queue = this.#candidates();
     const canceller = this.#canceller;
@@ -137,8 +139,8 @@ export class RouteRefresh {
           return;
         }
         openCount++;
-        cancelHedge = clock.after(hedgeMs, queryNext);
-        fetchFrom(address, { timeoutMs, hedgeMs, signal }).then(
+        cancelHedge = clock.after(waits.hedgeMs, queryNext);
+        fetchFrom(address, { ...waits, signal }).then(
           () => finish(() => resolve(undefined)),
           (thrown: unknown) => {
             openCount--;

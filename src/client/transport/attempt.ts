@@ -19,6 +19,7 @@ import type { CallTerms } from '../options.js';
 import type { OrderChecker } from '../order-checker.js';
 import type { CallScope } from '../retry.js';
 import { type AttemptEvents, ReplyValidator } from '../routing/reply-validator.js';
+import type { FetchWaits } from '../routing/route-refresh.js';
 import type { RoutingCache, Target } from '../routing/table.js';
 import { FlushScheduler } from './flush-scheduler.js';
 import type { FrameOp } from './operations.js';
@@ -177,7 +178,12 @@ export class Attempts {
    */
   async getRoute(
     address: string,
-    { strict, hedgeMs = 0, ...options }: ChannelCallOptions & { readonly strict?: true; readonly hedgeMs?: number },
+    {
+      strict,
+      hedgeMs = 0,
+      isBusy = false,
+      ...options
+    }: ChannelCallOptions & Partial<FetchWaits> & { readonly strict?: true },
   ): Promise<void> {
     const fetch = (isChecked: boolean) => {
       const request = {
@@ -193,7 +199,7 @@ export class Attempts {
       const { vote } = this.#events;
       if (vote?.refusal !== undefined) throw vote.refusal;
       let reply = await fetch(true);
-      await vote?.admit(address, reply, { timeoutMs: options.timeoutMs, hedgeMs });
+      await vote?.admit(address, reply, { timeoutMs: options.timeoutMs, hedgeMs, isBusy });
       // Only a whole table shows whose set map this is.
       if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined)
         reply = await fetch(false);

@@ -82,6 +82,17 @@ describe('a client whose endpoints lead to several clusters', () => {
     expect([await outcome(), cluster.routeCount]).to.deep.equal(['ours', 3]);
   });
 
+  for (const [members, routeCount] of [
+    [['node-0:1', 'node-1:1'], 1],
+    [['node-0:1'], 2],
+  ] as const)
+    it(`asks ${routeCount} of 2 endpoints in a busy process, if the table lists ${members.length}`, async () => {
+      start('ours, ours');
+      cluster.route = () => ({ routing: tableToWire({ ...tableOf(1, [...members]), ...HISTORIES['ours'] }) });
+      cluster.clock.defer(() => cluster.clock.stall(1_000));
+      expect([await outcome(), cluster.routeCount]).to.deep.equal(['node-0', routeCount]);
+    });
+
   it('does not wait for a frozen endpoint once a majority agrees', async () => {
     start('ours, ours, frozen');
     expect(await outcome(150)).to.equal('ours');
