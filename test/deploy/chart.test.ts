@@ -130,7 +130,7 @@ describe('the chart', () => {
   it('lets a sole founder join when its cluster grows, without changing a pod template', () => {
     const grown = render(`${EVERYTHING},store.replicas=3,store.initialReplicas=1,store.join={0}`);
     expect([...clusterOf(grown).stores.values()].map((store) => store.join)).to.deep.equal([true, true, true]);
-    expect(grown.templates).to.deep.equal(render(`${EVERYTHING},store.replicas=1`).templates);
+    expect(grown.templates).to.deep.equal(render(`${EVERYTHING},store.replicas=3,store.initialReplicas=1`).templates);
   });
 
   it('sets join for added stores and those in store.join, without changing a pod template', () => {
