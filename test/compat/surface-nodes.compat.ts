@@ -190,7 +190,10 @@ const RARE = /^(nodejs|process)_|^seqsvr_client_retries_total$/;
 async function pageOf(ports: readonly Port[], path: string): Promise<object> {
   const answers = await Promise.all(ports.map((port) => ask(port, { path })));
   for (const { status, text } of answers) expect(status, text).to.equal(200);
-  return Object.assign({}, ...answers.map(({ text }) => JSON.parse(text) as object)) as object;
+  const pages = answers.map(({ text }) => JSON.parse(text) as object);
+  // The leader comes last, because only its members have every field.
+  const leaders = pages.filter((page) => Object.values(page).includes('leader'));
+  return Object.assign({}, ...pages, ...leaders) as object;
 }
 
 /** Every metric of some nodes as `type name`, and every series as `type name{labels}`, each once. */
