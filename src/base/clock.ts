@@ -1,10 +1,9 @@
-import { closeSync, openSync, readSync } from 'node:fs';
+import { openSync, readSync } from 'node:fs';
 import { uptime } from 'node:os';
 import { performance } from 'node:perf_hooks';
 import { clearImmediate, clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { scheduler } from 'node:timers/promises';
 import type { CancelSignal } from './cancellation.js';
-import { hasCode } from './errors.js';
 import { withoutContext } from './tracing.js';
 
 /**
@@ -47,11 +46,7 @@ const startImmediate =
 
 export const systemClock: Clock = {
   nowMs: () => performance.now(),
-  now() {
-    const monoMs = performance.now();
-    const wallMs = Date.now();
-    return { monoMs, wallMs, uptimeMs: cachedUptime.at(monoMs, wallMs) };
-  },
+  now: () => systemReader.now(),
   wallMs: () => Date.now(),
   after(delayMs, fire) {
     if (delayMs > TIMER_MAX_MS) return afterLong(systemClock, delayMs, fire);
@@ -164,33 +159,59 @@ export function wallMsOf(text: string): number {
 const UPTIME_CACHE_MS = 10;
 /** The wall clock has a resolution of 1 ms and is not read at the same instant as the monotonic clock. */
 const SKEW_TOLERANCE_MS = 2;
+/** A reading that took longer is repeated. A shorter pause is within the tolerance of model/clock-jump.ts. */
+const READING_MAX_MS = 20;
+/** The last attempt counts even if it was interrupted. It may look like a clock jump, which is safe. */
+const READING_ATTEMPTS_MAX = 3;
+
+/** The machine's clocks, in ms. */
+interface ClockSources extends Pick<Clock, 'nowMs' | 'wallMs'> {
+  /** Has a resolution of 10 ms. Returns `undefined` if it is unreadable, and is then not called again. */
+  fineUptimeMs(): number | undefined;
+  /** May count whole seconds, and from another origin. */
+  coarseUptimeMs(): number;
+}
 
 /**
- * Caches the uptime, because reading it costs more than allocating a hundred numbers.
+ * Reads the three clocks as one instant. Caches the uptime, because it costs more than allocating a hundred numbers.
  *
  * A suspend stops the monotonic clock but not the wall clock, so no suspend has happened while the two advance
  * together. A reading up to 10 ms old is then as good as a new one, whose resolution is also 10 ms. The cache misses
  * one case, for at most 10 ms: a suspend followed by a backward step of the wall clock that cancels it to within 2 ms.
  */
-export class CachedUptime {
-  readonly #read: (monoMs: number) => number;
-  #uptimeMs = 0;
-  #monoMs = Number.NEGATIVE_INFINITY;
-  #wallMs = 0;
+export class ClockReader {
+  readonly #sources: ClockSources;
+  #cached: Instant | undefined;
+  #fallback: WholeSecondUptime | undefined;
 
-  constructor(read: (monoMs: number) => number) {
-    this.#read = read;
+  constructor(sources: ClockSources) {
+    this.#sources = sources;
   }
 
-  /** Returns the uptime in ms. Both arguments must be fresh readings. */
-  at(monoMs: number, wallMs: number): number {
-    const elapsedMs = monoMs - this.#monoMs;
-    if (elapsedMs >= UPTIME_CACHE_MS || Math.abs(wallMs - this.#wallMs - elapsedMs) > SKEW_TOLERANCE_MS) {
-      this.#uptimeMs = this.#read(monoMs);
-      this.#monoMs = monoMs;
-      this.#wallMs = wallMs;
+  now(): Instant {
+    const monoMs = this.#sources.nowMs();
+    const wallMs = this.#sources.wallMs();
+    const cached = this.#cached;
+    if (cached !== undefined) {
+      const elapsedMs = monoMs - cached.monoMs;
+      // A pause between the two reads above shows as skew, so this path needs no check of its own for it.
+      if (elapsedMs < UPTIME_CACHE_MS && Math.abs(wallMs - cached.wallMs - elapsedMs) <= SKEW_TOLERANCE_MS)
+        return { monoMs, wallMs, uptimeMs: cached.uptimeMs };
     }
-    return this.#uptimeMs;
+    this.#cached = this.#readAll(1);
+    return this.#cached;
+  }
+
+  /** Repeats a reading during which the process was paused, because the later clocks would seem to have jumped. */
+  #readAll(attempt: number): Instant {
+    const sources = this.#sources;
+    const monoMs = sources.nowMs();
+    const wallMs = sources.wallMs();
+    const fineMs = this.#fallback === undefined ? sources.fineUptimeMs() : undefined;
+    if (fineMs === undefined) this.#fallback ??= new WholeSecondUptime(this.#cached);
+    const uptimeMs = fineMs ?? sources.coarseUptimeMs();
+    if (sources.nowMs() - monoMs > READING_MAX_MS && attempt < READING_ATTEMPTS_MAX) return this.#readAll(attempt + 1);
+    return { monoMs, wallMs, uptimeMs: this.#fallback?.at(monoMs, uptimeMs) ?? uptimeMs };
   }
 }
 
@@ -202,20 +223,26 @@ const SECOND_MS = 1000;
  * alone would stall and then jump, and each jump would look like a suspend. A real suspend is under-reported by up to 1
  * s, but the wall clock shows its full length.
  */
-export class WholeSecondUptime {
+class WholeSecondUptime {
   /** Upper bound of uptime minus monotonic time. One reading gives it to within 1 s; further readings tighten it. */
   #aheadMaxMs = Number.POSITIVE_INFINITY;
-  #suspendedMs = 0;
+  /** The result minus monotonic time. Each suspend adds to it. */
+  #offsetMs: number;
+
+  /** Continues from `last`, because a step back would prolong the arbiter's waits, and a step forward end a lease. */
+  constructor(last: Instant | undefined) {
+    this.#offsetMs = last === undefined ? 0 : last.uptimeMs - last.monoMs;
+  }
 
   /** Returns the uptime in ms since an arbitrary origin. Both arguments must be fresh readings. */
   at(monoMs: number, wholeSecondsMs: number): number {
     const aheadMinMs = wholeSecondsMs - monoMs;
     if (aheadMinMs > this.#aheadMaxMs) {
-      this.#suspendedMs += aheadMinMs - this.#aheadMaxMs;
+      this.#offsetMs += aheadMinMs - this.#aheadMaxMs;
       this.#aheadMaxMs = aheadMinMs + SECOND_MS;
     }
     this.#aheadMaxMs = Math.min(this.#aheadMaxMs, aheadMinMs + SECOND_MS);
-    return monoMs + this.#suspendedMs;
+    return monoMs + this.#offsetMs;
   }
 }
 
@@ -226,30 +253,27 @@ const ASCII_ZERO = 0x30;
 /** Large enough for both numbers in the file. */
 const UPTIME_BUFFER_BYTES = 64;
 
-const cachedUptime = new CachedUptime(uptimeMs);
-
-const wholeSeconds = new WholeSecondUptime();
+const systemReader = new ClockReader({
+  nowMs: () => performance.now(),
+  wallMs: () => Date.now(),
+  fineUptimeMs,
+  coarseUptimeMs: () => uptime() * SECOND_MS,
+});
 
 const uptimeBuffer = Buffer.alloc(UPTIME_BUFFER_BYTES);
 
-/**
- * The descriptor of /proc/uptime, or `null` if the file is unusable. It stays open after the first reading, because
- * reopening the file each time, as os.uptime() does, takes three times as long.
- */
-let uptimeFd: number | null | undefined;
+/** /proc/uptime stays open, because reopening it each time, as os.uptime() does, takes three times as long. */
+let uptimeFd: number | undefined;
 
-/**
- * Returns ms since an arbitrary origin, including time spent suspended. The resolution is 10 ms on Linux. `monoMs` must
- * be a fresh reading.
- */
-export function uptimeMs(monoMs: number): number {
-  if (uptimeFd === undefined) uptimeFd = openUptime();
-  return (
-    (uptimeFd === null
-      ? undefined
-      : parseUptimeMs(uptimeBuffer, readSync(uptimeFd, uptimeBuffer, 0, UPTIME_BUFFER_BYTES, 0))) ??
-    wholeSeconds.at(monoMs, uptime() * SECOND_MS)
-  );
+function fineUptimeMs(): number | undefined {
+  if (process.platform !== 'linux') return undefined;
+  try {
+    uptimeFd ??= openSync(UPTIME_PATH, 'r');
+    return parseUptimeMs(uptimeBuffer, readSync(uptimeFd, uptimeBuffer, 0, UPTIME_BUFFER_BYTES, 0));
+  } catch {
+    // A chroot lacks the file, and Node's permission model hides it. In an LXC container it breaks when lxcfs exits.
+    return undefined;
+  }
 }
 
 /** Parses the first number of `1234.56 5678.90` into ms. Returns `undefined` if the text has another format. */
@@ -266,24 +290,4 @@ export function parseUptimeMs(text: Uint8Array, length: number): number | undefi
     }
   }
   return decimals === 2 ? hundredths * 10 : undefined;
-}
-
-/** Returns `null` if this system has no /proc/uptime, or if the file has an unknown format. */
-function openUptime(): number | null {
-  if (process.platform !== 'linux') return null;
-  const fd = openFile();
-  if (fd === null) return null;
-  if (parseUptimeMs(uptimeBuffer, readSync(fd, uptimeBuffer, 0, UPTIME_BUFFER_BYTES, 0)) !== undefined) return fd;
-  closeSync(fd);
-  return null;
-}
-
-/** Returns `null` if /proc is not accessible, as in a bare chroot or under Node's permission model. */
-function openFile(): number | null {
-  try {
-    return openSync(UPTIME_PATH, 'r');
-  } catch (error) {
-    if (hasCode(error, 'ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED')) return null;
-    throw error;
-  }
 }

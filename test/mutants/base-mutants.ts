@@ -9,6 +9,23 @@ export const BASE_MUTANTS: readonly Mutant[] = [
     to: 'if (false)',
     test: ['base/clock.test.ts', "does not fire early for delays above the 2^31-1 ms limit of Node's timers"],
   }),
+  mutant('interrupted-clock-reading-counts', {
+    rule: 'a clock reading that was interrupted is repeated',
+    file: 'base/clock.ts',
+    from: 'attempt < READING_ATTEMPTS_MAX',
+    to: 'false',
+    test: ['base/uptime.test.ts', 'sees no clock jump wherever a pause interrupts a reading'],
+  }),
+  mutant('uptime-fallback-starts-over', {
+    rule: 'the fallback for the uptime continues from the last value',
+    file: 'base/clock.ts',
+    from: 'last.uptimeMs - last.monoMs',
+    to: '0',
+    test: [
+      'base/uptime.test.ts',
+      'continues from the last uptime when it becomes unreadable, and still detects a suspend',
+    ],
+  }),
   mutant('http-address-of-a-proxy', {
     rule: 'the host of a whole address counts before the header (DNS rebinding)',
     file: 'base/request-target.ts',
