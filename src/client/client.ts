@@ -4,16 +4,18 @@ import { parseKey } from '../model/keys.js';
 import { RANGE_COUNT_MAX } from '../model/operation.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
 import type { Calls } from './calls.js';
-import { ClientCore } from './core.js';
+import { ClientCore, type VisibilityCheck } from './core.js';
 import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.js';
 import { closedError } from './errors.js';
 import { type SeqClientEventName, type SeqClientEvents } from './events.js';
+import { LateCommit } from './late-commit.js';
 import { type SeqClientMetrics } from './metrics.js';
 import {
   type AdvanceOptions,
   type CallOptions,
+  checkFunction,
   checkStabilityQueries,
-  type ClientConfig,
+  type ClientCoreOptions,
   type ClientTls,
   parseCallOptions,
   parseClientOptions,
@@ -23,11 +25,14 @@ import {
   parseUids,
   type SeqLike,
   replaceTls,
-  type SeqClientOptions,
+  type ScopeOptions,
+  splitWriteOptions,
   type UidCallOptions,
+  type WriteManyOptions,
 } from './options.js';
 import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reader.js';
 import { ensureTable, retry } from './retry.js';
+import type { Scope } from './scope.js';
 import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.js';
 import { type Reservations, type StoreRecords } from './writer.js';
 
@@ -37,6 +42,8 @@ export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
 export type { Counter, Stability } from './counter.js';
 export { RolledBack } from './errors.js';
+export { LateCommit } from './late-commit.js';
+export type { Scope } from './scope.js';
 export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writer.js';
 export type { EarlyRange, StableRange } from './reader.js';
 export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
@@ -50,13 +57,24 @@ export type {
   FollowOptions,
   ReserveOptions,
   RetryOptions,
-  SeqClientOptions,
+  ScopeOptions,
   SeqLike,
   SettleOptions,
   StabilityOptions,
   StableOptions,
   UidCallOptions,
+  WriteManyOptions,
+  WriteOptions,
 } from './options.js';
+
+export interface SeqClientOptions extends ClientCoreOptions {
+  /**
+   * Tests the application's writes, for development. Just before a record is settled, it must tell within 2 s whether
+   * ANOTHER database connection sees a record of the counter with `seq` or a higher number. Otherwise nothing is
+   * settled, and the write or scope rejects: with INVALID_ARGUMENT for false, TIMEOUT, or UNAVAILABLE if it throws.
+   */
+  readonly isVisible?: VisibilityCheck | undefined;
+}
 
 /** Follows many counters at once; see SeqClient.watch(). */
 export type Watch<Range = StableRange> = WatchOf<Counter, Range>;
@@ -100,15 +118,17 @@ export interface SeqClientStatus {
  * uid. Gaps are allowed, so differences are not counts. A client is safe to share; one per process is enough.
  *
  * Every method rejects with a SeqError: INVALID_ARGUMENT, OUT_OF_RANGE, UNAVAILABLE, TIMEOUT, ABORTED,
- * RESOURCE_EXHAUSTED, PROTOCOL or CLOSED (see docs/reference/errors.md). Retrying is always safe.
+ * RESOURCE_EXHAUSTED, PROTOCOL or CLOSED (see docs/reference/errors.md). Retrying is safe, except for scope().
  * If `maybeAllocated` is true, a number may have been allocated and lost, which causes a gap but never a duplicate.
  */
 export class SeqClient {
   readonly #core: ClientCore;
   readonly #calls: Calls;
 
-  private constructor(config: ClientConfig) {
-    this.#core = new ClientCore(config);
+  private constructor(options: SeqClientOptions) {
+    const config = parseClientOptions(options);
+    if (options.isVisible !== undefined) checkFunction(options.isVisible, 'isVisible');
+    this.#core = new ClientCore(config, options.isVisible);
     this.#calls = this.#core.calls;
   }
 
@@ -130,7 +150,7 @@ export class SeqClient {
 
   /** Creates a client that connects on its first call. Throws INVALID_ARGUMENT for invalid options. */
   static lazy(options: SeqClientOptions): SeqClient {
-    return new SeqClient(parseClientOptions(options));
+    return new SeqClient(options);
   }
 
   /** Returns the counter of a uid, without a call. Throws INVALID_ARGUMENT if the uid is not a uint64. */
@@ -193,9 +213,35 @@ export class SeqClient {
    * must upsert by counter and record id. Two transactions may be in a different order in different counters. Rejects
    * with RESOURCE_EXHAUSTED if the client would be writing more than 20,000 counters at once.
    */
-  async writeMany(counters: readonly Counter[], store: StoreRecords, options: CallOptions = {}): Promise<bigint[]> {
-    parseCallOptions(options, this.#core.config);
+  async writeMany(
+    counters: readonly Counter[],
+    store: StoreRecords,
+    options: WriteManyOptions = {},
+  ): Promise<bigint[]> {
+    const { others = {} } = splitWriteOptions(options);
+    parseCallOptions(others, this.#core.config);
     return this.#core.writer.writeMany(targetsOf(counters), store, options);
+  }
+
+  /**
+   * Wraps one transaction, and settles the writes inside it afterwards: `client.scope(() => db.transaction(work))`.
+   * `work` must resolve only after the COMMIT, so this is no request middleware. Resolves with the result of `work`.
+   *
+   * If `work` throws a RolledBack, the numbers are freed and the call rejects with its `cause`. If it throws anything
+   * else, the call rejects with that, and readers wait for the write timeout. If the commit was late, the call rejects
+   * with a LateCommit: do NOT repeat the transaction then. Rejects with CLOSED before `work` if the client is closed.
+   *
+   * The writes of a nested scope also wait for the scopes around it. A write that outlives its scope is never settled,
+   * and warns. A write beyond 10,000 reservations, nested scopes included, rejects with RESOURCE_EXHAUSTED.
+   */
+  async scope<Result>(
+    work: (scope: Scope) => Result | PromiseLike<Result>,
+    options: ScopeOptions = {},
+  ): Promise<Result> {
+    const { result, late } = await this.#core.writer.scope(work, options);
+    if (late.length === 0) return result;
+    const records = late.map(({ target, seq }) => ({ counter: new CounterHandle(this.#core, target), seq }));
+    throw new LateCommit({ result, late: records });
   }
 
   /**
@@ -319,8 +365,8 @@ export class SeqClient {
 
   /**
    * Rejects all calls in flight with CLOSED, ends all follows and watches, and aborts the signal of each running
-   * `store`. It then waits up to 5 s for those writes and settles them, so that no reader stalls, and closes the
-   * connections. Idempotent.
+   * `store`. It then waits up to 5 s for those writes and for scopes that hold numbers, settles those that finish, so
+   * that no reader stalls, and closes the connections. Idempotent.
    */
   close(): Promise<void> {
     return this.#core.close();

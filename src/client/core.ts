@@ -6,7 +6,7 @@ import type { RoutingTable } from '../model/routing.js';
 import type { WriteTerms } from '../model/stable.js';
 import type { Version } from '../model/version.js';
 import { Calls } from './calls.js';
-import { CounterHandle, type CounterHost } from './counter.js';
+import { type Counter, CounterHandle, type CounterHost } from './counter.js';
 import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEvents } from './events.js';
 import { ClientStats, type SeqClientMetrics } from './metrics.js';
@@ -24,6 +24,9 @@ import { plainLastsMsOf, Writer } from './writer.js';
 /** The conditions of an operation. Its floor is part of the operation itself. */
 export type OperationTerms = Omit<CallTerms, 'floor' | 'span'>;
 
+/** See SeqClientOptions.isVisible. */
+export type VisibilityCheck = (counter: Counter, seq: bigint) => boolean | PromiseLike<boolean>;
+
 /**
  * What lies beneath the public API: the connections, calls and subscriptions of one client. SeqClient wraps it for
  * applications. A gateway calls it directly, because it has checked its operations and needs the owners' own results.
@@ -36,6 +39,7 @@ export class ClientCore implements CounterHost {
   readonly subscriptions: Subscriptions;
   readonly writer: Writer;
   readonly reader: Reader;
+  readonly #isVisible: VisibilityCheck | undefined;
   readonly #warning: StartupWarning;
   readonly #stats = new ClientStats();
   /** Carries the last settles while close() waits for running writes. */
@@ -43,7 +47,8 @@ export class ClientCore implements CounterHost {
   readonly #closing = new Canceller();
   #closed: Promise<void> | undefined;
 
-  constructor(config: ClientConfig) {
+  constructor(config: ClientConfig, isVisible?: VisibilityCheck) {
+    this.#isVisible = isVisible;
     this.config = config;
     this.#warning = new StartupWarning(config.clock, config.onWarning);
     const events = {
@@ -101,10 +106,13 @@ export class ClientCore implements CounterHost {
 
   /** Returns a further writer. Its ids say nothing about those of another, and close() does not wait for it. */
   newWriter(onWait?: WaitListener): Writer {
-    const { clock, random } = this.config;
+    const { clock, random, onWarning } = this.config;
+    const isVisible = this.#isVisible;
     return new Writer({
       clock,
       random,
+      onWarning,
+      isVisible: isVisible && (({ target, seq }) => isVisible(new CounterHandle(this, target), seq)),
       closing: this.#closing,
       calls: onWait === undefined ? this.calls : this.calls.reportingTo(onWait),
       waitingCount: () => this.calls.waitingCount,

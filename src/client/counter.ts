@@ -15,6 +15,7 @@ import {
   type StabilityOptions,
   type StableOptions,
   type UidCallOptions,
+  type WriteOptions,
 } from './options.js';
 import type { EarlyRange, Reader, StableRange } from './reader.js';
 import type { Target } from './routing/table.js';
@@ -76,10 +77,13 @@ export interface Counter {
    * resolves.
    *
    * While most stores are late, the client limits how many run at once. A new write then waits up to 5 s or `timeoutMs`
-   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns work that has not run, such as a
-   * generator, the call rejects with INVALID_ARGUMENT.
+   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns a generator, which nothing runs, the
+   * call rejects with INVALID_ARGUMENT.
+   *
+   * If the transaction begins OUTSIDE `store`, wrap it in SeqClient.scope(). There `store` runs once and is never
+   * limited. If it returns late, the call rejects with TIMEOUT, so that the transaction can roll back.
    */
-  write(store: StoreRecord, options?: UidCallOptions): Promise<bigint>;
+  write(store: StoreRecord, options?: WriteOptions): Promise<bigint>;
   /**
    * Returns how far a reader may read and save as its cursor; never less than `after`. Call it FIRST, then read
    * (after, result] from a view that holds everything committed so far, not from a lagging replica.
@@ -106,6 +110,7 @@ export interface Counter {
   reserve(options?: ReserveOptions): Promise<Reservation>;
   /**
    * The last step of write(). Call it ONLY if the record is certainly committed, or with `cancel` if it never will be.
+   * It does not wait for a scope, so call it after the scope. Inside an open one, it warns.
    */
   settle(id: string, options?: SettleOptions): Promise<SettleOutcome>;
   /**
@@ -155,7 +160,7 @@ export class CounterHandle implements Counter {
     return advance(this.#host.calls, this.#target, to, options);
   }
 
-  write(store: StoreRecord, options?: UidCallOptions): Promise<bigint> {
+  write(store: StoreRecord, options?: WriteOptions): Promise<bigint> {
     return this.#host.writer.write(this.#target, store, options);
   }
 
@@ -175,6 +180,7 @@ export class CounterHandle implements Counter {
 
   async settle(id: string, options: SettleOptions = {}): Promise<SettleOutcome> {
     const { seq, cancel, others } = parseSettleOptions(options);
+    if (!cancel) this.#host.writer.warnOfEarlySettle();
     return this.#host.calls.one(this.#target, settleOp({ id: parseReservationId(id), seq, cancel }), others);
   }
 

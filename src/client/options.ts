@@ -12,6 +12,7 @@ import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.js';
 import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.js';
 import type { CallerEnd } from '../rpc/local-stream.js';
 import type { Transport } from '../rpc/transport.js';
+import type { Scope } from './scope.js';
 
 export interface RetryOptions {
   /** Maximum attempts per call, including the first and excluding redirects; in [1, 1000]. Default 32. */
@@ -30,7 +31,8 @@ export interface ClientTls {
   readonly key?: string;
 }
 
-export interface SeqClientOptions {
+/** The options that an application's client shares with that of a gateway. */
+export interface ClientCoreOptions {
   /** The addresses (`host:port`) of 1 to 64 AllocSvrs and StoreSvrs, or of gateways. One reachable node is enough. */
   readonly endpoints: readonly string[];
   /**
@@ -58,7 +60,8 @@ export interface SeqClientOptions {
   /**
    * Called once if the endpoints fail for half a second before the client has ever reached the cluster. Calls
    * keep trying meanwhile. Also called once for a watch with a cursor above its counter, and once a minute while a
-   * server has no room for a watch, or a watch reaches only other clusters.
+   * server has no room for a watch, or a watch reaches only other clusters. Writes warn of likely mistakes, such
+   * as a write that outlives its scope.
    * Default: process.emitWarning(), or nothing if `wire` is set.
    */
   readonly onWarning?: (message: string) => void;
@@ -93,6 +96,18 @@ export interface UidCallOptions extends CallOptions {
    */
   readonly floor?: bigint;
 }
+
+/** Selects the scope around a write or a nested scope. Default: the scope whose function started the calling code. */
+export interface ScopeOptions {
+  /** Replaces the inherited scope, which may be missing or wrong in the callback of a pool, a queue or a batch. */
+  readonly scope?: Scope | undefined;
+  /** True if the work commits by itself, so that it belongs to no scope around it. Excludes `scope`. */
+  readonly independent?: boolean | undefined;
+}
+
+export interface WriteOptions extends UidCallOptions, ScopeOptions {}
+
+export interface WriteManyOptions extends CallOptions, ScopeOptions {}
 
 /** A cursor as databases return it: a bigint, a safe integer or a decimal string, in [0, 2^63-1]. */
 export type SeqLike = bigint | number | string;
@@ -135,7 +150,7 @@ export interface FollowOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** SeqClientOptions after validation, with defaults filled in. */
+/** ClientCoreOptions after validation, with defaults filled in. */
 export interface ClientConfig {
   readonly endpoints: readonly string[];
   /** `undefined` lets the endpoints decide. */
@@ -208,6 +223,7 @@ const CLIENT_KEYS: ReadonlySet<string> = new Set([
   'tls',
   'token',
   'onWarning',
+  'isVisible',
   'clock',
   'random',
   'wire',
@@ -216,6 +232,7 @@ const TLS_KEYS: ReadonlySet<string> = new Set(['ca', 'cert', 'key']);
 const RETRY_KEYS: ReadonlySet<string> = new Set(['maxAttempts', 'baseMs', 'maxMs']);
 const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']);
 const UID_CALL_KEYS: ReadonlySet<string> = new Set(['floor', ...CALL_KEYS]);
+const SCOPE_KEYS: ReadonlySet<string> = new Set(['scope', 'independent']);
 const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', ...UID_CALL_KEYS]);
 const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', 'cancel', ...CALL_KEYS]);
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
@@ -226,7 +243,7 @@ const FOLLOW_KEYS: ReadonlySet<string> = new Set(['early', 'signal']);
 const WATCH_KEYS: ReadonlySet<string> = new Set(['onError', 'onCursorAhead', ...FOLLOW_KEYS]);
 
 /** Validates the options and fills in defaults. Throws INVALID_ARGUMENT with the offending value and the rule. */
-export function parseClientOptions(options: SeqClientOptions): ClientConfig {
+export function parseClientOptions(options: ClientCoreOptions): ClientConfig {
   checkObject(options, 'options', CLIENT_KEYS);
   return {
     endpoints: parseEndpoints(options.endpoints),
@@ -274,6 +291,25 @@ export function splitAdvanceOptions(
   if (requestedBy !== undefined && typeof requestedBy !== 'string')
     throw invalid(`requestedBy must be a string, got ${show(requestedBy)}`);
   return [requestedBy, others];
+}
+
+/** Returns `undefined` for the inherited scope. Throws INVALID_ARGUMENT. */
+export function parseScopeOptions(options: ScopeOptions): Scope | 'independent' | undefined {
+  checkObject(options, 'options of scope', SCOPE_KEYS);
+  if (!parseBoolean(options.independent ?? false, 'independent')) return options.scope;
+  if (options.scope !== undefined) throw invalid('scope and independent must not be given together');
+  return 'independent';
+}
+
+/** Separates the choice of a scope from the options that every call has. Throws INVALID_ARGUMENT. */
+export function splitWriteOptions(options: WriteOptions | undefined): {
+  readonly choice?: Scope | 'independent' | undefined;
+  readonly others: UidCallOptions | undefined;
+} {
+  if (typeof options !== 'object' || options === null || !('scope' in options || 'independent' in options))
+    return { others: options };
+  const { scope, independent, ...others } = options;
+  return { choice: parseScopeOptions({ scope, independent }), others };
 }
 
 /** Does what parseCallOptions() does, and also accepts a floor. */
@@ -410,7 +446,7 @@ function checkSignal(signal: unknown): void {
     throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
 }
 
-function parseOnWarning({ onWarning, wire }: SeqClientOptions): ClientConfig['onWarning'] {
+function parseOnWarning({ onWarning, wire }: ClientCoreOptions): ClientConfig['onWarning'] {
   if (onWarning === undefined)
     return wire === undefined ? (message) => process.emitWarning(message, 'SeqsvrWarning') : undefined;
   checkFunction(onWarning, 'onWarning');
@@ -462,7 +498,7 @@ function checkTls(tls: ClientTls): void {
   }
 }
 
-function parseTransport({ tls, token }: SeqClientOptions): Pick<ClientConfig, 'wire' | 'identity'> {
+function parseTransport({ tls, token }: ClientCoreOptions): Pick<ClientConfig, 'wire' | 'identity'> {
   if (token !== undefined && (typeof token !== 'string' || !/^[A-Za-z0-9._~+/-]{1,256}=*$/.test(token))) {
     // The message omits the value, because even a malformed token must not reach a log.
     throw invalid('token must be 1 to 256 of [A-Za-z0-9._~+/-], and may end with =');

@@ -1,35 +1,43 @@
+import { isGeneratorObject } from 'node:util/types';
 import { SeqError } from '../base/errors.js';
 import { RolledBack } from './errors.js';
 
+const RULE = 'store must commit the record before it returns or resolves';
+
+type Warn = (message: string) => void;
+
 /**
  * Looks at what a `store` has resolved with, and returns a promise if that still holds running work, as the result of
- * `seqs.map(async ...)` does. Throws INVALID_ARGUMENT if it is work that runs only when its receiver starts it.
+ * `seqs.map(async ...)` does. Throws INVALID_ARGUMENT for a generator, whose body runs only when it is iterated.
  */
-export function pendingWorkOf(result: unknown): Promise<void> | undefined {
-  if (!Array.isArray(result)) checkHasRun(result);
-  else if (result.some((item) => hasMethod(item, 'then'))) return awaitAll(result);
-  else result.forEach(checkHasRun);
+export function pendingWorkOf(result: unknown, warn: Warn): Promise<void> | undefined {
+  if (!Array.isArray(result)) checkHasRun(result, warn);
+  else if (result.some((item) => hasMethod(item, 'then'))) return awaitAll(result, warn);
+  else for (const item of result) checkHasRun(item, warn);
   return undefined;
 }
 
-async function awaitAll(items: readonly unknown[]): Promise<void> {
+async function awaitAll(items: readonly unknown[], warn: Warn): Promise<void> {
   for (const item of await Promise.allSettled(items)) {
     // The rollback of one item says nothing about the others, so it must not cancel their numbers.
     if (item.status === 'rejected') throw RolledBack.is(item.reason) ? item.reason.cause : item.reason;
-    checkHasRun(item.value);
+    checkHasRun(item.value, warn);
   }
 }
 
-function checkHasRun(value: unknown): void {
+function checkHasRun(value: unknown, warn: Warn): void {
   const kind = lazyKindOf(value);
   if (kind === undefined) return;
-  const rule = 'store must commit the record before it returns or resolves';
-  throw new SeqError('INVALID_ARGUMENT', `${rule}, but it returned ${kind}, which nothing runs`, { definite: false });
+  const message = `${RULE}, but it returned ${kind}, which nothing runs`;
+  if (kind === 'a generator') throw new SeqError('INVALID_ARGUMENT', message, { definite: false });
+  // A correct store may return an undo function, a cursor, or an observable that is already running.
+  warn(`${message}. If the record is committed, return nothing to avoid this warning`);
 }
 
 function lazyKindOf(value: unknown): string | undefined {
   if (typeof value === 'function') return 'a function';
-  if (hasMethod(value, 'next') && hasMethod(value, 'return')) return 'a generator';
+  if (hasMethod(value, 'next') && hasMethod(value, 'return'))
+    return isGeneratorObject(value) ? 'a generator' : 'an iterator';
   return hasMethod(value, 'subscribe') && hasMethod(value, 'pipe') ? 'an observable' : undefined;
 }
 

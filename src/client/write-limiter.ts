@@ -106,8 +106,7 @@ export class WriteLimiter {
         this.#admit();
         reject(error.with({ definite: true }));
       };
-      const refuse = (): void =>
-        fail(busyError('the database is slow, so writes are limited, and this one got no turn'));
+      const refuse = (): void => fail(busyError('write rejected because the database is slow'));
       const abort = (): void => fail(closing.aborted ? closedError() : abortedError(signal));
       const waitMs = isRepeat ? REPEAT_WAIT_MAX_MS : Math.min(timeoutMs, NEW_WAIT_MAX_MS);
       const cancelTimer = this.#clock.after(waitMs, refuse);

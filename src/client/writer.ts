@@ -12,13 +12,19 @@ import {
   type CallOptions,
   checkFunction,
   parseReserveOptions,
+  parseScopeOptions,
   type ReserveOptions,
+  type ScopeOptions,
   SET_CALLS_IN_FLIGHT_MAX,
+  splitWriteOptions,
   type UidCallOptions,
+  type WriteOptions,
 } from './options.js';
 import { showTarget, type Target } from './routing/table.js';
+import { type WorkOutcome, type Scope, Scopes, type WriteScope } from './scope.js';
 import { pendingWorkOf } from './store-result.js';
 import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from './transport/operations.js';
+import { checkVisible, type StoredRecord } from './visibility.js';
 import { type Permit, WriteLimiter } from './write-limiter.js';
 
 /**
@@ -61,6 +67,8 @@ const DEADLINE_SHARERS_MAX = 128;
 const DEADLINE_SLACK_MS = 5;
 /** How many reservation ids share their random part. V8 caches the text of so few numbers. */
 const IDS_PER_PREFIX = 1_000;
+/** How often a client warns of writes that it will not settle. */
+const UNSETTLED_WARNING_EVERY_MS = 60_000;
 
 interface WriterOptions {
   readonly calls: Pick<Calls, 'one' | 'termsOf'>;
@@ -73,6 +81,8 @@ interface WriterOptions {
   /** Aborted when the client is closed. */
   readonly closing: CancelSignal;
   readonly termsOf: (target: Target) => WriteTerms;
+  readonly onWarning?: ((message: string) => void) | undefined;
+  readonly isVisible?: ((record: StoredRecord) => unknown) | undefined;
 }
 
 /** The number of one counter in one round. */
@@ -106,14 +116,23 @@ interface WriteRound {
   permit?: Permit;
 }
 
+/** A write that its scope settles. */
+interface ScopedWrite {
+  readonly round: WriteRound;
+  readonly options: CallOptions | undefined;
+}
+
 /** Carries out the writes of one client: reserve, store, settle, and all of it again for the records that were late. */
 export class Writer {
   readonly #options: WriterOptions;
   readonly #limiter: WriteLimiter;
+  readonly #scopes = new Scopes<ScopedWrite>();
+  /** The keys are a few constant messages. */
+  readonly #quietUntilMs = new Map<string, number>();
   #idPrefix = '';
   #idCount = 0;
   #newestDeadline: StoreDeadline | undefined;
-  /** The counters of all running writes, reserves and cancels. */
+  /** The counters of all running writes, reserves and cancels, and of the writes that scopes hold. */
   #busyCount = 0;
   #onIdle: (() => void) | undefined;
 
@@ -126,12 +145,43 @@ export class Writer {
     return { recordsBeingStored: this.#limiter.storingCount, countersBeingWritten: this.#busyCount };
   }
 
-  write(target: Target, store: StoreRecord, options: UidCallOptions | undefined): Promise<bigint> {
+  write(target: Target, store: StoreRecord, options: WriteOptions | undefined): Promise<bigint> {
     return this.#run({ claims: [claimOf(target)], seqsOf: firstSeqOf }, store, options);
   }
 
-  async writeMany(targets: readonly Target[], store: StoreRecords, options: CallOptions): Promise<bigint[]> {
+  async writeMany(targets: readonly Target[], store: StoreRecords, options: WriteOptions): Promise<bigint[]> {
     return this.#run(this.#admit(targets), store, options);
+  }
+
+  /** Does SeqClient.scope(), but returns the late records instead of throwing. */
+  async scope<Result>(
+    work: (scope: Scope) => Result | PromiseLike<Result>,
+    options: ScopeOptions,
+  ): Promise<{ result: Result; late: StoredRecord[] }> {
+    checkFunction(work, 'the argument of scope');
+    const outer = this.#scopes.select(parseScopeOptions(options));
+    if (this.#options.closing.aborted && !outer?.isInTransaction) throw closedError();
+    const scope = this.#scopes.open(outer);
+    let result: Result;
+    try {
+      result = await this.#scopes.within(scope, () => work(scope));
+    } catch (error) {
+      await this.#finish(scope.end(outcomeOf(error)));
+      throw causeOf(error);
+    }
+    const due = scope.end('succeeded');
+    if (scope.hasFailed && due.failed.length + due.rolledBack.length > 0)
+      this.#warnOfUnsettled('a scope outlived a scope around it that failed');
+    return { result, late: (await this.#finish(due)).map(recordOf) };
+  }
+
+  /** Warns if the caller of Counter.settle() is in an open scope. It needs the verdict, so the settle cannot wait. */
+  warnOfEarlySettle(): void {
+    if (this.#scopes.inherited?.isInTransaction)
+      this.#warn(
+        'settle() was called inside a scope, and does not wait for it. Readers may miss the record unless its ' +
+          'transaction has committed: call settle() after the scope, or use write()',
+      );
   }
 
   async reserveMany(targets: readonly Target[], options: CallOptions): Promise<Reservations> {
@@ -168,8 +218,12 @@ export class Writer {
     }
   }
 
-  /** Calls `onIdle` as soon as no write is running, which may be at once, and at the latest after CLOSE_GRACE_MS. */
-  drain(onIdle: () => void): void {
+  /** Calls `onDrained` as soon as no write is running, possibly at once, and at the latest after CLOSE_GRACE_MS. */
+  drain(onDrained: () => void): void {
+    const onIdle = (): void => {
+      this.#scopes.close();
+      onDrained();
+    };
     if (this.#busyCount === 0) return onIdle();
     this.#onIdle = () => {
       this.#onIdle = undefined;
@@ -192,15 +246,21 @@ export class Writer {
     return { claims: [...claims.values()], seqsOf: () => targets.map((target) => claims.get(target)?.seq ?? 0n) };
   }
 
-  /** Resolves once a record is in time under the number of each claim. */
+  /** Resolves once a record is in time under the number of each claim, or a scope has taken the write over. */
   async #run<Seqs>(
     { claims, seqsOf }: Claims<Seqs>,
     store: (seqs: Seqs, signal: AbortSignal) => unknown,
-    options: UidCallOptions | undefined,
+    given: WriteOptions | undefined,
   ): Promise<Seqs> {
     checkFunction(store, 'store');
+    const { choice, others: options } = splitWriteOptions(given);
+    const scope = this.#scopes.select(choice);
+    if (scope !== undefined) {
+      await this.#runScoped(scope, { claims, options }, (signal) => store(seqsOf(claims), signal));
+      return seqsOf(claims);
+    }
     const limiter = this.#limiter;
-    const isNested = limiter.isInsideStore;
+    const isNested = limiter.isInsideStore || this.#scopes.inherited?.isInTransaction;
     let late = claims;
     this.#busyCount += claims.length;
     try {
@@ -216,7 +276,8 @@ export class Writer {
         const deadline = this.#beginStoring(round.askedAt.monoMs + leastMsOf(late), options?.signal);
         const run = limiter.begin(round.permit, leastMsOf(late));
         try {
-          const pending = pendingWorkOf(await limiter.within(run, () => store(seqsOf(claims), deadline.signal)));
+          const result = await limiter.within(run, () => store(seqsOf(claims), deadline.signal));
+          const pending = pendingWorkOf(result, this.#warn);
           if (pending !== undefined) await pending;
           limiter.end(run, true);
         } catch (error) {
@@ -229,6 +290,7 @@ export class Writer {
           deadline.leave();
         }
         const tookMs = longestMs(round.askedAt, this.#options.clock.now());
+        if (this.#options.isVisible !== undefined) await this.#checkVisible(round.claims);
         const verdicts = this.#settleAll(round, options);
         late = [];
         // An iterator would be allocated anew for each await.
@@ -247,6 +309,80 @@ export class Writer {
       `a record of ${showClaims(late)} was late ${WRITE_ROUNDS_MAX} times, so readers may miss it: ${advice}`,
     );
   }
+
+  /** Stores once and takes no permit, because the open transaction may hold locks that other writes need. */
+  async #runScoped(
+    scope: WriteScope<ScopedWrite>,
+    { claims, options }: { readonly claims: readonly WriteClaim[]; readonly options: UidCallOptions | undefined },
+    store: (signal: AbortSignal) => unknown,
+  ): Promise<void> {
+    scope.count(claims.length);
+    this.#busyCount += claims.length;
+    const round = await this.#beginRound(claims, options).catch((error: unknown) => {
+      scope.count(-claims.length);
+      this.#leave(claims.length);
+      throw error;
+    });
+    const lastsMs = leastMsOf(claims);
+    const storing = this.#beginStoring(round.askedAt.monoMs + lastsMs, options?.signal);
+    let stored: WorkOutcome = 'succeeded';
+    try {
+      await this.#scopes.within(scope, async () => pendingWorkOf(await store(storing.signal), this.#warn));
+      if (longestMs(round.askedAt, this.#options.clock.now()) >= lastsMs)
+        throw new SeqError(
+          'TIMEOUT',
+          `a record of ${showClaims(claims)} was not stored within ${lastsMs} ms: roll the transaction back`,
+        );
+    } catch (error) {
+      stored = outcomeOf(error);
+      throw causeOf(error);
+    } finally {
+      storing.leave();
+      if (!scope.tryHold({ round, options }, stored)) {
+        this.#warnOfUnsettled('a write started or was still running after its scope had ended');
+        this.#leave(claims.length);
+      }
+    }
+  }
+
+  /** Ends the writes of scopes that are over, and returns the late claims. Failed writes are left to expire. */
+  async #finish({ succeeded, failed, rolledBack }: Record<WorkOutcome, ScopedWrite[]>): Promise<WriteClaim[]> {
+    const committedAt = this.#options.clock.now();
+    const cancels = rolledBack.map(({ round }) => this.#cancel(round));
+    const settle = async ({ round, options }: ScopedWrite): Promise<WriteClaim[]> => {
+      const outcomes = await Promise.all(this.#settleAll(round, options));
+      return round.claims.filter((claim, at) => !isInTime(claim, outcomes[at], longestMs(round.askedAt, committedAt)));
+    };
+    try {
+      await this.#checkVisible(succeeded.flatMap(({ round }) => round.claims));
+      // The streams divide the settles into frames, and a dead owner delays none for the others.
+      return (await Promise.all(succeeded.map(settle))).flat();
+    } finally {
+      await Promise.all(cancels);
+      for (const { round } of [...succeeded, ...failed, ...rolledBack]) this.#leave(round.claims.length);
+    }
+  }
+
+  async #checkVisible(claims: readonly WriteClaim[]): Promise<void> {
+    const { clock, isVisible } = this.#options;
+    if (isVisible !== undefined) await checkVisible(claims.map(recordOf), { clock, isVisible });
+  }
+
+  #warnOfUnsettled(reason: string): void {
+    this.#warn(
+      `${reason}, so its numbers are not settled and readers may be delayed. A scope must wrap one transaction ` +
+        'and await its writes. For background work, pass { independent: true } to the write or to its own scope',
+      UNSETTLED_WARNING_EVERY_MS,
+    );
+  }
+
+  /** By default each message is given only once, because the program may be correct. */
+  readonly #warn = (message: string, everyMs = Number.POSITIVE_INFINITY): void => {
+    const nowMs = this.#options.clock.nowMs();
+    if (nowMs < (this.#quietUntilMs.get(message) ?? nowMs)) return;
+    this.#quietUntilMs.set(message, nowMs + everyMs);
+    this.#options.onWarning?.(message);
+  };
 
   /** Waits for a permit BEFORE it reserves, so that the wait neither holds readers nor uses up the writer's time. */
   async #beginLimitedRound(
@@ -397,6 +533,10 @@ function claimOf(target: Target): WriteClaim {
   return { target, seq: undefined, lastsMs: 0, mayBeHeld: true };
 }
 
+function recordOf({ target, seq = 0n }: WriteClaim): StoredRecord {
+  return { target, seq };
+}
+
 function firstSeqOf(claims: readonly WriteClaim[]): bigint {
   return claims[0]?.seq ?? 0n;
 }
@@ -408,6 +548,15 @@ function isInTime(claim: WriteClaim, outcome: SettleOutcome | undefined, tookMs:
 
 function leastMsOf(claims: readonly WriteClaim[]): number {
   return claims.reduce((leastMs, { lastsMs }) => Math.min(leastMs, lastsMs), Number.POSITIVE_INFINITY);
+}
+
+function outcomeOf(error: unknown): WorkOutcome {
+  return RolledBack.is(error) ? 'rolledBack' : 'failed';
+}
+
+/** Unwraps a RolledBack, which says nothing about the scopes that it would pass on its way out. */
+function causeOf(error: unknown): unknown {
+  return RolledBack.is(error) ? causeOf(error.cause) : error;
 }
 
 function isDefinite(error: unknown): boolean {

@@ -1,7 +1,7 @@
 import { EventThrottle } from '../base/observer.js';
 import type { Holder } from '../base/shares.js';
 import type { ClientCore } from '../client/core.js';
-import type { LocalWatchOpener, SeqClientOptions } from '../client/options.js';
+import type { LocalWatchOpener, ClientCoreOptions } from '../client/options.js';
 import type { GATEWAY_PORTS } from '../config/ports.js';
 import { Backend, type BackendOptions, sharedCore } from '../gateway/backend.js';
 import type { BudgetHost, BudgetName } from '../gateway/budget.js';
@@ -122,7 +122,7 @@ export async function withGateways(
  * first. The client then uses the node's certificate, whose role may take numbers and is exempt from quotas.
  */
 export function gatewayClient(
-  options: Pick<SeqClientOptions, 'endpoints' | 'cluster'>,
+  options: Pick<ClientCoreOptions, 'endpoints' | 'cluster'>,
   host: GatewayHost,
   watchLocally?: LocalWatchOpener,
 ): ClientCore {

@@ -4,7 +4,7 @@ import { FairQueue, RoundRobin } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import { ClientCore, type OperationTerms } from '../client/core.js';
-import { type LocalWatchOpener, parseClientOptions, type SeqClientOptions } from '../client/options.js';
+import { type LocalWatchOpener, parseClientOptions, type ClientCoreOptions } from '../client/options.js';
 import type { SetConnection } from '../client/routing/set.js';
 import type { Target } from '../client/routing/table.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../client/retry.js';
@@ -108,7 +108,7 @@ export interface OperationBatch<Type extends OperationType> {
 }
 
 /** Creates the client through which a gateway reaches the owners. Throws INVALID_ARGUMENT for invalid options. */
-export function sharedCore(options: SeqClientOptions, watchLocally?: LocalWatchOpener): ClientCore {
+export function sharedCore(options: ClientCoreOptions, watchLocally?: LocalWatchOpener): ClientCore {
   return new ClientCore({ ...parseClientOptions(options), isShared: true, watchLocally });
 }
 

@@ -1,7 +1,7 @@
 import { UNSPREAD_WATCHES_MAX } from '../../src/alloc/api/watch.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
 import { optional, SeqError } from '../../src/base/errors.js';
-import type { SeqClientOptions } from '../../src/client/options.js';
+import type { ClientCoreOptions } from '../../src/client/options.js';
 import { Backend, sharedCore } from '../../src/gateway/backend.js';
 import { SeqClient } from '../../src/client/client.js';
 import { parseAllocId } from '../../src/model/ids.js';
@@ -142,7 +142,7 @@ export class SimCluster implements Witness {
     return new Backend({ core, clock: process.clock, ...unlimited });
   }
 
-  #clientOptionsOf(process: SimProcess): SeqClientOptions {
+  #clientOptionsOf(process: SimProcess): ClientCoreOptions {
     return {
       endpoints: [...this.allocs, ...this.#configuredStores].map(({ address }) => address),
       clock: process.clock,

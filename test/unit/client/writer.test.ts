@@ -80,8 +80,6 @@ describe('client/writer', () => {
     for (const [what, store] of Object.entries({
       'a generator': () => generator(),
       'an async generator': async () => asyncGenerator(),
-      'a function': () => () => undefined,
-      'an observable': () => ({ subscribe: () => undefined, pipe: () => undefined }),
       'an array of generators': () => [generator()],
       'promises of generators': () => [Promise.resolve(generator())],
     })) {

@@ -1,0 +1,126 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { invalid, SeqError, show } from '../base/errors.js';
+
+/** The maximum number of reservations in a scope, including those of nested scopes. */
+export const SCOPE_RESERVATIONS_MAX = 10_000;
+
+/** One transaction of the application; see SeqClient.scope(). */
+export interface Scope {
+  /** True until the scope's function has ended. */
+  readonly isOpen: boolean;
+}
+
+/** How a `store` or the function of a scope ended. After `failed`, its records may still be committed. */
+export type WorkOutcome = 'succeeded' | 'failed' | 'rolledBack';
+
+/** A write whose `store` has ended, and whose reservations wait for scopes. */
+interface HeldWrite<Write> {
+  readonly write: Write;
+  readonly scope: WriteScope<Write>;
+  readonly stored: WorkOutcome;
+}
+
+/** Holds writes until this scope, and all that were open around it when it began, have ended. */
+export class WriteScope<Write> implements Scope {
+  /** This scope and those around it, innermost first. */
+  readonly #chain: readonly WriteScope<Write>[];
+  readonly #held: HeldWrite<Write>[] = [];
+  #outcome: WorkOutcome | undefined;
+  #reservationCount = 0;
+
+  constructor(outer: WriteScope<Write> | undefined) {
+    this.#chain = outer === undefined ? [this] : [this, ...outer.#chain.filter((scope) => scope.isOpen)];
+  }
+
+  get isOpen(): boolean {
+    return this.#outcome === undefined;
+  }
+
+  /** Whether this scope or one around it is open. */
+  get isInTransaction(): boolean {
+    return this.#chain.some((scope) => scope.isOpen);
+  }
+
+  /** Whether this scope or one around it has ended with an error. */
+  get hasFailed(): boolean {
+    return this.#failure !== undefined;
+  }
+
+  /** Adds to the count of reservations. Throws RESOURCE_EXHAUSTED, and adds nothing, above the limit. */
+  count(addedCount: number): void {
+    const open = this.#chain.filter((scope) => scope.isOpen);
+    const total = addedCount + Math.max(0, ...open.map((scope) => scope.#reservationCount));
+    if (total > SCOPE_RESERVATIONS_MAX)
+      throw new SeqError(
+        'RESOURCE_EXHAUSTED',
+        `a scope must hold at most ${SCOPE_RESERVATIONS_MAX} reservations, got ${total}: use smaller transactions`,
+      );
+    for (const scope of open) scope.#reservationCount += addedCount;
+  }
+
+  /** Takes over a write whose `store` has ended. Returns false if the scope ended first. */
+  tryHold(write: Write, stored: WorkOutcome): boolean {
+    if (!this.isOpen) return false;
+    this.#held.push({ write, scope: this, stored });
+    return true;
+  }
+
+  /** Ends the scope, and returns the writes that wait for no other scope, by their final outcome. */
+  end(outcome: WorkOutcome): Record<WorkOutcome, Write[]> {
+    this.#outcome = outcome;
+    const due: Record<WorkOutcome, Write[]> = { succeeded: [], failed: [], rolledBack: [] };
+    const outer = this.#chain.find((scope) => scope.isOpen);
+    for (const held of this.#held.splice(0)) {
+      if (outer === undefined) due[held.scope.#outcomeOf(held.stored)].push(held.write);
+      else outer.#held.push(held);
+    }
+    return due;
+  }
+
+  /** The innermost error decides, because an outer rollback says nothing about an inner commit that timed out. */
+  get #failure(): WorkOutcome | undefined {
+    return this.#chain.map((scope) => scope.#outcome).find((end) => end === 'failed' || end === 'rolledBack');
+  }
+
+  #outcomeOf(stored: WorkOutcome): WorkOutcome {
+    // A store runs in its scope's transaction, so the rollback also covers a statement that failed.
+    if (this.#outcome === 'rolledBack') return 'rolledBack';
+    return stored === 'succeeded' ? (this.#failure ?? stored) : stored;
+  }
+}
+
+/** The scopes of one client, and which of them the running code has inherited. */
+export class Scopes<Write> {
+  /** Before Node 24 this slows every promise of the process, but only from the first scope on. */
+  readonly #context = new AsyncLocalStorage<WriteScope<Write>>();
+  readonly #own = new WeakSet<Scope>();
+
+  get inherited(): WriteScope<Write> | undefined {
+    return this.#context.getStore();
+  }
+
+  /** Returns the scope that the options select. Throws INVALID_ARGUMENT unless it belongs to this client. */
+  select(choice: Scope | 'independent' | undefined): WriteScope<Write> | undefined {
+    if (choice === undefined) return this.inherited;
+    if (choice === 'independent') return undefined;
+    if (this.#own.has(choice)) return choice as WriteScope<Write>;
+    throw invalid(`scope must come from scope() of the same client, got ${show(choice)}`);
+  }
+
+  open(outer: WriteScope<Write> | undefined): WriteScope<Write> {
+    const scope = new WriteScope(outer);
+    this.#own.add(scope);
+    return scope;
+  }
+
+  /** Calls `work` so that the writes inside it inherit the scope. */
+  within<Result>(scope: WriteScope<Write>, work: () => Result | PromiseLike<Result>): Promise<Result> {
+    // A query builder starts its work only when it is awaited, so that must happen inside too.
+    return this.#context.run(scope, async () => await work());
+  }
+
+  /** Stops the inheritance. While writes can begin, it must last, so that they notice a scope that has ended. */
+  close(): void {
+    this.#context.disable();
+  }
+}
