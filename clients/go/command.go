@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -16,6 +17,8 @@ const (
 	resendFor   = 30 * time.Second
 	// wrongNodeFor is how long a refused identity is retried, because a load balancer may have only one wrong backend.
 	wrongNodeFor = 2 * time.Second
+	// parallelMax bounds the concurrent visibility checks and settles of one write or scope.
+	parallelMax = 8
 )
 
 type command struct {
@@ -112,27 +115,49 @@ type sentOnce struct{ *redis.Cmd }
 
 func (sentOnce) NoRetry() bool { return true }
 
-// deliver sends a command that frees readers, even if ctx is done. It waits until grace after the end of ctx, and then
-// leaves the command to the background.
+// deliver sends a command that frees readers, even if ctx is done.
 func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) *redis.Cmd {
-	replies := make(chan *redis.Cmd, 1)
-	go func() {
-		reply := c.do(context.WithoutCancel(ctx), cmd)
+	var reply *redis.Cmd
+	isDone := detach(ctx, grace, func(ctx context.Context) {
+		reply = c.do(ctx, cmd)
 		if reply.Err() != nil && !isWrongNode(reply.Err()) {
 			warn(fmt.Sprint(cmd.args[0], " failed, so readers may wait for the write timeout"), reply.Err())
 		}
-		replies <- reply
+	})
+	if !isDone {
+		return redis.NewCmdResult(nil, whyDone(ctx))
+	}
+	return reply
+}
+
+// detach waits for work until grace after the end of ctx, and then leaves it to the background.
+func detach(ctx context.Context, grace time.Duration, work func(context.Context)) (isDone bool) {
+	working, finish := context.WithCancel(context.Background())
+	go func() {
+		defer finish()
+		work(context.WithoutCancel(ctx))
 	}()
 	select {
-	case reply := <-replies:
-		return reply
+	case <-working.Done():
+		return true
 	case <-ctx.Done():
+		return !sleep(working, grace)
 	}
-	select {
-	case reply := <-replies:
-		return reply
-	case <-time.After(grace):
-		return redis.NewCmdResult(nil, whyDone(ctx))
+}
+
+// inParallel starts no further work once ctx is done, and waits for what it has started.
+func inParallel[Item any](ctx context.Context, items []Item, work func(Item)) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	slots := make(chan struct{}, parallelMax)
+	for _, item := range items {
+		if slots <- struct{}{}; ctx.Err() != nil {
+			return
+		}
+		running.Go(func() {
+			work(item)
+			<-slots
+		})
 	}
 }
 

@@ -10,16 +10,21 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"slices"
 
 	"github.com/redis/go-redis/v9"
 )
 
 var (
-	// ErrRolledBack says that a store function has stored nothing. Wrap it only after your ROLLBACK has succeeded, and
-	// never for a failed COMMIT.
+	// ErrRolledBack says that the function of a write or scope has stored nothing. Wrap it only if the transaction can
+	// no longer commit, as after a successful ROLLBACK, and never for a failed COMMIT.
 	ErrRolledBack = errors.New("rolled back")
 	// ErrLate says that a record is committed, but that readers may have passed it. Write it again.
 	ErrLate = withCode("TIMEOUT", errors.New("seqsvr: the record was committed too late"))
+	// ErrExpired says that a store function in a scope returned too late. Roll the transaction back, and try it again.
+	ErrExpired = withCode("TIMEOUT", errors.New("seqsvr: the reservation expired before the commit; roll back"))
+	// ErrNotVisible says that Config.IsVisible did not find a record, or failed. Nothing was settled.
+	ErrNotVisible = withCode("INVALID_ARGUMENT", errors.New("seqsvr: the visibility check did not find the record"))
 	// ErrClosed ends the Follow calls of a closed Client.
 	ErrClosed = withCode("CLOSED", errors.New("seqsvr: the client is closed"))
 	// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip records. Start it from 0.
@@ -36,6 +41,35 @@ func (e *LateError) Error() string {
 	return fmt.Sprintf("%v for %d counters", ErrLate, len(e.Counters))
 }
 func (e *LateError) Unwrap() error { return ErrLate }
+
+// LateCommitError is the ErrLate of [Client.Scope], and wraps a [*LateError]. The transaction IS committed, so do not
+// repeat it. Give the record that has Seqs[i] in Counters[i] a new number, with Write.
+type LateCommitError struct {
+	Counters []Counter
+	Seqs     []int64
+}
+
+func (e *LateCommitError) Error() string {
+	return fmt.Sprintf("seqsvr: the transaction committed, but too late for %d of its records; renumber them", len(e.Seqs))
+}
+func (e *LateCommitError) Unwrap() error { return &LateError{e.Counters} }
+
+// handledRollback wraps an ErrRolledBack that an inner write or scope has already acted on.
+type handledRollback struct{ error }
+
+func (e *handledRollback) Unwrap() error { return e.error }
+
+func isNewRollback(err error) bool {
+	switch err := err.(type) {
+	case *handledRollback:
+		return false
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(err.Unwrap(), isNewRollback)
+	case interface{ Unwrap() error }:
+		return isNewRollback(err.Unwrap())
+	}
+	return errors.Is(err, ErrRolledBack)
+}
 
 var codeInReply = regexp.MustCompile(`^[A-Z]+ ([A-Z_]+):`)
 

@@ -36,15 +36,15 @@ func NewFailover(options *redis.Options, addresses ...string) (*Client, error) {
 
 // NewFailover is [NewFailover] with these settings. Invalid ones give the code INVALID_ARGUMENT.
 func (config Config) NewFailover(options *redis.Options, addresses ...string) (*Client, error) {
-	cluster, err := parseCluster(config.Cluster)
+	addresses, err := parseAddresses(addresses)
 	if err != nil {
 		return nil, err
 	}
-	if addresses, err = parseAddresses(addresses); err != nil {
+	c, err := config.newClient(addresses...)
+	if err != nil {
 		return nil, err
 	}
 	options = cmp.Or(options, &redis.Options{})
-	c := newClient(newNodes(cluster, addresses...))
 	for _, it := range c.nodes.listed {
 		checked := optionsFor(it.address, *options)
 		c.nodes.checkOnConnect(it, checked)

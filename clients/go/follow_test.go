@@ -159,3 +159,22 @@ func TestFollowRetriesAFailedReadAndPropagatesAPanicOnlyToItsCaller(t *testing.T
 		})
 	})
 }
+
+func TestDevicesFollowOneCounterWithTheirOwnCursorsAndLeaveSeparately(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.stable = 5
+		phone := follow(t, g, inbox)
+		for _, cursor := range []int64{3, 0} {
+			var ranges []seqsvr.Range
+			g.client.Follow(within(t, time.Second), inbox, cursor, func(next seqsvr.Range) error {
+				ranges = append(ranges, next)
+				return nil
+			})
+			equal(t, ranges, []seqsvr.Range{{After: cursor, UpTo: 5, ShowUpTo: 5}})
+		}
+		g.on("PING", rule{reply: message("early:key:inbox", "6 6")})
+		time.Sleep(2 * time.Second)
+		equal(t, phone(), "[5 6]")
+		equal(t, g.sent("UNSUBSCRIBE"), nil)
+	})
+}

@@ -42,7 +42,7 @@ type Reservation struct {
 }
 
 // Reserve takes a number of each of 1 to 1,000 keys, or as many uids, for a transaction that the caller commits itself.
-// If it fails, it frees all of them. Prefer Write, which also repeats late records and protects a slow database.
+// If it fails, it frees all of them. Prefer Write: a Reservation ignores scopes and the visibility check.
 func (c *Client) Reserve(ctx context.Context, counters ...Counter) (*Reservation, error) {
 	if err := checkGroup(counters); err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (r *Reservation) Deadline() time.Time { return r.start.Add(r.lasts) }
 //
 // If no node has answered 100 ms after the end of ctx, the settle goes on in the background and Deadline decides.
 func (r *Reservation) Settle(ctx context.Context) error {
-	if late := r.settle(ctx); len(late) > 0 {
+	if late := r.settle(ctx, time.Now()); len(late) > 0 {
 		return &LateError{slices.Clone(late)}
 	}
 	return nil
@@ -90,24 +90,42 @@ func (r *Reservation) Cancel(ctx context.Context) (err error) {
 }
 
 // settle returns the counters that were late.
-func (r *Reservation) settle(ctx context.Context) []Counter {
+func (r *Reservation) settle(ctx context.Context, committedAt time.Time) []Counter {
 	r.end.Do(func() {
-		elapsed := r.elapsed()
+		elapsed := r.elapsedAt(committedAt)
 		cmd := command{args: []any{"SEQ.SETTLE", r.ticket, elapsed.Milliseconds() + 1}, limit: resendFor}
 		names, err := r.client.deliver(ctx, cmd, endGrace).StringSlice()
 		for _, name := range names {
 			r.late = append(r.late, Counter{r.counters[0].kind, name})
 		}
-		if err != nil && elapsed >= r.lasts {
-			r.late = r.counters
+		if err != nil {
+			r.late = r.lateByClock(committedAt)
 		}
 	})
 	return r.late
 }
 
-func (r *Reservation) elapsed() time.Duration {
+func (r *Reservation) lateByClock(now time.Time) []Counter {
+	if r.elapsedAt(now) >= r.lasts {
+		return r.counters
+	}
+	return nil
+}
+
+// numbers yields each counter once, with its number.
+func (r *Reservation) numbers(yield func(Counter, int64) bool) {
+	isSeen := map[Counter]bool{}
+	for at, counter := range r.counters {
+		if !isSeen[counter] && !yield(counter, r.Seqs[at]) {
+			return
+		}
+		isSeen[counter] = true
+	}
+}
+
+func (r *Reservation) elapsedAt(now time.Time) time.Duration {
 	// Round(0) selects the wall clock, which also runs while the machine is suspended.
-	return max(time.Since(r.start), time.Since(r.start.Round(0)))
+	return max(now.Sub(r.start), now.Sub(r.start.Round(0)))
 }
 
 func checkGroup(counters []Counter) error {
@@ -149,7 +167,7 @@ func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time
 		}
 		return nil, err
 	}
-	if elapsed := r.elapsed(); elapsed >= r.lasts {
+	if elapsed := r.elapsedAt(time.Now()); elapsed >= r.lasts {
 		withdraw(r.ticket)
 		return nil, withCode("TIMEOUT", fmt.Errorf("seqsvr: a reservation for %v arrived after %v", r.lasts, elapsed))
 	}

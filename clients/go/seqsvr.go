@@ -24,6 +24,9 @@ func Key(name string) Counter { return Counter{"key", name} }
 // UID returns the counter of a number in the range of the cluster.
 func UID(uid uint64) Counter { return Counter{"uid", strconv.FormatUint(uid, 10)} }
 
+// Name returns the text of a key, or the decimal digits of a uid.
+func (c Counter) Name() string { return c.name }
+
 // check keeps a bad name off the connections that other callers share. A node may close them for it.
 func (c Counter) check() error {
 	if c.name == "" || len(c.name) > keyBytesMax || !utf8.ValidString(c.name) {
@@ -38,56 +41,57 @@ func (c Counter) check() error {
 // A Client keeps to the first cluster that it reaches, including its linked sets and its restores. If it finds only
 // another cluster, or a server that is not seqsvr, calls fail with UNAVAILABLE after 2 s.
 type Client struct {
+	config   Config
 	nodes    *nodes
 	follower *follower
-	limiter  *limiter
+	limiter  limiter
 	// owned has the Redis clients that NewFailover has created.
 	owned []*redis.Client
 }
 
 // New returns a Client on top of rdb. All its Follow and WaitStable calls share one further connection.
 // For several nodes without a load balancer, use [NewFailover].
-func New(rdb *redis.Client) *Client { return borrow(rdb, "") }
+func New(rdb *redis.Client) *Client {
+	c, _ := Config{}.New(rdb) // The default settings are valid.
+	return c
+}
 
 // Config has the optional settings of a Client.
 type Config struct {
 	// Cluster is the id of the only cluster to use, as 32 hex digits with any dashes. It also matches that cluster's
 	// linked sets and restores. If it is empty, the Client keeps to the first cluster that it reaches.
 	Cluster string
+	// IsVisible finds writes that would settle before their commit. Set it in development and tests. It must ask ANOTHER
+	// database connection whether the counter has a record with seq or a higher number. It runs just before settling,
+	// for up to 8 numbers of a write or scope at once, and has 2 s for each. Any result but true gives ErrNotVisible.
+	IsVisible func(ctx context.Context, counter Counter, seq int64) (bool, error)
 }
 
 // New is [New] with these settings. Invalid ones give the code INVALID_ARGUMENT.
 func (config Config) New(rdb *redis.Client) (*Client, error) {
-	cluster, err := parseCluster(config.Cluster)
+	c, err := config.newClient("")
 	if err != nil {
 		return nil, err
 	}
-	return borrow(rdb, cluster), nil
-}
-
-func parseCluster(text string) (string, error) {
-	id := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(text), "-", ""))
-	if text != "" && (len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "") {
-		return "", invalid("a cluster id must have 32 hex digits, got %.80q", text)
-	}
-	return id, nil
-}
-
-func borrow(rdb *redis.Client, cluster string) *Client {
-	nodes := newNodes(cluster, "")
 	if rdb != nil { // A Client that is never called needs none.
-		nodes.listed[0].address = rdb.Options().Addr
+		c.nodes.listed[0].address = rdb.Options().Addr
 	}
-	nodes.listed[0].redis, nodes.checksEachCommand = rdb, true
-	return newClient(nodes)
+	c.nodes.listed[0].redis, c.nodes.checksEachCommand = rdb, true
+	return c, nil
 }
 
-func newClient(nodes *nodes) *Client {
-	return &Client{nodes: nodes, follower: newFollower(nodes), limiter: &limiter{}}
+func (config Config) newClient(addresses ...string) (*Client, error) {
+	id := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(config.Cluster), "-", ""))
+	if config.Cluster != "" && (len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "") {
+		return nil, invalid("a cluster id must have 32 hex digits, got %.80q", config.Cluster)
+	}
+	nodes := newNodes(id, addresses...)
+	return &Client{config: config, nodes: nodes, follower: newFollower(nodes)}, nil
 }
 
 // Close ends all Follow calls, and the waits of WaitStable, with ErrClosed. It leaves the Redis client of New open.
 // After NewFailover, it also ends the health checks and closes all connections, so that calls fail with CLOSED.
+// It neither waits for open writes and scopes, nor settles them.
 func (c *Client) Close() {
 	c.follower.stop()
 	for _, rdb := range c.owned {

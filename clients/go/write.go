@@ -34,12 +34,47 @@ func (c *Client) Write(ctx context.Context, counter Counter, store func(seq int6
 // While store functions outlast the write timeout, the Client runs only a few at once. A new write then waits up to
 // 5 s for its turn, or fails with ErrSlowDatabase.
 //
-// ctx ends every wait except that for store. The reservation is settled or cancelled even if ctx is done, which delays
-// the return by at most 100 ms.
+// If ctx comes from [Client.Scope], store runs once, without waiting for a turn, and leaves the commit to the scope.
+// If it returns late, the error is ErrExpired. A write that outlasts its scope is never settled, and logs a warning.
+//
+// ctx ends every wait except those for store and Config.IsVisible. The reservation is settled or cancelled even if ctx
+// is done, which delays the return by at most 100 ms.
 func (c *Client) WriteMany(ctx context.Context, counters []Counter, store func(seqs []int64) error) ([]int64, error) {
 	if err := checkGroup(counters); err != nil {
 		return nil, err
 	}
+	scopes, write := scopesOf(ctx), c.writeAndSettle
+	if scopes.isJoined {
+		write = c.writeInScope
+	}
+	seqs, err := write(ctx, counters, store)
+	return seqs, scopes.handled(err)
+}
+
+func (c *Client) writeInScope(ctx context.Context, counters []Counter, store func([]int64) error) ([]int64, error) {
+	chain := scopesOf(ctx).chain
+	if err := chain.count(len(counters)); err != nil {
+		return nil, err
+	}
+	reservation, err := c.Reserve(ctx, counters...)
+	if err != nil {
+		_ = chain.count(-len(counters)) // A decrease cannot exceed the limit.
+		return nil, err
+	}
+	if err = runStore(reservation, store).err; err == nil && reservation.lateByClock(time.Now()) != nil {
+		err = ErrExpired
+	}
+	if !chain[0].add(&scopedWrite{reservation: reservation, isStored: err == nil, isRolledBack: isNewRollback(err)}) {
+		warn("a write to "+counters[0].name+" is not settled, so its readers wait for the write timeout",
+			"its scope has ended; give background work its own Scope, or an Independent context")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clone(reservation.Seqs), nil
+}
+
+func (c *Client) writeAndSettle(ctx context.Context, counters []Counter, store func([]int64) error) ([]int64, error) {
 	seqs, newest := make([]int64, len(counters)), make(map[Counter]int64, len(counters))
 	pending := counters
 	for round := range roundsMax {
@@ -63,7 +98,11 @@ func (c *Client) WriteMany(ctx context.Context, counters []Counter, store func(s
 		if err != nil {
 			return nil, err
 		}
-		if pending = reservation.settle(ctx); len(pending) == 0 {
+		committedAt := time.Now()
+		if err := checkVisible(reservation); err != nil {
+			return nil, err
+		}
+		if pending = reservation.settle(ctx, committedAt); len(pending) == 0 {
 			return seqs, nil
 		}
 	}
@@ -76,7 +115,7 @@ func (c *Client) reserveAndStore(
 ) (reservation *Reservation, err error) {
 	var permit *window
 	// A nested write never waits, because its caller may hold what the running writes need.
-	if c.limiter.isActive() && !isInsideStore() {
+	if c.limiter.isActive() && len(scopesOf(ctx).chain.open()) == 0 && !isInsideStore() {
 		if permit, err = c.limiter.acquire(ctx, isRepeat); err != nil {
 			return nil, err
 		}
@@ -92,7 +131,7 @@ func (c *Client) reserveAndStore(
 
 func runStore(reservation *Reservation, store func([]int64) error) storeResult {
 	start := time.Now()
-	err := store(reservation.Seqs)
+	err := store(slices.Clone(reservation.Seqs))
 	return storeResult{took: time.Since(start), lasts: reservation.lasts, err: err}
 }
 

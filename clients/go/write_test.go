@@ -115,3 +115,16 @@ func TestSettleAfterTheDeadlineNamesTheLateCounters(t *testing.T) {
 		equal[error](t, reservation.Settle(t.Context()), &seqsvr.LateError{Counters: group})
 	})
 }
+
+func TestWriteReservesAgainUnderANewIDIfItsReservationArrivesExpired(t *testing.T) {
+	for _, ticket := range []string{"id.0:expired", "id.500:expired"} {
+		test(t, func(t *testing.T, g *gateway) {
+			g.on("SEQ.RESERVE", rule{time.Second, array(ticket, "77")})
+			time.AfterFunc(time.Millisecond, func() { g.on("SEQ.RESERVE", rule{}) })
+			is(t, errorOf(g.client.Write(t.Context(), inbox, func(seq int64) error { equal(t, seq, 1); return nil })), nil)
+			reserves := g.sent("SEQ.RESERVE")
+			equal(t, reserves[0] == reserves[1], false)
+			equal(t, g.ended(), "expired- inbox+")
+		})
+	}
+}
