@@ -42,7 +42,7 @@ type draft struct {
 	Text  string `json:"text"`
 }
 
-// message is what a device gets. It sorts by Place, and skips a sender's id that it has already.
+// message is what a device gets. It sorts by Place, and replaces a message with the same sender and id.
 type message struct {
 	draft
 	Seq    int64     `json:"-"`

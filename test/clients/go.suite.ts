@@ -1,16 +1,22 @@
-import { cpSync, readFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
+import { portOf } from '../harness/ports.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
 import { run } from '../harness/processes/run.js';
 import { makeScratch } from '../harness/scratch.js';
 import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
 import { QUICK_GO } from './languages/go.js';
 import { FETCH_LIMIT_MS, HERE, LIBRARIES } from './languages/language.js';
 
 const LIMIT_MS = 900_000;
 const LIBRARY = join(LIBRARIES, 'go');
+const APPLICATION = join(HERE, 'go/application');
 const GO_REDIS = 'github.com/redis/go-redis/v9';
 /** The go command fetches a toolchain that is not the installed one. */
 const VERSIONS = [
@@ -21,12 +27,41 @@ const VERSIONS = [
 describe('the Go library', function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
 
-  it('has a README with the tested versions, and with the code that the pgx application runs', () => {
+  it('has a README with the tested versions, and with the code that the GORM and pgx applications run', () => {
     const page = readFileSync(join(LIBRARY, 'README.md'), 'utf8');
-    const functions = readFileSync(join(HERE, 'go/application/patterns.go'), 'utf8').match(/^func .*?^}/gms);
-    expect(page.match(/^func .*?^}/gms)).to.deep.equal(functions);
+    const source = ['gorm.go', 'pgx.go'].map((file) => readFileSync(join(APPLICATION, file), 'utf8')).join('');
+    expect(page.match(/^func .*?^}/gms)).to.have.members(source.match(/^func .*?^}/gms)!);
     for (const { go, goRedis } of VERSIONS)
       expect(page).to.include(`Go ${go.replace(/\.\d+$/, '')} with go-redis ${goRedis}`);
+  });
+
+  it('has recipes that handle SQL errors, late commits and edits, and find wrong writes (long)', async function () {
+    const program = findProgram('postgres') ?? skip(this, 'PostgreSQL is not installed');
+    await run(['go', 'mod', 'download'], { cwd: APPLICATION, limitMs: FETCH_LIMIT_MS }).catch((error: unknown) =>
+      skip(this, `the libraries of Go could not be fetched: ${messageOf(error)}`),
+    );
+    const cluster = await startCluster('6s');
+    // PostgreSQL may run under another account, which cannot enter the cluster's folder.
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-go-recipes-'));
+    let postgres: PostgresServer | undefined;
+    try {
+      postgres = await startPostgresServer(program, folder);
+      const env = {
+        ...QUICK_GO,
+        PGHOST: '127.0.0.1',
+        PGPORT: String(postgres.port),
+        PGUSER: postgres.user,
+        PGDATABASE: 'postgres',
+        SEQSVR_HOST: '127.0.0.1',
+        SEQSVR_PORT: String(portOf(cluster.addressOf('gateway-1', 'redisListen'))),
+      };
+      await run(['go', 'test', '-vet=off', '-count=1', '.'], { cwd: APPLICATION, env }).catch((error: unknown) =>
+        expect.fail(messageOf(error).replace('the device missed', violation)),
+      );
+    } finally {
+      await Promise.all([cluster.dispose(), postgres?.stop()]);
+      rmSync(folder, { recursive: true, force: true });
+    }
   });
 
   for (const { go, goRedis } of VERSIONS) {
@@ -52,14 +87,7 @@ describe('the Go library', function () {
       it('passes its unit tests', () => run(['go', 'test', '-vet=off', '.'], { cwd: copy.folder, env }));
 
       it('passes its tests against a cluster', async () => {
-        const storeConfig = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 }, writeTimeout: '2s' };
-        cluster = await TestCluster.start({
-          stores: 1,
-          allocs: 1,
-          gateways: 1,
-          extraPorts: ['redisListen'],
-          storeConfig,
-        });
+        cluster = await startCluster('2s');
         const nodes = {
           SEQSVR_URL: `redis://${cluster.addressOf('gateway-1', 'redisListen')}`,
           OWNER_PID: String(cluster.pidOf('alloc-1')),
@@ -69,6 +97,11 @@ describe('the Go library', function () {
     });
   }
 });
+
+function startCluster(writeTimeout: string): Promise<TestCluster> {
+  const storeConfig = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 }, writeTimeout };
+  return TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'], storeConfig });
+}
 
 function goRedisOf(module: string): string {
   return new RegExp(`${GO_REDIS} v(\\S+)`).exec(readFileSync(join(module, 'go.mod'), 'utf8'))![1]!;

@@ -31,17 +31,15 @@ export function go(): Language {
     drivers: { 'go-redis': [binary('driver')] },
     library: [binary('library')],
     example: [binary('example')],
-    applications: [
-      {
-        name: 'pgx',
-        stream: 'events',
-        build: async () =>
-          void (await run(['go', 'build', '-o', binary('application'), './application'], {
-            cwd: programs.driver,
-            env: QUICK_GO,
-          })),
-        launch: async () => [binary('application')],
-      },
-    ],
+    applications: ['pgx', 'GORM'].map((name) => ({
+      name,
+      stream: 'events',
+      build: async () =>
+        void (await run(['go', 'build', '-o', binary('application'), './application'], {
+          cwd: programs.driver,
+          env: QUICK_GO,
+        })),
+      launch: async () => [binary('application'), name],
+    })),
   };
 }

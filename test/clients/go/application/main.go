@@ -1,4 +1,5 @@
-// Serves the endpoints of applications.suite.ts with the pgx patterns of the Go library's README.
+// Serves the endpoints of applications.suite.ts with the recipes of the Go library's README. Its argument, "pgx" or
+// "GORM", selects those that write.
 package main
 
 import (
@@ -16,6 +17,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
+	"gorm.io/driver/postgres"
+	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
 	"seqsvr"
 )
 
@@ -27,10 +31,11 @@ type server struct {
 }
 
 type message struct {
-	Inbox string `json:"-"`
-	ID    string `json:"id"`
-	Seq   int64  `json:"seq,string"`
-	Body  string `json:"body"`
+	Inbox   string `json:"-" gorm:"primaryKey"`
+	ID      string `json:"id" gorm:"primaryKey"`
+	Seq     int64  `json:"seq,string"`
+	Body    string `json:"body"`
+	Deleted bool   `json:"deleted"`
 }
 
 type page struct {
@@ -39,13 +44,19 @@ type page struct {
 }
 
 func main() {
-	rdb := redis.NewClient(&redis.Options{Addr: os.Getenv("SEQSVR_HOST") + ":" + os.Getenv("SEQSVR_PORT")})
-	// The pool outnumbers the senders, so that readers can pass stalled writes.
-	s := server{seqsvr.New(rdb), must(pgxpool.New(context.Background(), "pool_max_conns=16"))}
-	must(s.db.Exec(context.Background(), `
-		CREATE TABLE messages (inbox text, id text, seq bigint, body text, PRIMARY KEY (inbox, id));
-		CREATE INDEX ON messages (inbox, seq)`))
-	http.Handle("POST /inboxes/{user}/messages", handler(s.post))
+	// The visibility check would turn an early settle into a retry, and hide it from the suite.
+	s, withGorm := connect(configFor(false, nil))
+	post := s.post
+	if os.Args[1] == "GORM" {
+		post = withGorm.post
+	}
+	http.Handle("POST /inboxes/{user}/messages", handler(func(r *http.Request) (_ any, err error) {
+		m := message{Inbox: r.PathValue("user")}
+		if err = json.NewDecoder(r.Body).Decode(&m); err == nil {
+			m.Seq, err = post(r.Context(), m)
+		}
+		return m, err
+	}))
 	http.Handle("GET /inboxes/{user}/messages", handler(func(r *http.Request) (any, error) {
 		return s.sync(r.Context(), r.PathValue("user"), cursorOf(r))
 	}))
@@ -53,20 +64,64 @@ func main() {
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }
 
-// post uses each of the two patterns for half of the messages.
-func (s server) post(r *http.Request) (_ any, err error) {
-	ctx, m := r.Context(), message{Inbox: r.PathValue("user")}
-	if err := json.NewDecoder(r.Body).Decode(&m); err != nil {
-		return nil, err
+func connect(config seqsvr.Config) (server, service) {
+	client := must(config.New(openRedis()))
+	// The pool outnumbers the senders, so that readers can pass stalled writes.
+	pool := must(pgxpool.New(context.Background(), "pool_max_conns=16"))
+	must(pool.Exec(context.Background(), `
+		CREATE TABLE messages (
+			inbox text, id text, seq bigint, body text, deleted boolean DEFAULT false, PRIMARY KEY (inbox, id));
+		CREATE INDEX ON messages (inbox, seq)`))
+	return server{client, pool}, service{client, openGorm()}
+}
+
+func openRedis() *redis.Client {
+	return redis.NewClient(&redis.Options{Addr: os.Getenv("SEQSVR_HOST") + ":" + os.Getenv("SEQSVR_PORT")})
+}
+
+func openGorm() *gorm.DB {
+	db := must(gorm.Open(postgres.Open(""), &gorm.Config{Logger: logger.Discard}))
+	must(db.DB()).SetMaxIdleConns(12)
+	return db
+}
+
+// post has its transaction outside Write for every message.
+func (s service) post(ctx context.Context, m message) (int64, error) {
+	db := s.db.WithContext(ctx)
+	err := s.transaction(db, func(tx *gorm.DB) error {
+		err := s.save(tx, m)
+		if err == nil && strings.Contains(m.Body, "spam") {
+			return errSpam
+		}
+		return err
+	})
+	if err = s.renumberIfLate(ctx, m, err); err == nil {
+		err = db.Take(&m).Error
 	}
-	if rand.N(2) == 0 {
-		m.Seq, err = s.send(ctx, m)
-		return m, err
+	return m.Seq, err
+}
+
+// post uses a plain Write, a scope and a Reservation for a third of the messages each.
+func (s server) post(ctx context.Context, m message) (int64, error) {
+	switch rand.N(3) {
+	case 0:
+		return s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+			return s.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error { return upsert(ctx, tx, m, seq) })
+		})
+	case 1:
+		return s.sendInScope(ctx, m)
 	}
 	tx := must(s.db.Begin(ctx))
 	defer tx.Rollback(ctx)
-	m.Seq, err = s.sendAndCommit(ctx, tx, m)
-	return m, err
+	return s.sendAndCommit(ctx, tx, m)
+}
+
+func (s server) sync(ctx context.Context, inbox string, after int64) (page, error) {
+	upTo, err := s.client.Stable(ctx, seqsvr.Key(inbox), after)
+	if err != nil {
+		return page{}, err
+	}
+	return s.read(ctx, inbox, after, upTo) // WHERE seq > after AND seq <= upTo
 }
 
 func (s server) stream(w http.ResponseWriter, r *http.Request) {

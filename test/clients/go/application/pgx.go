@@ -10,21 +10,29 @@ import (
 
 // go.suite.ts checks that the README of clients/go shows this code unchanged.
 
-func (s server) send(ctx context.Context, m message) (int64, error) {
-	return s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
-		tx, err := s.db.Begin(ctx)
+func (s server) transaction(ctx context.Context, work func(context.Context, pgx.Tx) error) error {
+	return s.client.Scope(seqsvr.Independent(ctx), func(ctx context.Context) error {
+		tx, err := s.db.Begin(ctx) // This is always a new transaction, so it joins no outer scope.
 		if err != nil {
 			return errors.Join(seqsvr.ErrRolledBack, err)
 		}
 		defer tx.Rollback(ctx)
-		if err = upsert(ctx, tx, m, seq); err == nil {
+		if err = work(ctx, tx); err == nil {
 			return tx.Commit(ctx)
 		}
-		if tx.Rollback(ctx) == nil {
+		if tx.Rollback(context.WithoutCancel(ctx)) == nil {
 			return errors.Join(seqsvr.ErrRolledBack, err)
 		}
 		return err
 	})
+}
+
+func (s server) sendInScope(ctx context.Context, m message) (seq int64, err error) {
+	err = s.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		seq, err = s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error { return upsert(ctx, tx, m, seq) })
+		return err
+	})
+	return seq, err
 }
 
 func (s server) sendAndCommit(ctx context.Context, tx pgx.Tx, m message) (int64, error) {
@@ -42,12 +50,4 @@ func (s server) sendAndCommit(ctx context.Context, tx pgx.Tx, m message) (int64,
 		return 0, err // The outcome is unknown, so the reservation must expire.
 	}
 	return reservation.Seqs[0], reservation.Settle(ctx) // After ErrLate, send it again.
-}
-
-func (s server) sync(ctx context.Context, inbox string, after int64) (page, error) {
-	upTo, err := s.client.Stable(ctx, seqsvr.Key(inbox), after)
-	if err != nil {
-		return page{}, err
-	}
-	return s.read(ctx, inbox, after, upTo) // WHERE seq > after AND seq <= upTo
 }

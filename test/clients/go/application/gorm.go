@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+
+	"gorm.io/gorm"
+	"seqsvr"
+)
+
+type service struct {
+	client *seqsvr.Client
+	db     *gorm.DB
+}
+
+// go.suite.ts checks that the README of clients/go shows these functions unchanged.
+
+func (s service) save(db *gorm.DB, m message) error {
+	_, err := s.client.Write(db.Statement.Context, seqsvr.Key(m.Inbox), func(seq int64) error {
+		return db.Exec(`INSERT INTO messages (inbox, id, seq, body, deleted) VALUES (?, ?, ?, ?, ?)
+			ON CONFLICT (inbox, id) DO UPDATE SET seq = GREATEST(messages.seq, excluded.seq),
+			body = excluded.body, deleted = excluded.deleted`, m.Inbox, m.ID, seq, m.Body, m.Deleted).Error
+	})
+	return err
+}
+
+func (s service) saveOne(ctx context.Context, m message) error {
+	return s.save(s.db.WithContext(ctx), m) // A plain Write: the statement commits by itself.
+}
+
+func (s service) saveBoth(ctx context.Context, a, b message) error {
+	return s.client.Scope(ctx, func(ctx context.Context) error { // Settles both after the commit.
+		return s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+			return errors.Join(s.save(tx, a), s.save(tx, b))
+		})
+	})
+}
+
+func (s service) transaction(db *gorm.DB, work func(tx *gorm.DB) error) error {
+	return s.client.Scope(db.Statement.Context, func(ctx context.Context) error {
+		return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+			if err := work(tx); err != nil {
+				return errors.Join(seqsvr.ErrRolledBack, err) // GORM rolls back, and never sends COMMIT.
+			}
+			return nil
+		})
+	})
+}
+
+func (s service) renumberIfLate(ctx context.Context, m message, scopeErr error) error {
+	late, isLate := errors.AsType[*seqsvr.LateCommitError](scopeErr)
+	if !isLate {
+		return scopeErr
+	}
+	if !slices.Contains(late.Counters, seqsvr.Key(m.Inbox)) {
+		return nil
+	}
+	_, err := s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+		const update = `UPDATE messages SET seq = GREATEST(seq, ?) WHERE inbox = ? AND id = ?`
+		return s.db.WithContext(ctx).Exec(update, seq, m.Inbox, m.ID).Error
+	})
+	return err
+}
+
+func configFor(isDevelopment bool, checks *sql.DB) (config seqsvr.Config) {
+	if isDevelopment {
+		config.IsVisible = func(ctx context.Context, inbox seqsvr.Counter, seq int64) (found bool, err error) {
+			const query = `SELECT EXISTS (SELECT 1 FROM messages WHERE inbox = $1 AND seq >= $2)`
+			err = checks.QueryRowContext(ctx, query, inbox.Name(), seq).Scan(&found)
+			return found, err
+		}
+	}
+	return config
+}
+
+func (s service) sync(ctx context.Context, inbox string, after int64) (changes []message, upTo int64, err error) {
+	if upTo, err = s.client.Stable(ctx, seqsvr.Key(inbox), after); err != nil {
+		return nil, after, err
+	}
+	err = s.db.WithContext(ctx).Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Find(&changes).Error
+	return changes, upTo, err
+}

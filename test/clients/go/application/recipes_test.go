@@ -1,0 +1,189 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"gorm.io/gorm"
+	"seqsvr"
+)
+
+// These tests need the cluster and the database of go.suite.ts.
+
+const patience = time.Minute
+
+var withPgx, withGorm = func() (server, service) {
+	checks := must(sql.Open("pgx", ""))
+	checks.SetMaxOpenConns(2)
+	return connect(configFor(true, checks))
+}()
+
+func TestTheCheckRejectsEveryWrongWriteAndNoRightOne(t *testing.T) {
+	ctx, s, db := t.Context(), withGorm, withGorm.db.WithContext(t.Context())
+	unscoped := func(m message) error { return db.Transaction(func(tx *gorm.DB) error { return s.save(tx, m) }) }
+	for name, write := range map[string]func(message) error{
+		"no scope": unscoped,
+		"wrong context": func(m message) error {
+			return s.client.Scope(ctx, func(context.Context) error { return unscoped(m) })
+		},
+		"dry run": func(m message) error { return s.save(db.Session(&gorm.Session{DryRun: true}), m) },
+	} {
+		expect(t, name, countRejected(t, write), 200)
+	}
+	for name, write := range map[string]func(message) error{
+		"plain": func(m message) error { return s.saveOne(ctx, m) },
+		"scope": func(m message) error { return s.saveBoth(ctx, m, newMessage()) },
+		"GORM":  func(m message) error { _, err := s.post(ctx, m); return err },
+		"pgx":   func(m message) error { _, err := withPgx.sendInScope(ctx, m); return err },
+	} {
+		expect(t, name, countRejected(t, write), 0)
+	}
+}
+
+func TestADuplicateKeyDoesNotHoldReaders(t *testing.T) {
+	const insertTwice = `INSERT INTO messages (inbox, id) VALUES ('a', 'a'), ('a', 'a')`
+	ctx, client, inbox := t.Context(), withGorm.client, seqsvr.Key(rand.Text())
+	var taken int64
+	expectFreed := func(err error) {
+		t.Helper()
+		expect(t, "rolled back", errors.Is(err, seqsvr.ErrRolledBack), true)
+		expect(t, "stable", must(client.Stable(ctx, inbox, 0)), taken)
+	}
+	expectFreed(withGorm.transaction(withGorm.db, func(tx *gorm.DB) error {
+		_, err := client.Write(tx.Statement.Context, inbox, func(seq int64) error {
+			taken = seq
+			return tx.Exec(insertTwice).Error
+		})
+		return err
+	}))
+	expectFreed(withPgx.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		_, err := client.Write(ctx, inbox, func(seq int64) error {
+			taken = seq
+			_, err := tx.Exec(ctx, insertTwice)
+			return err
+		})
+		return err
+	}))
+}
+
+func TestAFailedCommitIsNotReportedAsARollback(t *testing.T) {
+	// PostgreSQL refuses to commit after an error, which these functions ignore.
+	for _, err := range []error{
+		withGorm.transaction(withGorm.db, func(tx *gorm.DB) error { tx.Exec("SELECT 1/0"); return nil }),
+		withPgx.transaction(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+			tx.Exec(ctx, "SELECT 1/0")
+			return nil
+		}),
+	} {
+		expect(t, fmt.Sprint(err), err != nil && !errors.Is(err, seqsvr.ErrRolledBack), true)
+	}
+}
+
+func TestARolledBackSavepointLeavesTheOtherWritesToTheCommit(t *testing.T) {
+	s, kept := withGorm, newMessage()
+	expect(t, "commit", s.transaction(s.db, func(tx *gorm.DB) error {
+		expect(t, "kept", s.transaction(tx, func(tx *gorm.DB) error { return s.save(tx, kept) }), nil)
+		err := s.transaction(tx, func(tx *gorm.DB) error {
+			return errors.Join(s.save(tx, message{Inbox: kept.Inbox, ID: "undone"}), errSpam)
+		})
+		expect(t, "undone", errors.Is(err, errSpam), true)
+		return nil
+	}), nil)
+	found, upTo := receive(t, kept, 0)
+	expect(t, "cursor", upTo, found.Seq+1)
+}
+
+func TestAnOvertakenEditAndADeleteReachTheDevice(t *testing.T) {
+	ctx, s, m := t.Context(), withGorm, newMessage()
+	// A second handle lets another edit commit between this edit's reserve and its statement.
+	slow, newer, cursor := openGorm(), m, int64(0)
+	slow.Callback().Raw().Before("gorm:raw").Register("overtake", func(*gorm.DB) {
+		expect(t, "newer edit", s.saveOne(ctx, newer), nil)
+		newer, cursor = receive(t, newer, 0)
+	})
+	m.Body = "committed last"
+	expect(t, "edit", s.save(slow, m), nil)
+	m, cursor = receive(t, m, cursor)
+	expect(t, "number", m.Seq, newer.Seq)
+	m.Deleted = true
+	expect(t, "delete", s.saveOne(ctx, m), nil)
+	receive(t, m, cursor)
+}
+
+func TestALateCommitIsRenumberedForAReaderThatHasPassedIt(t *testing.T) {
+	ctx, s, m := t.Context(), withGorm, newMessage()
+	var cursor int64
+	err := s.transaction(s.db, func(tx *gorm.DB) error {
+		err := errors.Join(s.save(tx, m), tx.Take(&m).Error)
+		cursor = must(s.client.WaitStable(ctx, seqsvr.Key(m.Inbox), m.Seq-1, patience))
+		return err
+	})
+	expect(t, "late", errors.Is(err, seqsvr.ErrLate), true)
+	expect(t, "renumber", s.renumberIfLate(ctx, m, err), nil)
+	receive(t, m, cursor)
+}
+
+func TestTheServerAcceptsTheSettlesOfAFullScope(t *testing.T) {
+	client, groups := seqsvr.New(openRedis()), make([][]seqsvr.Counter, 10)
+	last := map[seqsvr.Counter]int64{}
+	for at := range 10_000 {
+		groups[at%10] = append(groups[at%10], seqsvr.Key(rand.Text()))
+	}
+	expect(t, "scope", client.Scope(t.Context(), func(ctx context.Context) error {
+		for _, group := range groups {
+			last[group[999]] = must(client.WriteMany(ctx, group, func([]int64) error { return nil }))[999]
+		}
+		return nil
+	}), nil)
+	for counter, seq := range last {
+		expect(t, "stable", must(client.Stable(t.Context(), counter, 0)), seq)
+	}
+}
+
+func newMessage() message { return message{Inbox: rand.Text(), ID: "one", Body: "hello"} }
+
+// countRejected makes 200 writes to one inbox, eight at a time.
+func countRejected(t *testing.T, write func(message) error) int64 {
+	var writers sync.WaitGroup
+	var count atomic.Int64
+	inbox := rand.Text()
+	for range 8 {
+		writers.Go(func() {
+			for range 25 {
+				if err := write(message{Inbox: inbox, ID: rand.Text()}); errors.Is(err, seqsvr.ErrNotVisible) {
+					count.Add(1)
+				} else if err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	writers.Wait()
+	return count.Load()
+}
+
+// receive checks that a sync returns just this message. go.suite.ts reports its failure as a violation.
+func receive(t *testing.T, want message, after int64) (message, int64) {
+	t.Helper()
+	changes, upTo, err := withGorm.sync(t.Context(), want.Inbox, after)
+	expect(t, "sync", err, nil)
+	if len(changes) != 1 || changes[0].Body != want.Body || changes[0].Deleted != want.Deleted {
+		t.Fatalf("the device missed %v, and got %v", want, changes)
+	}
+	return changes[0], upTo
+}
+
+func expect[Value comparable](t *testing.T, what string, got, want Value) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("%s: got %v, want %v", what, got, want)
+	}
+}
