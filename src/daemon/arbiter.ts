@@ -88,15 +88,31 @@ function viewOf(state: StoreState): CachedView {
   const { allocs, version, cluster } = state;
   const candidatesIn = (wanted: Alloc['state']): readonly Candidate[] =>
     allocs.filter((alloc) => alloc.state === wanted).map(({ id, incarnation, zone }) => ({ id, incarnation, zone }));
+  const ownedRanges = state.ownedRanges();
   return {
     version,
-    ownedRanges: state.ownedRanges(),
+    ownedRanges,
     firstKeySection: cluster?.keySlots && sectionCountOf(cluster.geometry),
     allocs: candidatesIn('joined'),
     draining: candidatesIn('draining'),
     exited: allocs.filter(({ dead, incarnation }) => dead.includes(incarnation)).map(({ id }) => id),
-    dead: new Set(allocs.flatMap(({ dead }) => dead)),
+    dead: deadIn(state, ownedRanges),
   };
+}
+
+/**
+ * An AllocSvr is authorized only for its name, and may report or even register any incarnation under it. A death
+ * therefore counts only if it was reported under every name that uses the incarnation (allocation rule 27).
+ */
+function deadIn(state: StoreState, ownedRanges: readonly OwnedRange[]): ReadonlySet<Incarnation> {
+  const dead = new Set(state.allocs.flatMap((alloc) => alloc.dead));
+  const requireReport = (id: AllocId, incarnation: Incarnation): void => {
+    if (dead.has(incarnation) && !state.alloc(id)?.dead.includes(incarnation)) dead.delete(incarnation);
+  };
+  for (const { id, incarnation } of state.allocs) requireReport(id, incarnation);
+  for (const { ownerId, ownerIncarnation } of ownedRanges)
+    if (ownerId !== undefined && ownerIncarnation !== undefined) requireReport(ownerId, ownerIncarnation);
+  return dead;
 }
 
 /** Resolves with the reason if the entry was refused, otherwise with `undefined`. */

@@ -30,6 +30,24 @@ describe('arbiterPortOf', () => {
     expect(counts).to.deep.equal([sections.length, WINDOWS_PER_DECISION_MAX]);
   });
 
+  const impostor = { allocId: B.allocId, incarnation: A.incarnation };
+  for (const [situation, registered] of [
+    ['is current', []],
+    ['is superseded but still owns sections', [run('a1', 2)]],
+    ['was also registered under that other name', [impostor]],
+  ] as const) {
+    it(`view ignores a death reported under another name if the incarnation ${situation}`, () => {
+      const store = TestReplica.with(A, B);
+      store.assign(A, 0, 20);
+      for (const caller of registered) store.register(caller);
+      const { port } = join(store);
+      store.run({ type: 'reportDeath', ...impostor, reason: '', atMs: 1 });
+      expect([...port.view()!.dead]).to.deep.equal([]);
+      store.run({ type: 'reportDeath', ...A, reason: '', atMs: 1 });
+      expect([...port.view()!.dead]).to.deep.equal([A.incarnation]);
+    });
+  }
+
   it('view returns undefined on a follower and before the bootstrap', () => {
     const { node, port } = join(TestReplica.with(A));
     node.isLeading = false;
