@@ -26,7 +26,7 @@ export type AllocEvent =
   | { readonly type: 'renewalsSpedUp'; readonly leaseMs: number; readonly everyMs: number }
   /** One of the machine's clocks jumped. Serving resumes when a renewal sent after the jump succeeds. */
   | { readonly type: 'clockJumped'; readonly kind: ClockJumpKind; readonly ms: number }
-  /** The process was blocked or paused for longer than the lease margin. Serving resumes after a new renewal. */
+  /** The process was blocked or paused for longer than the lease margin. It serves on while its lease lasts. */
   | (Throttled & { readonly type: 'eventLoopLagged'; readonly ms: number })
   | (Throttled & { readonly type: 'watchEnded'; readonly error: SeqError })
   | {

@@ -194,7 +194,7 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.#ownership.lease.leftMsAt(now);
   }
 
-  /** Whether the stores have not answered for a whole lease. A lease that a late turn has suspended has not expired. */
+  /** Whether the stores have not answered for a whole lease. A lease that a clock jump has suspended has not expired. */
   get hasLeaseExpired(): boolean {
     return this.#ownership.lease.hasExpiredAt(this.#clock.now());
   }

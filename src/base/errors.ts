@@ -102,7 +102,7 @@ export interface SeqErrorOptions {
   readonly superseded?: boolean;
   /** True with UNAVAILABLE if the caller's floor is above the counter. Internal. */
   readonly floorRefused?: boolean;
-  /** True with UNAVAILABLE if the owner's unexpired lease needs one renewal after a stall or clock jump. Internal. */
+  /** True with UNAVAILABLE if the owner's unexpired lease needs one renewal after a clock jump. Internal. */
   readonly leaseSuspended?: boolean;
   /** How this process's own connection failed. It is never sent to another process. Internal. */
   readonly connectionFault?: ConnectionFault;

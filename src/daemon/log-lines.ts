@@ -368,7 +368,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   eventLoopLagged: {
     when:
       'The event loop was blocked, or the process paused, ' +
-      'for longer than the lease margin. Handled like `clockJumped`.',
+      'for longer than the lease margin. The AllocSvr keeps serving while its lease lasts.',
     fields: ['ms', 'leftOutCount'],
   },
   watchEnded: {

@@ -762,15 +762,28 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
       'AllocNode being superseded is fatal and stops all serving when the reply to raise reports it',
     ],
   }),
-  mutant('pause-unnoticed', {
-    rule: 'rule 31, H27, F37: a blocked event loop ends the lease until a renewal that was sent after it is answered',
+  mutant('lag-suspends-lease', {
+    rule: 'rule 31: a lag within the lease refuses no call',
     file: 'alloc/lease/serving-guard.ts',
-    from: 'onAnomaly: () => lease.requireFresh(),',
-    to: 'onAnomaly: () => undefined,',
+    from: "anomalies.some(({ type }) => type === 'jump')",
+    to: 'anomalies.length > 0',
+    test: ['alloc/node.test.ts', 'serves queued calls after a lag within the lease, and none after a longer one'],
+  }),
+  mutant('death-under-any-name', {
+    rule: "rule 27: a death counts only under the incarnation's own name",
+    file: 'daemon/arbiter.ts',
+    from: 'dead.delete(incarnation);',
+    to: 'return;',
+    test: ['daemon/arbiter.test.ts', 'view ignores a death reported under another name if the incarnation is current'],
+  }),
+  mutant('pause-unnoticed', {
+    rule: 'rule 31, H27, F37: a clock jump ends the lease until a renewal that was sent after it is answered',
+    file: 'alloc/lease/serving-guard.ts',
+    from: 'onJump: () => lease.requireFresh(),',
+    to: 'onJump: () => undefined,',
     test: [
       'alloc/node.test.ts',
-      'when the event loop was blocked for longer than the lease margin: ' +
-        'rejects queued calls until a later renewal succeeds',
+      'when the machine was suspended, however short: rejects queued calls until a later renewal succeeds',
     ],
   }),
   // Only the idle check at the end of these tests finds the following leaks.

@@ -93,7 +93,7 @@ export class LeaseKeeper {
     return !this.#isStopped && !this.isValidAt(now) && !this.hasExpiredAt(now);
   }
 
-  /** Invalidates the lease and all renewals in flight after a clock anomaly, and renews immediately. */
+  /** Invalidates the lease and all renewals in flight after a clock jump, and renews immediately. */
   requireFresh(): void {
     this.#freshFrom = this.#attempt + 1;
     this.renewNow();

@@ -34,7 +34,7 @@ interface ServingGuardOptions {
 
 /**
  * Decides whether this incarnation may serve at all. It must be running and have a routing table and a valid lease,
- * and no clock anomaly may have occurred since that lease was requested (allocation rules 19 and 31).
+ * and no clock may have jumped since that lease was requested (allocation rules 19 and 31).
  */
 export class ServingGuard {
   readonly #options: ServingGuardOptions;
@@ -76,7 +76,7 @@ export class ServingGuard {
       lease.reportIfLost(now);
       onTick(now);
     };
-    this.#monitor = new ClockMonitor({ clock, marginMs, observe, onAnomaly: () => lease.requireFresh(), onTimer });
+    this.#monitor = new ClockMonitor({ clock, marginMs, observe, onJump: () => lease.requireFresh(), onTimer });
   }
 
   /** Applies the margin of a renewal and checks the clocks against it. */
@@ -109,12 +109,12 @@ interface ClockMonitorOptions {
   /** The initial lease margin. setMargin() changes it. */
   readonly marginMs: number;
   readonly observe: Observer<AllocEvent>;
-  readonly onAnomaly: () => void;
+  readonly onJump: () => void;
   /** Called whenever the timer fires. Never use it to decide whether to serve. */
   readonly onTimer: (now: Instant) => void;
 }
 
-/** Drives an AnomalyDetector with a timer, emits an event for each anomaly and calls `onAnomaly`. */
+/** Drives an AnomalyDetector with a timer, emits an event for each anomaly, and calls `onJump` if a clock jumped. */
 export class ClockMonitor {
   readonly #options: ClockMonitorOptions;
   readonly #detector: AnomalyDetector;
@@ -172,7 +172,7 @@ export class ClockMonitor {
   }
 
   #report(anomalies: readonly ClockAnomaly[]): void {
-    const { observe, onAnomaly } = this.#options;
+    const { observe, onJump } = this.#options;
     for (const anomaly of anomalies) {
       if (anomaly.type === 'jump') observe({ type: 'clockJumped', kind: anomaly.kind, ms: Math.round(anomaly.ms) });
       else
@@ -180,11 +180,12 @@ export class ClockMonitor {
           observe({ type: 'eventLoopLagged', ms: Math.round(anomaly.ms), leftOutCount }),
         );
     }
-    if (anomalies.length > 0) onAnomaly();
+    // All clocks measured a lag, so the lease is still known. Refusing calls would add retries, and cause the next lag.
+    if (anomalies.some(({ type }) => type === 'jump')) onJump();
   }
 }
 
-/** A late timer (by `ms`) or a clock jump. A lease granted before it cannot be trusted after it. */
+/** A late timer (by `ms`) or a clock jump. A lease granted before a jump cannot be trusted after it. */
 type ClockAnomaly = { readonly type: 'lag'; readonly ms: number } | (ClockJump & { readonly type: 'jump' });
 
 /**

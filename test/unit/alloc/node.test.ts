@@ -237,7 +237,6 @@ describe('AllocNode', () => {
 
     describe('is invalidated', () => {
       const anomalies: Record<string, readonly [() => void, AllocEvent['type']]> = {
-        'when the event loop was blocked for longer than the lease margin': [() => clock.stall(200), 'eventLoopLagged'],
         'when the machine was suspended, however short': [() => clock.suspend(200), 'clockJumped'],
         'when the date was set back by an hour': [() => clock.jumpWall(-3_600_000), 'clockJumped'],
         'when the date was set forward by an hour': [() => clock.jumpWall(3_600_000), 'clockJumped'],
@@ -262,10 +261,20 @@ describe('AllocNode', () => {
       }
     });
 
-    it('is reported as leaseSuspended after a stall, but only until it expires', async () => {
+    it('serves queued calls after a lag within the lease, and none after a longer one', async () => {
       await started(0);
       store.held.add('renew');
-      clock.stall(500);
+      clock.stall(2_999);
+      expect(next(0)).to.equal(1n);
+      expect(typesOf()).to.include('eventLoopLagged').and.not.to.include('leaseLost');
+      clock.stall(1);
+      expect(next(0)).to.equal('UNAVAILABLE');
+    });
+
+    it('is reported as leaseSuspended after a clock jump, but only until it expires', async () => {
+      await started(0);
+      store.held.add('renew');
+      clock.jumpWall(-500);
       expect(refusal(0)).to.include({ code: 'UNAVAILABLE', leaseSuspended: true });
       await clock.elapse(3_000);
       expect(refusal(0)).to.include({ code: 'UNAVAILABLE' }).and.not.to.have.property('leaseSuspended');

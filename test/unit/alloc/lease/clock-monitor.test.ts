@@ -25,7 +25,7 @@ describe('ClockMonitor', () => {
       clock,
       marginMs: MARGIN_MS,
       observe: (event) => events.push(event),
-      onAnomaly: () => (upsetCount += 1),
+      onJump: () => (upsetCount += 1),
       onTimer: () => (turnCount += 1),
     });
   });
@@ -39,7 +39,7 @@ describe('ClockMonitor', () => {
       clock.advance(10);
     }
     expect(turnCount).to.equal(1_000 / CLOCK_CHECK_EVERY_MS);
-    expect(upsetCount).to.equal(0);
+    expect(events).to.deep.equal([]);
   });
 
   it('emits eventLoopLagged for a stall above the margin right after the first call', () => {
@@ -47,14 +47,14 @@ describe('ClockMonitor', () => {
     watch.check(clock.now());
     clock.stall(CLOCK_CHECK_EVERY_MS + MARGIN_MS + 1);
     watch.check(clock.now());
-    expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([1, ['eventLoopLagged']]);
+    expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([0, ['eventLoopLagged']]);
   });
 
   it('detects a stall while idle if it exceeds the idle interval plus the margin', () => {
     clock.advance(10_000);
     clock.stall(CLOCK_CHECK_IDLE_EVERY_MS + MARGIN_MS + 1);
     watch.check(clock.now());
-    expect(upsetCount).to.equal(1);
+    expect(events.map(({ type }) => type)).to.deep.equal(['eventLoopLagged']);
   });
 
   it('emits clockJumped on the first call after the clock jumped while idle', () => {

@@ -254,7 +254,7 @@ export interface ErrorDetail {
     | boolean
     | undefined;
   /**
-   * True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a stall or a clock jump.
+   * True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a clock jump (0.5.0: or a stall).
    * Nodes before 0.5.0 neither send nor read this field.
    */
   leaseSuspended?: boolean | undefined;
