@@ -296,6 +296,8 @@ export function splitAdvanceOptions(
 /** Returns `undefined` for the inherited scope. Throws INVALID_ARGUMENT. */
 export function parseScopeOptions(options: ScopeOptions): Scope | 'independent' | undefined {
   checkObject(options, 'options of scope', SCOPE_KEYS);
+  if (options.scope !== undefined && typeof options.scope !== 'object')
+    throw invalid(`scope must be an object, got ${show(options.scope)}`);
   if (!parseBoolean(options.independent ?? false, 'independent')) return options.scope;
   if (options.scope !== undefined) throw invalid('scope and independent must not be given together');
   return 'independent';

@@ -27,6 +27,7 @@ const run = promisify(execFile);
 const PROGRAMS = [
   { name: 'user-program', since: '0.1.0' },
   { name: 'user-program-keys', since: '0.2.0' },
+  { name: 'user-program-callbacks', since: '0.4.0', brokenIn: '0.5.0' },
   { name: 'user-program-batches', since: '0.3.0' },
 ];
 /** The last of them, with the client from the package `seqsvr-client`. */
@@ -86,7 +87,9 @@ describeEachRelease('a program for the released client', function (release) {
   this.timeout(60_000);
   /** BREAKS edits the declarations of 0.1.0. */
   const breaks = release.version === '0.1.0' ? BREAKS : [];
-  const programs = PROGRAMS.filter(({ since }) => isAtLeast(release, since)).map(({ name }) => name);
+  const programs = PROGRAMS.filter(
+    ({ since, brokenIn }) => isAtLeast(release, since) && release.version !== brokenIn,
+  ).map(({ name }) => name);
   const hasClientPackage = isAtLeast(release, '0.3.0');
   let released: Released;
   let folder: string;

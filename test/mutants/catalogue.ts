@@ -17,6 +17,7 @@ import { RAFT_MUTANTS } from './raft-mutants.js';
 import { READER_MUTANTS } from './reader-mutants.js';
 import { REDIS_MUTANTS } from './redis-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
+import { SCOPE_MUTANTS } from './scope-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { SHARING_MUTANTS } from './sharing-mutants.js';
 import { STABILITY_MUTANTS } from './stability-mutants.js';
@@ -52,4 +53,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...STORAGE_MUTANTS,
   ...STORE_MUTANTS,
   ...WRITER_MUTANTS,
+  ...SCOPE_MUTANTS,
 ];

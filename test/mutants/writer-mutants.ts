@@ -93,8 +93,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-cancels-on-abort', {
     rule: 'once store has begun, only the application cancels',
     file: 'client/writer.ts',
-    from: 'const pending =',
-    to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); const pending =",
+    from: 'const result =',
+    to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); const result =",
     test: [
       'client/writer.test.ts',
       'is passed on to a running store callback, whose number is still settled after it commits',

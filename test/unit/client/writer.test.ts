@@ -13,6 +13,7 @@ import { errorToDetail } from '../../../src/rpc/status.js';
 import { expectIdle } from '../../harness/idle.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { type Result, ScriptedCluster, type SeenOp } from './scripted-cluster.js';
+import { ScriptedWrites } from './scripted-writes.js';
 import { tableOf } from './tables.js';
 
 /** Uids 1 and 2 belong to one owner, and this one to another. */
@@ -86,6 +87,19 @@ describe('client/writer', () => {
       it(`rejects, and neither settles nor cancels, if it returns ${what}`, async () => {
         expect(await cluster.after(writeMany([1], store))).to.include({ code: 'INVALID_ARGUMENT', definite: false });
         expect(sent()).to.deep.equal(['reserve 1']);
+      });
+    }
+
+    for (const [what, result] of Object.entries({
+      'a function': () => undefined,
+      'an iterator': { next: () => undefined, return: () => undefined },
+      'an observable': { subscribe: () => undefined, pipe: () => undefined },
+    })) {
+      it(`settles, and warns once, if it returns ${what}`, async () => {
+        const writes = new ScriptedWrites();
+        for (const form of [result, [result], [Promise.resolve(result)]]) await writes.after(writes.write(() => form));
+        expect(writes.ended).to.deep.equal(['settle 1', 'settle 2', 'settle 3']);
+        expect(writes.warnings.map((warning) => warning.includes(what))).to.deep.equal([true]);
       });
     }
 
