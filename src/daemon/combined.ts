@@ -1,8 +1,9 @@
 import { DrainDeadline } from '../alloc/drain-deadline.js';
-import { sleep } from '../base/clock.js';
+import { every, sleep } from '../base/clock.js';
 import { refusalOf } from '../base/errors.js';
 import type { StoreNode } from '../store/node.js';
 import type { AllocContext } from './alloc.js';
+import { LeaderPlacement, PLACEMENT_CHECK_EVERY_MS, standbyVoterOf } from './leader-placement.js';
 import type { ProcessContext, Running } from './process.js';
 import { HAND_OVER_MS, STARTING_GRACE_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
 import type { StoreContext } from './store.js';
@@ -15,6 +16,8 @@ const DRAIN_POLL_EVERY_MS = 100;
 interface CombinedRoles {
   readonly store: (context: StoreContext) => Promise<Running>;
   readonly alloc: (context: AllocContext) => Promise<Running>;
+  /** The AllocSvr's name. If it is given, the store avoids leading while that is the only active AllocSvr. */
+  readonly allocId?: string;
 }
 
 /**
@@ -26,6 +29,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   /** `undefined` while the store is quarantined. */
   let node: StoreNode | undefined;
   let stopBeganMs = 0;
+  let stopPlacing: (() => void) | undefined;
 
   const stopStore = once(async () => {
     if (node !== undefined && node.state.members.length > 1) {
@@ -36,6 +40,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   });
   const stop = once(async () => {
     stopBeganMs = clock.nowMs();
+    stopPlacing?.();
     const started = await Promise.race([alloc, sleep(clock, STARTING_GRACE_MS)]);
     await started?.stop();
     await stopStore();
@@ -51,6 +56,12 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
       stop().then(() => fail(refusal), fail);
     },
   });
+  if (roles.allocId !== undefined) {
+    const placement = new LeaderPlacement(roles.allocId);
+    stopPlacing = every(clock, PLACEMENT_CHECK_EVERY_MS, () => {
+      if (node !== undefined && placement.shouldLeave(node, clock.nowMs())) handOver(node, context).catch(fail);
+    });
+  }
   // The store stops while the gateways close, so that callers who stay long cannot use up its time.
   const alloc = roles.alloc({ ...context, besideStore: { onDrained: () => void stopStore().catch(fail) } });
   return { address: store.address, ready: alloc.then(({ address }) => address), stop };
@@ -81,7 +92,7 @@ function drainingSectionCountOf({ state }: StoreNode): number {
 async function handOver(node: StoreNode, { log }: ProcessContext): Promise<void> {
   if (!node.isLeading) return;
   try {
-    log.write('info', 'leadershipHandedOver', { to: (await node.transferLeader(undefined)).name });
+    log.write('info', 'leadershipHandedOver', { to: (await node.transferLeader(standbyVoterOf(node))).name });
   } catch (error) {
     log.write('warn', 'leadershipNotHandedOver', { error: refusalOf(error) });
   }

@@ -101,6 +101,7 @@ function startCombined(
       {
         store: (own) => serveStore(storeConfig, { ...own, configFile: store.file && resolve(store.file) }),
         alloc: (own) => serveAlloc(allocConfig, { ...own, log }),
+        allocId: allocConfig.name,
       },
       context,
     );

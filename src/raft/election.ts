@@ -20,6 +20,7 @@ function startRound(raft: RaftState, round: Round): void {
   const type = round === 'preVote' ? 'preVote' : 'vote';
   if (type === 'preVote') raft.becomePreCandidate();
   else raft.becomeCandidate();
+  if (round === 'transfer') raft.transferTerm = raft.term;
   const term = type === 'preVote' ? raft.term + 1 : raft.term;
   const { index: lastIndex, term: lastTerm } = raft.log.last;
   for (const voter of jointIds(raft.voters)) {

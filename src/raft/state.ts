@@ -74,6 +74,8 @@ export class RaftState {
   pendingConfIndex: Index = 0;
   /** The target of the leadership transfer in progress, if any. */
   transferee: NodeId | undefined;
+  /** The last term in which this node campaigned because a leader asked it to. */
+  transferTerm: Term | undefined;
   /** The leader sent `timeoutNow` in this term, so its read lease no longer proves leadership (Raft hazard 44). */
   isLeaseVoid = false;
 

@@ -22,7 +22,9 @@ describe('serveCombined', () => {
     const node = {
       isLeading: true,
       raft: { leaderId: 1 },
+      members: { list: () => [] },
       state: {
+        allocs: [],
         members: [1, 2, 3],
         table: () => ({ allocs: [{ id: 'other' }], runs: [{ alloc: 0, sectionCount: 5 }] }),
         alloc: () => ({ state: clock.nowMs() < drainedAtMs ? 'draining' : 'joined' }),
