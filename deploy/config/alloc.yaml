@@ -30,7 +30,8 @@ stores:
   - store-3.example.net:7071
 
 # The lease renewal interval: 10ms to 1m, and at most a quarter of the cluster's lease. Default 300ms.
-renewEvery: 300ms
+# Unless it is set, an AllocSvr without sections renews half as often.
+# renewEvery: 300ms
 
 # The directory where this AllocSvr saves its counters if it stops cleanly without a successor. It must not be shared,
 # and is created if missing. Default: none, so after such a stop each uid continues from its section's highest number. A

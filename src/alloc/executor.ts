@@ -37,6 +37,8 @@ interface ExecutorOptions {
 export class Executor {
   /** Numbers handed out since the process started. FrameServer adds those of the fast path. */
   handedOutCount = 0;
+  /** Operations of any kind that did not take a fast path. */
+  executedCount = 0;
   /** Called for each reserve and each settle, which may be news to the counter's readers. */
   onReservation: (counter: CounterLocation) => void = () => undefined;
   readonly advanceLimiter: AdvanceLimiter;
@@ -58,6 +60,7 @@ export class Executor {
   execute(allocator: SectionAllocator, operation: LocatedOperation, now: Instant): Result | undefined {
     const { section, slot } = operation.counter;
     const { epoch } = allocator;
+    this.executedCount += 1;
     switch (operation.type) {
       case 'next': {
         const first = this.#take(allocator, slot, operation);

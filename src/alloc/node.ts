@@ -68,7 +68,7 @@ export class AllocNode implements Locator<CounterLocation> {
     this.#observe = options.observe;
     this.#emptyWindows = new EventThrottle(options);
     this.#floorAlarms = new EventThrottle(options);
-    this.#ownership = new Ownership(options);
+    this.#ownership = new Ownership(options, () => this.executor.handedOutCount + this.executor.executedCount);
     this.incarnation = this.#ownership.incarnation;
     this.guard = this.#ownership.guard;
     this.sections = this.#ownership.sections;
@@ -194,7 +194,7 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.#ownership.lease.leftMsAt(now);
   }
 
-  /** Whether the stores have not answered for a whole lease. A lease that a clock jump has suspended has not expired. */
+  /** Whether the stores have not answered for a whole lease. A lease suspended by a clock jump has not expired. */
   get hasLeaseExpired(): boolean {
     return this.#ownership.lease.hasExpiredAt(this.#clock.now());
   }

@@ -27,6 +27,7 @@ import type { PullCounters } from './handoff/receiver.js';
 import { type ReleaseBatch, Releaser } from './handoff/releaser.js';
 import { LeaseKeeper } from './lease/lease-keeper.js';
 import { SelfFence, OwnershipConfirmer } from './lease/ownership-check.js';
+import { type ProbeAddress, Prober } from './lease/prober.js';
 import { ServingGuard } from './lease/serving-guard.js';
 import { TableWatch } from './lease/table-watch.js';
 import { type StabilityLimits, StabilityTracker } from './readers/stability.js';
@@ -41,6 +42,10 @@ export interface OwnershipOptions {
   readonly zone: string;
   /** Interval between lease renewals. */
   readonly renewEveryMs: number;
+  /** Replaces `renewEveryMs` while this AllocSvr has no sections. Defaults to it. */
+  readonly standbyRenewEveryMs?: number | undefined;
+  /** Without it, this AllocSvr probes no other, and never loses sections for being unreachable. */
+  readonly probe?: ProbeAddress | undefined;
   /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number;
   /** Defaults to STABILITY_LIMITS. */
@@ -80,6 +85,7 @@ export class Ownership {
   readonly #raiser: Raiser;
   readonly #releaser: Releaser;
   readonly #watch: TableWatch;
+  readonly #prober: Prober | undefined;
   readonly #stopped = new AbortController();
   #registration: Registration | undefined;
   #onFirstLease: () => void = () => {};
@@ -92,7 +98,8 @@ export class Ownership {
   /** The sections that were opened after the final step of a drain had begun. */
   readonly #openedLate: SectionAllocator[] = [];
 
-  constructor(options: OwnershipOptions) {
+  /** `callCount` grows while this AllocSvr receives calls. */
+  constructor(options: OwnershipOptions, callCount: () => number) {
     const { id, clock, random, observe } = options;
     const stopped = this.#stopped.signal;
     this.incarnation = options.incarnation ?? parseIncarnation(random.id128());
@@ -102,7 +109,8 @@ export class Ownership {
     this.routing = new RoutingState({ clock, stopped });
     this.sections = new OwnedSections({ open: (range, section, installed) => this.#open(range, section, installed) });
     this.stability = new StabilityTracker(options.stabilityLimits);
-    this.lease = this.#createLeaseKeeper();
+    this.#prober = options.probe && new Prober(clock, options.probe);
+    this.lease = this.#createLeaseKeeper(callCount);
     this.guard = new ServingGuard({
       id,
       clock,
@@ -206,6 +214,7 @@ export class Ownership {
     const late = this.#isReleasingAll ? this.#openedLate.splice(0).filter(({ isOpen }) => isOpen) : [];
     for (const allocator of late) allocator.seal();
     this.#release(late);
+    this.lease.setStandby(windows.length === 0 && assignment.incoming.length === 0);
     this.routing.wakeWaiters();
   }
 
@@ -337,6 +346,7 @@ export class Ownership {
     this.lease.stop();
     this.guard.stop();
     this.#watch.stop();
+    this.#prober?.stop();
     this.#raiser.stop();
     this.#releaser.stop();
     this.handoffs.stop();
@@ -353,21 +363,24 @@ export class Ownership {
     return { clock, random, observe, onError: (error: SeqError) => this.#endIfSuperseded(error) };
   }
 
-  #createLeaseKeeper(): LeaseKeeper {
-    const { store, renewEveryMs } = this.#options;
+  #createLeaseKeeper(callCount: () => number): LeaseKeeper {
+    const { store, renewEveryMs, standbyRenewEveryMs } = this.#options;
     return new LeaseKeeper({
       ...this.#sharedOptions,
       renewEveryMs,
+      standbyRenewEveryMs,
       renewOnce: (call) => {
         const { loads } = this.#raiser;
-        return store.renewOnce(
-          { ...this.#caller, routingVersion: this.#version, loads, unusedCount: this.sections.scanUnusedCount() },
-          call,
-        );
+        const unusedCount = this.sections.scanUnusedCount();
+        const probes = this.#prober && { callCount: BigInt(callCount()), results: this.#prober.results };
+        return store.renewOnce({ ...this.#caller, routingVersion: this.#version, loads, unusedCount, probes }, call);
       },
-      adopt: ({ assignment, keepsTogether = false }) => {
+      adopt: ({ assignment, keepsTogether = false, probeAddresses = [], mustRelease = false }) => {
+        this.#prober?.setTargets(probeAddresses);
         this.routing.setKeepsTogether(keepsTogether);
         if (assignment !== undefined) this.adopt(assignment);
+        // Successors pull nothing while slow stores hold up a release, and the final step of a stop seals by itself.
+        this.handoffs.setMustRelease(mustRelease && !this.#releaser.isRunning && !this.guard.isDraining);
       },
       onRenewed: ({ marginMs }) => {
         this.guard.onRenewed(marginMs);
@@ -437,6 +450,10 @@ export class Ownership {
   #createWatch(): TableWatch {
     return new TableWatch({
       ...this.#sharedOptions,
+      onError: (error) => {
+        this.#endIfSuperseded(error);
+        this.lease.hurry();
+      },
       open: (handlers) => this.#options.store.watch({ ...this.#caller, routingVersion: this.#version }, handlers),
       adopt: (assignment) => this.adopt(assignment),
     });

@@ -58,6 +58,8 @@ export interface AllocServerOptions {
   readonly incarnation?: Incarnation;
   /** Interval between lease renewals, at most a quarter of the lease. */
   readonly renewEveryMs: number;
+  /** Replaces `renewEveryMs` while this AllocSvr has no sections. Defaults to it. */
+  readonly standbyRenewEveryMs?: number | undefined;
   /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number;
   /** Treats every call as STRICT. Defaults to false. */
@@ -267,6 +269,7 @@ function createNode(
   } = options;
   const incarnation = options.incarnation ?? parseIncarnation(random.id128());
   const peers = new ChannelPool({ clock, wire, targetAt: (address) => targetAt(node.table, address) });
+  const { probe } = wire;
   let { saved } = options;
   if (saved === undefined && dataDir !== undefined) saved = new CountersFile(dataDir, id);
   const node: AllocNode = new AllocNode({
@@ -281,6 +284,8 @@ function createNode(
     observe,
     onFatal: options.onEnded ?? onFatal,
     stabilityLimits: options.stabilityLimits,
+    standbyRenewEveryMs: options.standbyRenewEveryMs,
+    probe: probe && ((address) => probe(address, clock)),
     pull: pullOver(peers, { allocId: id, incarnation }),
     ...optional('saved', saved),
     ...optional('limits', options.limits),

@@ -1,5 +1,6 @@
 import { SeqError } from '../base/errors.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
+import type { ProbeReport, RenewalOrders } from '../model/probes.js';
 import type { Move } from './cluster-view.js';
 import { ArbiterTerm, type ArbiterStatus } from './leader-term.js';
 import type { SectionLoad } from './load.js';
@@ -49,6 +50,14 @@ export class Arbiter {
   /** Records a renewal. Call it in the turn that sends the reply. LeaseAuthority describes the arguments. */
   recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[] = [], unusedCount = 0n): void {
     this.#term?.recordRenewal(incarnation, loads, unusedCount);
+  }
+
+  exchangeProbes(incarnation: Incarnation, report: ProbeReport | undefined): RenewalOrders | undefined {
+    return this.#term?.probes.exchange(incarnation, report, this.#options.clock.nowMs());
+  }
+
+  isUnreachable(incarnation: Incarnation): boolean {
+    return this.#term?.probes.isUnreachable(incarnation) ?? false;
   }
 
   heardMsAgo(incarnation: Incarnation): number | undefined {

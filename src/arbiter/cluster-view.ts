@@ -47,6 +47,8 @@ export interface ClusterView {
   readonly allocs: readonly Candidate[];
   /** AllocSvrs that are about to stop, in id order. */
   readonly draining: readonly Candidate[];
+  /** The `host:port` of each incarnation in `allocs` and `draining`, in id order. */
+  readonly addresses?: ReadonlyMap<Incarnation, string>;
   /** AllocSvrs whose supervisor reported their exit, and that have not returned yet. */
   readonly exited?: readonly AllocId[];
   /** Incarnations whose exit was reported. The arbiter does not wait for their leases. */

@@ -10,6 +10,7 @@ import { RebalancePacer } from './pacer.js';
 import { type PlannerInput, PlacementIndex } from './planner-input.js';
 import { nextStep, type Step } from './planner.js';
 import type { ArbiterOptions, Decision } from './port.js';
+import { ProbeTracker } from './probe-tracker.js';
 import { REASONS } from './reasons.js';
 
 /** The longest time between two evaluations. */
@@ -52,6 +53,7 @@ type ProposedMove = Exclude<Step, { kind: 'none' }> & { readonly request?: Opera
  * starts empty and is never reused.
  */
 export class ArbiterTerm {
+  readonly probes = new ProbeTracker();
   readonly #options: ArbiterOptions;
   readonly #clock: Clock;
   readonly #liveness: Liveness;
@@ -214,10 +216,10 @@ export class ArbiterTerm {
     const live = new Set(
       newest.filter((incarnation) => !view.dead.has(incarnation) && liveness.isLive(incarnation, now, view.lease)),
     );
-    return {
+    const input = {
       view,
       live,
-      // Only an exit reported by the parent process skips the wait (allocation rule 27).
+      // Only a reported death skips the wait (allocation rule 27).
       expired: new Set(
         [...owners, ...targets].filter(
           (incarnation) => view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0,
@@ -228,6 +230,7 @@ export class ArbiterTerm {
       loads: this.#loads.map,
       ...this.#pacer.waitsFor({ view, live }, now),
     };
+    return this.probes.apply(input, now.monoMs);
   }
 
   /**

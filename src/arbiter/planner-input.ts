@@ -22,6 +22,8 @@ export interface PlannerInput {
   readonly isSettled: boolean;
   /** Sections still wait for the absent AllocSvr that has their counters. */
   readonly waitsForCounterHolder: boolean;
+  /** The owner that counts as draining because it is unreachable, and the AllocSvrs that may take its sections. */
+  readonly eviction?: { readonly owner: Incarnation; readonly successors: ReadonlySet<Incarnation> } | undefined;
 }
 
 /** The AllocSvrs that are live and not draining. */

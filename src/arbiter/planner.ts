@@ -124,7 +124,8 @@ function stepOf(input: PlannerInput, { isQuiet, isStuck }: Pacing, isMassFailure
       hasMore: false,
       isRebalance: false,
     };
-  if (!isQuiet) return { kind: 'none', hasMore: false };
+  // Another unreachable owner may be waiting for its turn, and must not get more sections.
+  if (!isQuiet || input.eviction !== undefined) return { kind: 'none', hasMore: false };
   const { hasMore, ...rebalanced } = planRebalance(input);
   if (rebalanced.moves.length === 0) return { kind: 'none', hasMore };
   return { kind: 'planMove', ...rebalanced, cause: 'spread', from: NO_INCARNATIONS, hasMore, isRebalance: true };
@@ -173,11 +174,11 @@ function planCancel(input: PlannerInput, { isStuck }: { readonly isStuck: boolea
  * each section until its handoff and releases unused sections as whole ranges.
  */
 export function planDrain(input: PlannerInput): Plan {
-  const { view, live } = input;
+  const { view, live, eviction } = input;
   const leaving = new Set(
     view.draining.map(({ incarnation }) => incarnation).filter((incarnation) => live.has(incarnation)),
   );
-  const targets = preferredTargets(input);
+  const targets = preferredTargets({ ...input, live: eviction?.successors ?? live });
   if (leaving.size === 0 || targets.length === 0) return NO_PLAN;
   const assigned = poolsOf(input).flatMap((index) => {
     const ranges = index.ranges.filter(
@@ -186,7 +187,9 @@ export function planDrain(input: PlannerInput): Plan {
     );
     return assign(ranges, index.targets(targets));
   });
-  return planOf(assigned, withNames(REASONS.draining, ownersOf(assigned)));
+  const reason = withNames(REASONS.draining, ownersOf(assigned));
+  const evicted = view.draining.find(({ incarnation }) => incarnation === eviction?.owner);
+  return planOf(assigned, evicted === undefined ? reason : `${reason}; other AllocSvrs cannot reach ${evicted.id}`);
 }
 
 /** Plans the next rebalancing batch. It is empty if the gain is too small or a section has no live owner. */

@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import type { AdvanceLimits, QuotaLimits } from '../alloc/api/limits.js';
 import { optional, SeqError } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
-import type { LeaseTerms } from '../model/lease.js';
+import { type LeaseTerms, STANDBY_RENEW_EVERY_MS } from '../model/lease.js';
 import { ConfigDocument, type ConfigProblem, formatProblem } from './document.js';
 import { type ListenAddresses, listenAddressesOf } from './ports.js';
 import { findRole, readSettings } from './read-settings.js';
@@ -89,6 +89,8 @@ export interface AllocConfig extends ListenAddresses<'alloc'> {
   /** The addresses of the stores to contact first. */
   readonly stores: readonly string[];
   readonly renewEveryMs: number;
+  /** The interval while the AllocSvr has no sections. Absent if the file sets `renewEvery`. */
+  readonly standbyRenewEveryMs?: number;
   /** How long one raise should last at the recent rate. */
   readonly raiseAheadMs: number;
   /** Treats every call as STRICT, regardless of what the call requests. */
@@ -207,7 +209,8 @@ function examineStore(raw: unknown, document: ConfigDocument): RoleReport {
 
 function examineAlloc(raw: unknown, document: ConfigDocument): RoleReport {
   const { settings, problems } = readSettings({ schema: allocSchema, rules: ALLOC_RULES }, raw, document);
-  return { config: settings && toAllocConfig(settings), problems, warnings: [] };
+  const standby = isSet(raw, 'renewEvery') ? {} : { standbyRenewEveryMs: STANDBY_RENEW_EVERY_MS };
+  return { config: settings && { ...toAllocConfig(settings), ...standby }, problems, warnings: [] };
 }
 
 function examineGateway(raw: unknown, document: ConfigDocument): RoleReport {
@@ -215,13 +218,16 @@ function examineGateway(raw: unknown, document: ConfigDocument): RoleReport {
   return { config: settings && toGatewayConfig(settings), problems, warnings: [] };
 }
 
-/** Checks the raw file, because after parsing a default drift or margin looks the same as an explicit one. */
+/** Checks the raw file, because after parsing a default looks the same as an explicit value. */
+function isSet(raw: unknown, key: string): boolean {
+  return typeof raw === 'object' && raw !== null && Object.hasOwn(raw, key);
+}
+
 function leaseInFile({ lease, drift, leaseMargin }: StoreSettings, raw: unknown): Partial<LeaseTerms> {
-  const isSet = (key: string): boolean => typeof raw === 'object' && raw !== null && Object.hasOwn(raw, key);
   return {
     ...optional('leaseMs', lease),
-    ...(isSet('drift') ? { driftPpm: drift } : {}),
-    ...(isSet('leaseMargin') ? { marginMs: leaseMargin } : {}),
+    ...(isSet(raw, 'drift') ? { driftPpm: drift } : {}),
+    ...(isSet(raw, 'leaseMargin') ? { marginMs: leaseMargin } : {}),
   };
 }
 

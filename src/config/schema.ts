@@ -273,7 +273,10 @@ export const allocSchema = z.strictObject({
     .describe('The advertised addresses of the stores to contact first. One reachable store is enough.'),
   renewEvery: fields
     .durationOr(DEFAULT_RENEW_EVERY_MS, { fromMs: RENEW_EVERY_MIN_MS, toMs: RENEW_EVERY_MAX_MS })
-    .describe("The lease renewal interval. At most a quarter of the cluster's lease."),
+    .describe(
+      "The lease renewal interval. At most a quarter of the cluster's lease. " +
+        'Unless it is set, an AllocSvr without sections renews half as often.',
+    ),
   raiseAhead: fields
     .durationOr(DEFAULT_RAISE_AHEAD_MS, { fromMs: RAISE_AHEAD_MIN_MS, toMs: RAISE_AHEAD_MAX_MS })
     .describe(

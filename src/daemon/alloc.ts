@@ -150,6 +150,7 @@ async function startAlloc(
     zone: config.zone,
     stores: [...config.stores],
     renewEveryMs: config.renewEveryMs,
+    standbyRenewEveryMs: config.standbyRenewEveryMs,
     raiseAheadMs: config.raiseAheadMs,
     isStrict: config.strict,
     limits: config.limits,

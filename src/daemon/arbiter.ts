@@ -26,6 +26,7 @@ interface CachedView {
   readonly firstKeySection: number | undefined;
   readonly allocs: readonly Candidate[];
   readonly draining: readonly Candidate[];
+  readonly addresses: ReadonlyMap<Incarnation, string>;
   readonly exited: readonly AllocId[];
   readonly dead: ReadonlySet<Incarnation>;
 }
@@ -88,6 +89,7 @@ function viewOf(state: StoreState): CachedView {
   const { allocs, version, cluster } = state;
   const candidatesIn = (wanted: Alloc['state']): readonly Candidate[] =>
     allocs.filter((alloc) => alloc.state === wanted).map(({ id, incarnation, zone }) => ({ id, incarnation, zone }));
+  const present = allocs.filter((alloc) => alloc.state !== 'gone');
   const ownedRanges = state.ownedRanges();
   return {
     version,
@@ -95,6 +97,7 @@ function viewOf(state: StoreState): CachedView {
     firstKeySection: cluster?.keySlots && sectionCountOf(cluster.geometry),
     allocs: candidatesIn('joined'),
     draining: candidatesIn('draining'),
+    addresses: new Map(present.map(({ incarnation, address }) => [incarnation, address])),
     exited: allocs.filter(({ dead, incarnation }) => dead.includes(incarnation)).map(({ id }) => id),
     dead: deadIn(state, ownedRanges),
   };

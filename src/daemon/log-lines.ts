@@ -105,10 +105,14 @@ export const LINE_DOCS = {
       when: 'The AllocSvr of a combined process has ended or could not start again. The store keeps running.',
       fields: ['error', 'restartInMs'],
     },
-    leadershipHandedOver: { level: 'info', when: 'A stopping combined process no longer leads.', fields: ['to'] },
+    leadershipHandedOver: {
+      level: 'info',
+      when: 'A combined process no longer leads, because it is stopping or is the only active node.',
+      fields: ['to'],
+    },
     leadershipNotHandedOver: {
       level: 'warn',
-      when: 'No store took the leadership from a stopping combined process. The remaining stores hold an election.',
+      when: 'No store took the leadership from a combined process. If that is stopping, the others hold an election.',
       fields: ['error'],
     },
     processStopped: { level: 'info', when: 'The node stopped cleanly.', fields: [] },
@@ -413,8 +417,8 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   },
   handoffUnfinished: {
     when:
-      'A handoff of sections did not finish. With `stage` `move`, a clean stop ran out of time, ' +
-      'so calls pause while it seals and saves the rest. With `release` or `fetch`, ' +
+      'A handoff of sections did not finish. With `stage` `move`, a clean stop ran out of time ' +
+      'or no successor connected for 5 s, so the rest is released without a copy. With `release` or `fetch`, ' +
       'the stores or the next owner did not respond in time, so uids may jump.',
     fields: ['stage', 'sectionCount'],
   },

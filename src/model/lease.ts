@@ -12,6 +12,8 @@ export interface LeaseTerms {
 }
 
 export const DEFAULT_RENEW_EVERY_MS = 300;
+/** The default interval of an AllocSvr without sections, which saves CPU in an idle cluster. */
+export const STANDBY_RENEW_EVERY_MS = 2 * DEFAULT_RENEW_EVERY_MS;
 /**
  * The slack of a default lease beyond two election rounds. It covers the time since the failed leader last confirmed a
  * renewal, and one failed attempt.

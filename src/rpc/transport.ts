@@ -7,6 +7,7 @@ import type { Observer } from '../base/observer.js';
 import type { AuditEvent } from './auth/audit.js';
 import { type Channel, type DialOptions, type DialSecurity, GrpcChannel } from './client/channel.js';
 import { processHosts } from './client/host-cache.js';
+import { acceptsConnection } from './client/tcp-probe.js';
 import { GrpcServer, type RpcServer, type ServeOptions, type ServerSecurity } from './server/server.js';
 
 /**
@@ -17,11 +18,14 @@ export interface Transport {
   channel(options: DialOptions): Channel;
   /** Binds and serves. Throws INVALID_ARGUMENT if the address is in use or not local. */
   serve(options: ServeOptions): Promise<RpcServer>;
+  /** See acceptsConnection(). An AllocSvr whose transport lacks it takes no part in probing. */
+  readonly probe?: typeof acceptsConnection | undefined;
 }
 
 export const grpcTransport: Transport = {
   channel: (options) => new GrpcChannel(options),
   serve: (options) => GrpcServer.start(options),
+  probe: acceptsConnection,
 };
 
 /** The gRPC transport of a node, with an audit trail. It uses TLS unless `dial` and `serve` are omitted. */
@@ -39,6 +43,7 @@ export function nodeTransport(options: {
   return {
     channel: (given) => new GrpcChannel({ ...given, security: dial }),
     serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked }),
+    probe: acceptsConnection,
   };
 }
 

@@ -1,4 +1,5 @@
 import type { AllocId, Incarnation, SectionId } from '../model/ids.js';
+import type { ProbeReport, RenewalOrders } from '../model/probes.js';
 import type { RenewalLoad } from './client/types.js';
 
 /** Sections that would move. */
@@ -49,6 +50,10 @@ export interface LeaseAuthority {
    * many numbers would be skipped if it failed now (`unusedCount`).
    */
   recordRenewal(incarnation: Incarnation, loads: readonly RenewalLoad[], unusedCount: bigint): void;
+  /** Call after recordRenewal(). `report` is `undefined` for an older AllocSvr. */
+  exchangeProbes?(incarnation: Incarnation, report: ProbeReport | undefined): RenewalOrders | undefined;
+  /** Whether other AllocSvrs can no longer connect to the incarnation. */
+  isUnreachable?(incarnation: Incarnation): boolean;
   /** Time since the last renewal that this leader granted, or `undefined` if there was none. */
   heardMsAgo(incarnation: Incarnation): number | undefined;
   /** Time until the incarnation's lease has certainly expired. A new leader counts from its election. */

@@ -218,6 +218,9 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
       ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`]
       : []),
     ...shared,
+    ...(leader?.allocs ?? [])
+      .filter(({ isUnreachable }) => isUnreachable)
+      .map(({ id, address }) => `${id} runs, but other AllocSvrs cannot connect to ${address}: check its firewall`),
     ...nodes.flatMap((node) => problemOf(node, leader)),
     ...(pause === undefined ? [] : [pauseText(pause)]),
     ...(isLoneSurvivor(known)

@@ -30,6 +30,8 @@ export class AllocHost implements SavedCounters {
   isUpgraded = false;
   isDraining = false;
   lacksReservations = false;
+  /** Imitates release 0.5.0, which takes no part in probing. */
+  lacksProbes = false;
   /** Imitates release 0.2.0, which accepts calls for any cluster until it has registered. */
   acceptsAnyClusterAtStart = false;
   /** Change it only while the process is down. */
@@ -111,9 +113,10 @@ export class AllocHost implements SavedCounters {
         },
         incarnation,
         renewEveryMs,
+        standbyRenewEveryMs: 2 * renewEveryMs,
         raiseAheadMs,
         clock: process.clock,
-        wire: simWire(process, net, listeners, this),
+        wire: { ...simWire(process, net, listeners, this), ...(this.lacksProbes && { probe: undefined }) },
         random: process.random,
         observe: (event) => witness.onAllocEvent(this, event),
         onFatal,

@@ -1,41 +1,13 @@
 import { expect } from 'chai';
 import { stableAfterMsOf } from '../../src/model/stable.js';
 import { violation } from '../harness/violation.js';
-import { SimCluster } from './cluster.js';
 import { showEarly } from './early-reader.js';
 import { type Fault, type FaultKind, MOVE_FAULTS } from './fault-kinds.js';
-import { CALM } from './net.js';
 import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
+import { clusterOf, ORDINARY } from './ordinary.js';
 import { type SimResult, simulate } from './run.js';
 import type { StoreHost } from './store-host.js';
 
-/** The product's default timing, on a network that does nothing wrong. */
-const ORDINARY = {
-  storeCount: 3,
-  allocCount: 3,
-  clientCount: 2,
-  sectionCount: 6,
-  uidsPerSection: 100,
-  uidCount: 6,
-  raiseBy: 10_000,
-  leaseMs: 2_600,
-  driftPpm: 85_000,
-  marginMs: 100,
-  renewEveryMs: 500,
-  heartbeatMs: 100,
-  electionMinMs: 500,
-  callsPerSecond: 3,
-  net: CALM,
-  diskMs: 0.5,
-  skewPpm: 0,
-  isBeyondDrift: false,
-  isFoundedByOlder: false,
-  healsCoreOnly: false,
-  faults: [],
-  safetyMs: 10_000,
-  keys: undefined,
-  sync: undefined,
-} satisfies Partial<SimOptions>;
 const SYNC: SyncOptions = {
   writeTimeoutMs: 2_000,
   writesPerSecond: 2,
@@ -275,17 +247,4 @@ async function missAddition() {
   await reach('the new store leads', () => added.node?.isLeading === true);
   const hasCaughtUp = (): boolean => cluster.leader !== undefined && away.node?.stateHash === cluster.leader.stateHash;
   return { cluster, away, others, added, reach, stop, hasCaughtUp };
-}
-
-function clusterOf(seed: number, overrides: Partial<SimOptions>) {
-  const bugs: unknown[] = [];
-  const ignore = (): void => undefined;
-  const listener = {
-    onBug: (_: string, error: unknown) => bugs.push(error),
-    onMissed: ignore,
-    onOperation: ignore,
-    onEvent: ignore,
-    onSituation: ignore,
-  };
-  return { cluster: new SimCluster(drawOptions(seed, { ...ORDINARY, ...overrides }), listener), bugs };
 }

@@ -1,4 +1,6 @@
 import { Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
+import { sleep } from '../../src/base/clock.js';
+import { PROBE_TIMEOUT_MS } from '../../src/rpc/client/tcp-probe.js';
 import { SeqError } from '../../src/base/errors.js';
 import type { ChannelCallOptions, Channel } from '../../src/rpc/client/channel.js';
 import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
@@ -44,6 +46,13 @@ export function simWire(process: SimProcess, net: SimNet, listeners: Listeners, 
   return {
     channel: ({ address, target }) => new SimChannel({ address, target, process, net, listeners, dialect }),
     serve: (options) => Promise.resolve(SimServer.start(options, { process, net, listeners, dialect })),
+    // Like a kernel, a busy or paused process accepts connections.
+    probe: async (address, clock) => {
+      const at = net.reachedAt(address);
+      if (net.isOpen(process.host, hostOf(at)) && net.isOpen(hostOf(at), process.host)) return listeners.has(at);
+      await sleep(clock, PROBE_TIMEOUT_MS);
+      return false;
+    },
   };
 }
 

@@ -63,7 +63,13 @@ const GUARANTEES: Stage = {
     files('security/neighbours/'),
     script('compat --short', { suffix: '.compat.ts' }),
   ],
-  parallel: [files('sim/sim'), files('sim/scenarios'), files('sim/mistakes'), files('model-checker/')],
+  parallel: [
+    files('sim/sim'),
+    files('sim/scenarios'),
+    files('sim/outages'),
+    files('sim/mistakes'),
+    files('model-checker/'),
+  ],
 };
 
 const LIVE: Stage = {

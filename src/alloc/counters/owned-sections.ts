@@ -178,6 +178,12 @@ export class OwnedSections {
     return rangeAt(this.#windows, section)?.leaving === true;
   }
 
+  /** The sections that have a planned move in the table of this moment. */
+  *leavingSections(): Generator<SectionId> {
+    for (const { firstSection, sectionCount } of this.#windows.filter(({ leaving }) => leaving))
+      for (let section = firstSection; section < firstSection + sectionCount; section++) yield section;
+  }
+
   /** Whether a planned move takes the section to `allocId`. */
   isLeavingTo(section: SectionId, allocId: AllocId): boolean {
     const range = rangeAt(this.#windows, section);

@@ -13,7 +13,7 @@ import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
 import type { SectionHolds } from '../readers/stability.js';
 import type { SealedSection } from './holds.js';
-import { WORK_PER_TURN } from './limits.js';
+import { FORCE_RELEASE_AFTER_MS, WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
@@ -63,6 +63,8 @@ export class HandoffCoordinator {
   readonly #receiver: HandoffReceiver;
   #hasRestored = false;
   #isStopped = false;
+  #mustReleaseSinceMs: number | undefined;
+  #isForcing = false;
   readonly #turns: FairQueue;
   /** The sections of recent tables that await their counters and have not been tried yet. */
   #untriedCount = 0;
@@ -134,6 +136,14 @@ export class HandoffCoordinator {
     this.#receiver.expect(incoming, (section) => this.isInstalling(section));
   }
 
+  /** Call with each renewal. Ends a drain whose successors do not pull; they then start from each trueMax. */
+  setMustRelease(mustRelease: boolean): void {
+    const nowMs = this.#options.clock.nowMs();
+    this.#mustReleaseSinceMs = mustRelease ? (this.#mustReleaseSinceMs ?? nowMs) : undefined;
+    const idleMs = nowMs - Math.max(this.#mustReleaseSinceMs ?? nowMs, this.sender.pullsEndAtMs);
+    if (idleMs >= FORCE_RELEASE_AFTER_MS && !this.#isForcing) void this.#forceRelease(nowMs);
+  }
+
   /** Whether the section awaits the counters of its previous owner. */
   isInstalling(section: SectionId): boolean {
     return !this.#isStopped && this.#options.sections.awaited(section) !== undefined;
@@ -165,6 +175,15 @@ export class HandoffCoordinator {
     this.#isStopped = true;
     this.#receiver.stop();
     for (const { wake } of this.#waiters.values()) wake();
+  }
+
+  async #forceRelease(beganMs: number): Promise<void> {
+    const { sections, observe } = this.#options;
+    const isDue = (): boolean => !this.#isStopped && this.sender.pullsEndAtMs < beganMs;
+    this.#isForcing = true;
+    const sectionCount = await this.sender.releaseUnpulled(sections.leavingSections(), isDue);
+    this.#isForcing = false;
+    if (sectionCount > 0) observe({ type: 'handoffUnfinished', stage: 'move', sectionCount });
   }
 
   #checkRestored(): void {

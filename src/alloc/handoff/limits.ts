@@ -22,3 +22,8 @@ export const SEALING_MAX_MS = 50;
 
 /** How long copying, sealing or installing counters may run before calls and renewals get their turn. */
 export const WORK_PER_TURN: TurnBudget = { msPerTurn: 1 };
+
+/** Timeout of one stream, so that a hanging owner cannot block other handoffs for ever. */
+export const PULL_LIMIT_MS = 10_000;
+/** A draining owner with a live successor releases its sections after this long without an open pull. */
+export const FORCE_RELEASE_AFTER_MS = 5_000;

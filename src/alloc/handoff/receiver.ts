@@ -8,7 +8,7 @@ import { rangeAt } from '../counters/owned-sections.js';
 import { checkPage, type CounterPage, digestOf, formatOf, hashPage, slotCountOf } from '../counters/page.js';
 import type { SectionHolds } from '../readers/stability.js';
 import { fitsCounters, type SealedSection } from './holds.js';
-import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from './limits.js';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS } from './limits.js';
 
 /**
  * How long a released section waits for its counters while their holder delivers none. It then starts from the trueMax
@@ -21,8 +21,6 @@ const TICK_MS = 100;
 const PULL_BYTES = 8 * BATCH_BYTES;
 /** The most by which a pull may be larger than the previous one, whose sections may not have been typical. */
 const PULL_GROWTH_MAX = 4;
-/** Timeout of one stream, so that a hanging owner cannot block other handoffs for ever. */
-const PULL_LIMIT_MS = 10_000;
 const RETRY_BASE_MS = 20;
 const RETRY_MAX_MS = 250;
 

@@ -4,7 +4,7 @@ import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { keysIn, type OwnedSectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import { type SealedSection, sizeBytesOf } from './holds.js';
-import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, SEALING_MAX_MS } from './limits.js';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS, SEALING_MAX_MS } from './limits.js';
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
@@ -92,6 +92,9 @@ export class HandoffSender {
   #restoredCount = 0;
   /** Counts the sections that were fetched for the first time, to tell whether a successor is making progress. */
   #fetchedCount = 0;
+  #openPullCount = 0;
+  /** When a pull last began or ended. */
+  #pulledAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: HandoffSenderOptions) {
     this.#options = options;
@@ -197,7 +200,40 @@ export class HandoffSender {
     this.#options.release(this.#unreleased.splice(0));
   }
 
-  async pull({ allocId, sections }: Pull, sink: Sink): Promise<void> {
+  /** When the last pull ended, or when the successor will abandon an open one. A firewall may hide that from us. */
+  get pullsEndAtMs(): number {
+    return this.#pulledAtMs + (this.#openPullCount > 0 ? PULL_LIMIT_MS : 0);
+  }
+
+  async pull(request: Pull, sink: Sink): Promise<void> {
+    this.#countPull(1);
+    await this.#serve(request, sink).finally(() => this.#countPull(-1));
+  }
+
+  /** Seals and releases leaving sections that nobody pulls, while `isDue` holds. Resolves with their number. */
+  async releaseUnpulled(sections: Iterable<SectionId>, isDue: () => boolean): Promise<number> {
+    let count = 0;
+    for (const section of sections) {
+      await this.#turns.admit();
+      if (!isDue()) break;
+      const allocator = this.#options.allocatorOf(section);
+      if (!allocator?.isOpen) continue;
+      this.#options.seal(allocator);
+      count += 1;
+      if (this.#unreleased.push(allocator) < BATCH_SECTIONS_MAX) continue;
+      this.releaseSealed();
+      await this.#options.waitForReleases?.();
+    }
+    this.releaseSealed();
+    return count;
+  }
+
+  #countPull(change: number): void {
+    this.#openPullCount += change;
+    this.#pulledAtMs = this.#options.clock.nowMs();
+  }
+
+  async #serve({ allocId, sections }: Pull, sink: Sink): Promise<void> {
     const writer = new ChunkWriter(sink, this.#turns, (sealed) => this.#markFetched(sealed));
     const live: Copied[] = [];
     for (const { section, epoch, has } of sections) {

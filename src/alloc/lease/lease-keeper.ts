@@ -20,6 +20,8 @@ export interface LeaseKeeperOptions {
   readonly clock: Clock;
   /** Interval between renewals. It is capped at a quarter of the most recently granted lease. */
   readonly renewEveryMs: number;
+  /** Replaces `renewEveryMs` for a standby, with the same cap. Defaults to it. */
+  readonly standbyRenewEveryMs?: number | undefined;
   readonly observe: Observer<AllocEvent>;
   /** Sends exactly one attempt before it returns. Rejects with a SeqError. */
   readonly renewOnce: (call: RenewCall) => Promise<Renewal>;
@@ -66,6 +68,10 @@ export class LeaseKeeper {
   #isStopped = false;
   #sentAtMs = Number.NEGATIVE_INFINITY;
   #catchUp: CatchUp | undefined;
+  #isStandby = false;
+  /** Whether the next renewal is scheduled at a standby's longer interval. */
+  #isRelaxed = false;
+  #hurriedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: LeaseKeeperOptions) {
     this.#options = options;
@@ -115,6 +121,18 @@ export class LeaseKeeper {
   /** Renews ahead of schedule, to get the newest table or to learn that this incarnation was superseded. */
   renewNow(): void {
     if (!this.#isStopped) this.#send();
+  }
+
+  /** A standby has no sections and expects none, so it renews less often. */
+  setStandby(isStandby: boolean): void {
+    this.#isStandby = isStandby;
+    if (!isStandby) this.hurry();
+  }
+
+  /** Makes a standby renew at an owner's pace for one lease, so that an election does not end its lease. */
+  hurry(): void {
+    this.#hurriedAtMs = this.#clock.nowMs();
+    if (this.#isRelaxed && !this.#isStopped) this.#sendAfter(0);
   }
 
   /**
@@ -193,12 +211,21 @@ export class LeaseKeeper {
     this.#reportIfRegained(now);
     const tookMs = now.monoMs - sentAt.monoMs;
     if (attempt === this.#attempt) {
-      this.#sendAfter(this.#pace.everyMs - tookMs);
+      const everyMs = this.#intervalMs(renewal.lease, tookMs);
+      this.#sendAfter(everyMs - tookMs);
+      this.#isRelaxed = everyMs > this.#pace.everyMs;
       // Only the newest attempt resets the throttle. With a slow leader, late replies alternate with failures.
       this.#failures.reset();
     }
     this.#options.observe({ type: 'leaseRenewed', leftMs: this.leftMsAt(now), tookMs });
     this.#options.onRenewed(renewal.lease);
+  }
+
+  #intervalMs({ leaseMs }: LeaseTerms, tookMs: number): number {
+    const { everyMs, attemptMs } = this.#pace;
+    const { standbyRenewEveryMs: renewEveryMs = everyMs } = this.#options;
+    const isCalm = this.#isStandby && tookMs < attemptMs && this.#clock.nowMs() - this.#hurriedAtMs >= leaseMs;
+    return isCalm ? renewalTimingOf({ leaseMs, renewEveryMs }).everyMs : everyMs;
   }
 
   #take({
@@ -231,6 +258,7 @@ export class LeaseKeeper {
     this.#inFlightCount -= 1;
     if (!SeqError.is(error)) throw error;
     if (this.#isStopped) return;
+    this.hurry();
     // A late failure must not disturb the timing of a newer attempt.
     if (attempt === this.#attempt) this.#sendAfter(this.#pace.retryAfterMs);
     const leftMs = this.leftMsAt(this.#clock.now());
@@ -241,6 +269,7 @@ export class LeaseKeeper {
   }
 
   #sendAfter(delayMs: number): void {
+    this.#isRelaxed = false;
     this.#cancelNext();
     this.#cancelNext = this.#clock.after(Math.max(0, delayMs), () => this.#send());
   }

@@ -258,7 +258,7 @@ export interface StatusNode {
 
 export interface StatusParts {
   readonly node: StatusNode;
-  readonly authority: Pick<LeaseAuthority, 'heardMsAgo'>;
+  readonly authority: Pick<LeaseAuthority, 'heardMsAgo' | 'isUnreachable'>;
   readonly clock: Clock;
   readonly name: string;
   /** `host:port` that others dial to reach the store API. */
@@ -361,6 +361,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
         sectionCount,
         heardMsAgo: BigInt(Math.round(heardMsAgo ?? -1)),
         isRemoved: wasRemoved(alloc),
+        isUnreachable: authority.isUnreachable?.(incarnation) || undefined,
       };
     }),
     members: members.map(memberToWire),

@@ -7,6 +7,7 @@ import { CEILINGS_LEVEL } from '../../model/ceilings.js';
 import { QUIET_LEVEL } from '../../model/cluster-level.js';
 import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
+import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
 import { TableHistory } from '../../model/routing-delta.js';
 import { isNewer } from '../../model/version.js';
 import type { WindowRange } from '../../model/window.js';
@@ -242,11 +243,14 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   requireRenewable(authority, caller);
   node.level.admitAlloc(caller, request.knownLevel ?? 0);
   authority.recordRenewal(caller.incarnation, loadsOf(request), request.unusedCount);
+  const orders = authority.exchangeProbes?.(caller.incarnation, probeReportOf(request));
   const isStale = isNewer(node.state.version, callerVersionFromWire(request.routingVersion));
   const { lease, waitMs } = clusterOf(node);
   return {
     lease: leaseTermsToWire(lease, waitMs),
     keepsTogether: keepsTogether(node.state) || undefined,
+    probeAddresses: [...(orders?.probeAddresses ?? [])],
+    mustRelease: orders?.mustRelease || undefined,
     assignment: isStale ? assignmentOf(node, caller, request.windowQuery) : undefined,
   };
 }
@@ -368,6 +372,11 @@ async function reportDeath(node: StoreNode, clock: Clock, request: ReportDeathRe
 function loadsOf({ loads }: RenewRequest): RenewalLoad[] {
   atMost(LOADS_MAX, loads.length, 'loads');
   return loads.map(({ section, callsPerSecond }) => ({ section: toSectionId(section), callsPerSecond }));
+}
+
+function probeReportOf({ callCount, probeResults: results }: RenewRequest): ProbeReport | undefined {
+  atMost(PROBED_MAX, results.length, 'probe results');
+  return callCount === undefined ? undefined : { callCount, results };
 }
 
 async function load(node: StoreNode, request: LoadRequest): Promise<LoadResponse> {

@@ -6,6 +6,7 @@ import type { UnderWay } from '../../base/under-way.js';
 import { isDialable, splitAddress } from '../../model/address.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import type { Founding } from '../../model/identity.js';
+import type { ProbeReport } from '../../model/probes.js';
 import type { Version } from '../../model/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { Channel } from '../../rpc/client/channel.js';
@@ -193,6 +194,7 @@ export class StoreClient {
       readonly routingVersion: Version | undefined;
       readonly loads?: readonly RenewalLoad[];
       readonly unusedCount?: bigint;
+      readonly probes?: ProbeReport | undefined;
     },
     call: RenewCall,
   ): Promise<Renewal> {
@@ -205,6 +207,8 @@ export class StoreClient {
       routingVersion,
       loads: loads.map((load) => ({ ...load })),
       unusedCount,
+      callCount: args.probes?.callCount,
+      probeResults: [...(args.probes?.results ?? [])],
       knownLevel: NEWEST_LEVEL,
       windowQuery: cache.query,
     };
@@ -225,7 +229,8 @@ export class StoreClient {
       cancelMoveOn();
       const lease = leaseTermsFromWire(response.lease);
       const assignment = response.assignment && this.#learnStores(await cache.complete(response.assignment));
-      return { lease, assignment, ...optional('keepsTogether', response.keepsTogether) };
+      const { probeAddresses, mustRelease = false } = response;
+      return { lease, assignment, probeAddresses, mustRelease, ...optional('keepsTogether', response.keepsTogether) };
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       // The timer has already recorded the silence, and another call may have reached this StoreSvr since.

@@ -2,6 +2,7 @@ import { optional, SeqError } from '../../base/errors.js';
 import type { Geometry } from '../../model/geometry.js';
 import type { Epoch, SectionId, Seq } from '../../model/ids.js';
 import type { LeaseTerms } from '../../model/lease.js';
+import type { RenewalOrders } from '../../model/probes.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { NO_SETS, type SetMap } from '../../model/sets.js';
 import type { IncomingRange, WindowRange } from '../../model/window.js';
@@ -41,7 +42,7 @@ export interface Assignment {
   readonly level?: number;
 }
 
-export interface Renewal {
+export interface Renewal extends Partial<RenewalOrders> {
   readonly lease: LeaseTerms;
   /** `undefined` if the caller's routing table is up to date. */
   readonly assignment: Assignment | undefined;

@@ -8,7 +8,6 @@ import { projectRoot } from '../../harness/project-root.js';
 /** Rules that have no mutant, because only real processes can test them. */
 const SHOWN_BY_PROCESSES_ONLY: Readonly<Record<string, string>> = {
   26: 'test/jepsen/membership.test.ts quarantines a store and takes its directory away',
-  27: 'test/unit/daemon/process.test.ts kills a supervisor',
 };
 
 describe('the mutants', () => {

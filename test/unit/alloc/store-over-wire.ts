@@ -68,6 +68,7 @@ export function serveStore(options: {
       const routingVersion = request.routingVersion === undefined ? undefined : versionFromWire(request.routingVersion);
       const { lease, assignment } = await store.renewOnce({ ...CALLER, routingVersion });
       return {
+        probeAddresses: [],
         lease: leaseTermsToWire({ ...lease, ...terms }),
         assignment: assignment === undefined ? undefined : toWire(assignment),
       };

@@ -81,6 +81,7 @@ describe('config', () => {
       zone: '',
       stores: ['127.0.0.1:1'],
       renewEveryMs: 300,
+      standbyRenewEveryMs: 600,
       workers: undefined,
       raiseAheadMs: 60_000,
       strict: false,
@@ -184,6 +185,10 @@ describe('config', () => {
       2_600, 2_600, 3_400, 3_596, 20_600, 240_600,
     ]);
     expect(() => parseConfig(`${STORE}\nelection: 700ms\nlease: 2600ms`, 'x.yaml')).to.throw('two election rounds');
+  });
+
+  it('applies an explicit renewEvery to a standby too', () => {
+    expect(parseConfig(withLine(ALLOC, 'renewEvery: 300ms'), 'x.yaml')).not.to.have.property('standbyRenewEveryMs');
   });
 
   it('records only the explicitly set lease terms in leaseInFile', () => {

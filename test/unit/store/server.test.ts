@@ -78,7 +78,7 @@ describe('StoreServer', () => {
       const windows = await eventually('the call succeeds', async () => {
         const { assignment } = await channel.call(
           Store.renew,
-          { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, knownLevel: NEWEST_LEVEL },
+          { ...A, routingVersion: undefined, loads: [], probeResults: [], unusedCount: 0n, knownLevel: NEWEST_LEVEL },
           CALL,
         );
         expect(assignment?.windows.length).to.equal(1);

@@ -44,6 +44,7 @@ describe('LeaseKeeper', () => {
     };
     keeper = new LeaseKeeper({
       ...quiet,
+      standbyRenewEveryMs: 1_000,
       renewOnce: (call) => {
         calls.push(call);
         return new Promise((resolve, reject) => {
@@ -54,6 +55,43 @@ describe('LeaseKeeper', () => {
           });
         });
       },
+    });
+  });
+
+  describe('on a standby', () => {
+    /** Answers the newest attempt, and returns the time until the next one. */
+    async function intervalMs(): Promise<number> {
+      const last = attempts.at(-1)!;
+      last.answer();
+      await clock.settle();
+      while (attempts.at(-1) === last) await clock.elapse(1);
+      return attempts.at(-1)!.sentAtMs - last.sentAtMs;
+    }
+
+    beforeEach(() => {
+      keeper.setStandby(true);
+      keeper.start();
+    });
+
+    it('renews less often, but four times a lease', async () => {
+      expect(await intervalMs()).to.equal(750);
+    });
+
+    it('renews at the usual pace for one lease after a failure', async () => {
+      attempts[0]!.fail();
+      await clock.elapse(100);
+      const intervals = [];
+      while (intervals.length < 7) intervals.push(await intervalMs());
+      expect(intervals).to.deep.equal([500, 500, 500, 500, 500, 500, 750]);
+    });
+
+    it('renews immediately when a section is coming', async () => {
+      attempts[0]!.answer();
+      await clock.elapse(100);
+      keeper.setStandby(false);
+      await clock.elapse(1);
+      expect(attempts).to.have.length(2);
+      expect(await intervalMs()).to.equal(500);
     });
   });
 

@@ -128,7 +128,11 @@ describe('StoreService', () => {
   });
 
   const renew = (ask: object = {}) =>
-    channel.call(Store.renew, { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, ...ask }, CALL);
+    channel.call(
+      Store.renew,
+      { ...A, routingVersion: undefined, loads: [], probeResults: [], unusedCount: 0n, ...ask },
+      CALL,
+    );
   const register = (ask: object = {}) =>
     channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', ...ask }, CALL);
   const raise = (raises: readonly { section: number; epoch: bigint; to: bigint }[], ask: object = {}) =>

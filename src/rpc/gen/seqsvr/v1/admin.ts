@@ -294,7 +294,11 @@ export interface AllocMember {
   /** Leader only: the time since the leader last granted a renewal to this AllocSvr. -1: unknown. */
   heardMsAgo: bigint;
   /** Whether an operator has removed the AllocSvr. Any other that is gone is expected back. Absent before release 0.3.0. */
-  isRemoved?: boolean | undefined;
+  isRemoved?:
+    | boolean
+    | undefined;
+  /** Leader only: true if the AllocSvr renews its lease, but other AllocSvrs can no longer connect to it. */
+  isUnreachable?: boolean | undefined;
 }
 
 export interface StoreMember {
@@ -1997,7 +2001,16 @@ export const Quarantine: MessageFns<Quarantine> = {
 };
 
 function createBaseAllocMember(): AllocMember {
-  return { id: "", address: "", zone: "", state: "", sectionCount: 0, heardMsAgo: 0n, isRemoved: undefined };
+  return {
+    id: "",
+    address: "",
+    zone: "",
+    state: "",
+    sectionCount: 0,
+    heardMsAgo: 0n,
+    isRemoved: undefined,
+    isUnreachable: undefined,
+  };
 }
 
 export const AllocMember: MessageFns<AllocMember> = {
@@ -2025,6 +2038,9 @@ export const AllocMember: MessageFns<AllocMember> = {
     }
     if (message.isRemoved !== undefined) {
       writer.uint32(56).bool(message.isRemoved);
+    }
+    if (message.isUnreachable !== undefined) {
+      writer.uint32(64).bool(message.isUnreachable);
     }
     return writer;
   },
@@ -2096,6 +2112,14 @@ export const AllocMember: MessageFns<AllocMember> = {
             }
 
             message.isRemoved = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.isUnreachable = reader.bool();
             continue;
           }
         }

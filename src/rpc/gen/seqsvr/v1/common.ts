@@ -254,8 +254,8 @@ export interface ErrorDetail {
     | boolean
     | undefined;
   /**
-   * True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a clock jump (0.5.0: or a stall).
-   * Nodes before 0.5.0 neither send nor read this field.
+   * True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a clock jump.
+   * Release 0.5.0 also sets it after a stall. Earlier nodes neither send nor read this field.
    */
   leaseSuspended?: boolean | undefined;
 }

@@ -83,7 +83,23 @@ export interface RenewRequest {
     | number
     | undefined;
   /** Asks for the changed windows only. Absent: the reply has all windows. */
-  windowQuery?: WindowQuery | undefined;
+  windowQuery?:
+    | WindowQuery
+    | undefined;
+  /** Grows while the caller receives calls. Absent before release 0.6.0: the caller takes no part in probing. */
+  callCount?:
+    | bigint
+    | undefined;
+  /** The results for those probe_addresses that the caller has ever reached, at most 64. */
+  probeResults: ProbeResult[];
+}
+
+/** The outcome of an AllocSvr's recent TCP connections to another. */
+export interface ProbeResult {
+  /** host:port of the probed AllocSvr. */
+  address: string;
+  /** How long the probes have failed, in ms. 0: the last one succeeded. */
+  failingMs: number;
 }
 
 export interface SectionLoad {
@@ -103,7 +119,13 @@ export interface RenewResponse {
     | Assignment
     | undefined;
   /** Whether the policy keeps all sections on one AllocSvr. Absent: it does not, or the store is older than 0.5.0. */
-  keepsTogether?: boolean | undefined;
+  keepsTogether?:
+    | boolean
+    | undefined;
+  /** host:port of the AllocSvrs that the caller should probe. */
+  probeAddresses: string[];
+  /** The caller is being drained, and must release its leaving sections even if nobody pulls their counters. */
+  mustRelease?: boolean | undefined;
 }
 
 /** A routing table and the sections that it assigns to one incarnation. */
@@ -653,6 +675,8 @@ function createBaseRenewRequest(): RenewRequest {
     unusedCount: 0n,
     knownLevel: undefined,
     windowQuery: undefined,
+    callCount: undefined,
+    probeResults: [],
   };
 }
 
@@ -681,6 +705,15 @@ export const RenewRequest: MessageFns<RenewRequest> = {
     }
     if (message.windowQuery !== undefined) {
       WindowQuery.encode(message.windowQuery, writer.uint32(58).fork()).join();
+    }
+    if (message.callCount !== undefined) {
+      if (BigInt.asUintN(64, message.callCount) !== message.callCount) {
+        throw new globalThis.Error("value provided for field message.callCount of type uint64 too large");
+      }
+      writer.uint32(64).uint64(message.callCount);
+    }
+    for (const v of message.probeResults) {
+      ProbeResult.encode(v!, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -754,6 +787,79 @@ export const RenewRequest: MessageFns<RenewRequest> = {
             message.windowQuery = WindowQuery.decode(reader, reader.uint32());
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.callCount = reader.uint64() as bigint;
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.probeResults.push(ProbeResult.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseProbeResult(): ProbeResult {
+  return { address: "", failingMs: 0 };
+}
+
+export const ProbeResult: MessageFns<ProbeResult> = {
+  encode(message: ProbeResult, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.address !== "") {
+      writer.uint32(10).string(message.address);
+    }
+    if (message.failingMs !== 0) {
+      writer.uint32(17).double(message.failingMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ProbeResult {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseProbeResult();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.failingMs = reader.double();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -825,7 +931,13 @@ export const SectionLoad: MessageFns<SectionLoad> = {
 };
 
 function createBaseRenewResponse(): RenewResponse {
-  return { lease: undefined, assignment: undefined, keepsTogether: undefined };
+  return {
+    lease: undefined,
+    assignment: undefined,
+    keepsTogether: undefined,
+    probeAddresses: [],
+    mustRelease: undefined,
+  };
 }
 
 export const RenewResponse: MessageFns<RenewResponse> = {
@@ -838,6 +950,12 @@ export const RenewResponse: MessageFns<RenewResponse> = {
     }
     if (message.keepsTogether !== undefined) {
       writer.uint32(24).bool(message.keepsTogether);
+    }
+    for (const v of message.probeAddresses) {
+      writer.uint32(34).string(v!);
+    }
+    if (message.mustRelease !== undefined) {
+      writer.uint32(40).bool(message.mustRelease);
     }
     return writer;
   },
@@ -877,6 +995,22 @@ export const RenewResponse: MessageFns<RenewResponse> = {
             }
 
             message.keepsTogether = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.probeAddresses.push(reader.string());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.mustRelease = reader.bool();
             continue;
           }
         }

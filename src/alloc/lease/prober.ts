@@ -1,0 +1,67 @@
+import { type Clock, every } from '../../base/clock.js';
+import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
+
+export const PROBE_EVERY_MS = 2_000;
+/** Above this many reached addresses, the one that was reached longest ago is forgotten. */
+const REACHED_MAX = 1_024;
+
+/** Resolves with whether `host:port` accepts a connection, within PROBE_EVERY_MS. Never rejects. */
+export type ProbeAddress = (address: string) => Promise<boolean>;
+
+interface ProbedAddress {
+  /** When the first of the consecutive failed probes began. */
+  failingSinceMs?: number | undefined;
+  /** Absent before the first outcome. */
+  failingMs?: number;
+}
+
+/** Probes the AllocSvrs that the arbiter names, and keeps the results for the next renewal. */
+export class Prober {
+  readonly #clock: Clock;
+  readonly #probe: ProbeAddress;
+  readonly #reached = new Set<string>();
+  #targets = new Map<string, ProbedAddress>();
+  #stopTimer: (() => void) | undefined;
+
+  constructor(clock: Clock, probe: ProbeAddress) {
+    this.#clock = clock;
+    this.#probe = probe;
+  }
+
+  get results(): ProbeReport['results'] {
+    return [...this.#targets].flatMap(([address, { failingMs }]) =>
+      failingMs !== undefined && this.#reached.has(address) ? { address, failingMs } : [],
+    );
+  }
+
+  /** Probes new addresses immediately. The failures of omitted ones are forgotten, because their nodes may restart. */
+  setTargets(addresses: readonly string[]): void {
+    const former = this.#targets;
+    this.#targets = new Map(addresses.slice(0, PROBED_MAX).map((address) => [address, former.get(address) ?? {}]));
+    for (const [address, target] of this.#targets) if (!former.has(address)) void this.#run(address, target);
+    if (addresses.length === 0) return this.stop();
+    this.#stopTimer ??= every(this.#clock, PROBE_EVERY_MS, () => {
+      for (const [address, target] of this.#targets) void this.#run(address, target);
+    });
+  }
+
+  stop(): void {
+    this.#stopTimer?.();
+    this.#stopTimer = undefined;
+  }
+
+  async #run(address: string, target: ProbedAddress): Promise<void> {
+    const beganMs = this.#clock.nowMs();
+    if (!(await this.#probe(address))) {
+      target.failingSinceMs ??= beganMs;
+      target.failingMs = Math.max(1, Math.round(this.#clock.nowMs() - target.failingSinceMs));
+      return;
+    }
+    target.failingSinceMs = undefined;
+    target.failingMs = 0;
+    this.#reached.delete(address);
+    this.#reached.add(address);
+    const [oldest = address] = this.#reached;
+    if (this.#reached.size > REACHED_MAX) this.#reached.delete(oldest);
+  }
+}
