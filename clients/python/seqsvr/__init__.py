@@ -1,9 +1,17 @@
 """Takes numbers, writes records and follows counters through seqsvr's Redis port."""
 
 from . import asyncio as asyncio
-from ._client import Client, Reservation
+from ._client import Client, Reservation, Scope
 from ._commands import Counter
-from ._errors import CursorAheadError, LateError, RolledBack, SeqError, UsageError
+from ._errors import (
+    CursorAheadError,
+    LateCommitError,
+    LateError,
+    NotVisibleError,
+    RolledBack,
+    SeqError,
+    UsageError,
+)
 from ._follower import Follower, Reader
 from ._subscriptions import Range
 
@@ -12,11 +20,14 @@ __all__ = [
     "Counter",
     "CursorAheadError",
     "Follower",
+    "LateCommitError",
     "LateError",
+    "NotVisibleError",
     "Range",
     "Reader",
     "Reservation",
     "RolledBack",
+    "Scope",
     "SeqError",
     "UsageError",
 ]

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextlib
+import inspect
 import sys
 import time
 from collections.abc import AsyncIterator, Callable
@@ -10,10 +11,11 @@ from typing import Any, cast
 
 import redis
 
-from ._callbacks import finish_async
+from ._callbacks import resolve_async
 from ._errors import expecting_seqsvr
 from ._guard import Guard
 from ._io import (
+    Io,
     Link,
     Pool,
     Reply,
@@ -119,8 +121,12 @@ class AsyncIo:
     async def wait(self, future: concurrent.futures.Future[Any], limit_s: float) -> None:
         await asyncio.wait([asyncio.wrap_future(future)], timeout=limit_s)
 
-    async def finish(self, result: object, limit_s: float) -> None:
-        await finish_async(result, limit_s)
+    resolve = staticmethod(resolve_async)
+
+    async def call(self, function: Callable[[], object], limit_s: float) -> object:
+        is_async = inspect.iscoroutinefunction(function)
+        result = function() if is_async else await asyncio.to_thread(function)
+        return await _within(limit_s, resolve_async(result, limit_s))
 
     def spawn(self, work: Work[T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
@@ -141,8 +147,12 @@ class AsyncIo:
                 return cast(T, await bridge.sync_to_async(call)())
         return call()
 
-    def run_in_hook(self, work: Work[T]) -> T:
-        return cast(T, sys.modules["asgiref.sync"].async_to_sync(self.shield)(work))
+    def run_blocking(self, work: Work[T]) -> T:
+        bridge = sys.modules.get("asgiref.sync")
+        return cast(T, bridge.async_to_sync(self.shield)(work)) if bridge else asyncio.run(work)
+
+    async def run_on(self, io: Io, work: Work[T]) -> T:
+        return await (work if isinstance(io, AsyncIo) else asyncio.to_thread(io.run_blocking, work))
 
 
 def forget_closed_loops(by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:

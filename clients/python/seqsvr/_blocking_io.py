@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import copy
 import functools
+import os
 import socket
 import threading
 import time
@@ -14,10 +15,11 @@ from weakref import WeakKeyDictionary
 
 import redis
 
-from ._callbacks import finish_blocking
+from ._callbacks import resolve_blocking
 from ._errors import UsageError, expecting_seqsvr
 from ._guard import Guard
 from ._io import (
+    Io,
     Link,
     PerProcess,
     Pool,
@@ -147,8 +149,10 @@ class BlockingIo:
     async def wait(self, future: concurrent.futures.Future[Any], limit_s: float) -> None:
         concurrent.futures.wait([future], limit_s)
 
-    async def finish(self, result: object, limit_s: float) -> None:
-        finish_blocking(result, limit_s)
+    resolve = staticmethod(resolve_blocking)
+
+    async def call(self, function: Callable[[], object], limit_s: float) -> object:
+        return await resolve_blocking(function(), limit_s)
 
     def spawn(self, work: Work[None]) -> None:
         try:
@@ -163,21 +167,33 @@ class BlockingIo:
     async def in_django_thread(self, call: Callable[[], T]) -> T:
         return call()
 
-    def run_in_hook(self, work: Work[T]) -> T:
+    def run_blocking(self, work: Work[T]) -> T:
         return run(work)
+
+    @staticmethod
+    async def run_on(io: Io, work: Work[T]) -> T:
+        return io.run_blocking(work)
 
 
 class _BlockingLink:
     def __init__(self, connection: Connection, address: str) -> None:
         self.address = address
         self._connection = connection
+        self._pid = os.getpid()
 
     async def send(self, words: Words) -> None:
+        self._end_thread_if_forked()
         self._connection.send_command(*words)
 
     async def receive(self, limit_s: float) -> Reply:
+        self._end_thread_if_forked()
         has_reply = self._connection.can_read(timeout=POLL_S)
         return self._connection.read_response() if has_reply else None
+
+    def _end_thread_if_forked(self) -> None:
+        """The threads of gevent survive a fork, and would take the parent's replies."""
+        if os.getpid() != self._pid:
+            raise SystemExit
 
     def interrupt(self) -> None:
         """Does nothing, because `receive` returns within POLL_S."""
@@ -187,7 +203,10 @@ class _BlockingLink:
 
 
 class _DeadlineSocket:
-    """Limits a whole command. The timeout of redis-py begins again with each part of a reply."""
+    """Limits a whole command. The timeout of redis-py begins again with each part of a reply.
+
+    It needs the private `_connect` and `_sock`, so pyproject.toml bounds redis-py's version.
+    """
 
     def __init__(self, inner: socket.socket, end: float, target: Target | None) -> None:
         self._inner = inner

@@ -2,14 +2,18 @@
 
 import asyncio
 import concurrent.futures
+import functools
 import inspect
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from multiprocessing.pool import AsyncResult
 
-from ._errors import DeadlineError, UsageError
+from ._errors import DeadlineError, UsageError, log
 
 NESTING_MAX = 3
 """How many levels of returned lists, tuples, sets and dicts are searched for unfinished work."""
+
+Resolve = Callable[[object, float], Awaitable[object]]
+"""Returns the value of a future or the like, and any other object unchanged."""
 
 
 def check_callback(name: str, callback: object, *, can_await: bool = False) -> None:
@@ -22,43 +26,49 @@ def check_callback(name: str, callback: object, *, can_await: bool = False) -> N
         raise UsageError(f"{name} must not be async, got {callback!r}: use seqsvr.asyncio")
 
 
-def finish_blocking(result: object, limit_s: float) -> None:
-    """Waits up to `limit_s` for each future of a thread, and refuses work that nothing runs."""
+async def finish(resolve: Resolve, result: object, limit_s: float) -> None:
+    """Waits for all the work that a callback returned, or raises UsageError if it cannot."""
     try:
         for part in _parts_of(result):
-            if isinstance(part, concurrent.futures.Future):
-                if not part.done() and concurrent.futures.wait([part], limit_s).not_done:
-                    raise DeadlineError(f"a callback's future must finish within {limit_s} s")
-                finish_blocking(part.result(), limit_s)
-            elif isinstance(part, AsyncResult):
-                finish_blocking(part.get(limit_s), limit_s)
-            elif asyncio.isfuture(part) and part.done():
-                finish_blocking(part.result(), limit_s)
-            elif inspect.isawaitable(part):
-                raise UsageError(f"a callback must not return {part!r}: use seqsvr.asyncio")
-            else:
-                _refuse_lazy(part)
+            if (value := await value_of(resolve, part, limit_s)) is not part:
+                await finish(resolve, value, limit_s)
     except BaseException:
         _abandon(result)
         raise
 
 
-async def finish_async(result: object, limit_s: float) -> None:
-    """Awaits whatever can be awaited, and refuses generators."""
-    try:
-        for part in _parts_of(result):
-            if isinstance(part, concurrent.futures.Future):
-                await finish_async(asyncio.wrap_future(part), limit_s)
-            elif isinstance(part, AsyncResult):
-                await finish_async(asyncio.to_thread(part.get, limit_s), limit_s)
-            elif not inspect.isawaitable(part):
-                _refuse_lazy(part)
-            # Awaiting a model of some ORMs returns that model again.
-            elif (value := await part) is not part:
-                await finish_async(value, limit_s)
-    except BaseException:
-        _abandon(result)
-        raise
+async def value_of(resolve: Resolve, part: object, limit_s: float) -> object:
+    """Waits for one returned object. Raises UsageError for a generator that has not run."""
+    is_new = inspect.isgenerator(part) and inspect.getgeneratorstate(part) == inspect.GEN_CREATED
+    if (is_new and not inspect.isawaitable(part)) or inspect.isasyncgen(part):
+        raise UsageError(f"a callback must do its work before it returns, got {part!r}")
+    if inspect.isroutine(part) or isinstance(part, functools.partial | map | filter | Generator):
+        _warn_once(type(part).__name__)
+    return await resolve(part, limit_s)
+
+
+async def resolve_blocking(part: object, limit_s: float) -> object:
+    if isinstance(part, concurrent.futures.Future):
+        if not part.done() and concurrent.futures.wait([part], limit_s).not_done:
+            raise DeadlineError(f"a callback's future must finish within {limit_s} s")
+        return part.result()
+    if isinstance(part, AsyncResult):
+        return part.get(limit_s)
+    if asyncio.isfuture(part) and part.done():
+        return part.result()
+    if asyncio.isfuture(part) or (inspect.iscoroutine(part) and part.cr_frame):
+        raise UsageError(f"a callback must not return {part!r}: use seqsvr.asyncio")
+    if inspect.isawaitable(part):
+        _warn_once(type(part).__name__)
+    return part
+
+
+async def resolve_async(part: object, limit_s: float) -> object:
+    if isinstance(part, concurrent.futures.Future):
+        return await asyncio.wrap_future(part)
+    if isinstance(part, AsyncResult):
+        return await asyncio.to_thread(part.get, limit_s)
+    return await part if inspect.isawaitable(part) else part
 
 
 def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
@@ -69,10 +79,9 @@ def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
         yield result
 
 
-def _refuse_lazy(part: object) -> None:
-    is_generator = inspect.isgenerator(part) and part.gi_frame is not None
-    if is_generator or inspect.isasyncgen(part) or isinstance(part, map | filter):
-        raise UsageError(f"a callback must do its work before it returns, got {part!r}")
+@functools.lru_cache
+def _warn_once(kind: str) -> None:
+    log.warning("a callback returned a %s, which is not run: finish the work first", kind)
 
 
 def _abandon(result: object) -> None:

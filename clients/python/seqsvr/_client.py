@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, overload
 
 import redis.asyncio
 from redis import Redis
@@ -14,8 +14,10 @@ from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError
 from ._failover import Failover
 from ._guard import Guard
-from ._io import PerProcess
+from ._io import PerProcess, T
 from ._limiter import Limiter
+from ._scope import BaseScope
+from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve
 
 
@@ -33,6 +35,10 @@ class Client:
     The client keeps to the first cluster that it reaches, with its linked sets and restores, and
     raises UNAVAILABLE at any other server. `cluster` names that cluster in advance, by its id of
     32 hexadecimal digits. An invalid id raises ValueError.
+
+    `is_visible(counter, seq)` tests your code in development. It runs in another thread before each
+    settle, and tells within 2 s whether ANOTHER connection sees that number or a higher one.
+    Otherwise the write, its scope or its Django transaction raises NotVisibleError.
     """
 
     def __init__(
@@ -42,6 +48,7 @@ class Client:
         nodes: str | Iterable[str] | None = None,
         cluster: str | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
+        is_visible: IsVisible | None = None,
     ) -> None:
         if issubclass(type(connection), redis.asyncio.Redis):
             raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
@@ -55,6 +62,10 @@ class Client:
             )
         self._commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
+        self._check = None
+        if is_visible is not None:
+            check_callback("is_visible", is_visible)
+            self._check = VisibilityCheck(self._commands, is_visible)
 
     def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:
         """Returns a number above all earlier ones. Use `write` if the counter has readers."""
@@ -83,15 +94,16 @@ class Client:
         counter: Counter,
         store: Callable[[int], object],
         *,
+        scope: BaseScope | None = None,
         independent: bool = False,
         timeout_s: float | None = None,
     ) -> int:
         """Does `write_many` for one counter."""
         check_callback("store", store)
         # A subclass may override write_many without these options.
-        options: dict[str, Any] = {}
+        options: dict[str, Any] = {} if scope is None else {"scope": scope}
         if independent or timeout_s is not None:
-            options = {"independent": independent, "timeout_s": timeout_s}
+            options |= {"independent": independent, "timeout_s": timeout_s}
         return self.write_many([counter], lambda seqs: store(seqs[0]), **options)[0]
 
     def write_many(
@@ -99,6 +111,7 @@ class Client:
         counters: Sequence[Counter],
         store: Callable[[list[int]], object],
         *,
+        scope: BaseScope | None = None,
         independent: bool = False,
         timeout_s: float | None = None,
     ) -> list[int]:
@@ -109,16 +122,36 @@ class Client:
         HIGHER NUMBER. `RolledBack` frees the numbers. After any other error of this call, the
         record may exist without reaching readers: write it again.
 
-        Inside a Django transaction, the numbers are settled after its commit, which raises
-        LateError if it came too late. Pass `independent` if `store` commits somewhere else.
+        In a scope, `store` runs once and does not commit. If it is late, LateError asks you to roll
+        back. `scope` overrides the inherited scope. Inside a Django transaction, the numbers are
+        settled after its commit, which raises LateCommitError if it came too late. Pass
+        `independent` if `store` commits by itself inside either.
 
         Raises TypeError if `store` returns a coroutine or generator, and RESOURCE_EXHAUSTED before
         `store` runs if the database is too slow for further writes.
         """
         check_callback("store", store)
-        commands = self._commands.within(timeout_s)
-        write = Write(commands, self._limiter.get(), counters, store, independent=independent)
+        commands, limiter = self._commands.within(timeout_s), self._limiter.get()
+        write = Write(
+            commands, limiter, self._check, counters, store, scope=scope, independent=independent
+        )
         return run(write.run())
+
+    @overload
+    def scope(self) -> Scope: ...
+    @overload
+    def scope(self, work: Callable[[Scope], T]) -> T: ...
+    def scope(self, work: Callable[[Scope], object] | None = None) -> object:
+        """Wraps ONE transaction, and settles its writes after the commit.
+
+        Use `with client.scope():` around the transaction, or pass a function and get its result.
+        `RolledBack` frees the numbers, and any other error lets them expire. A write beyond 10,000
+        numbers raises RESOURCE_EXHAUSTED. Raises LateCommitError if the commit came too late.
+        """
+        if work is None:
+            return Scope(self._commands)
+        check_callback("work", work)
+        return run(Scope(self._commands)._run(work))
 
     def reserve(self, counter: Counter, *, timeout_s: float | None = None) -> Reservation:
         """Does `reserve_many` for one counter."""
@@ -128,7 +161,7 @@ class Client:
         self, counters: Sequence[Counter], *, timeout_s: float | None = None
     ) -> Reservation:
         """Takes a number of 1 to 1,000 keys, or as many uids, for a transaction of your own."""
-        return Reservation(run(reserve(self._commands.within(timeout_s), counters)))
+        return Reservation(run(reserve(self._commands.within(timeout_s), counters, self._check)))
 
     def close(self) -> None:
         """Closes the idle connections and ends the health checks. A later call starts again."""
@@ -142,13 +175,24 @@ class Client:
         self.close()
 
 
+class Scope(BaseScope):
+    """The context manager of `Client.scope`. Pass it to the writes of other threads."""
+
+    def __enter__(self) -> Scope:
+        self._enter()
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        run(self._exit(error))
+
+
 class Reservation(BaseReservation):
     """Numbers that readers wait for until `settle`, `cancel` or the write timeout."""
 
     def settle(self, *, independent: bool = False) -> None:
         """Call it AFTER the commit. On LateError, store the record again under a new number.
 
-        Inside a Django transaction it takes effect after the commit, unless `independent`.
+        In a scope or a Django transaction it takes effect after the commit, unless `independent`.
         """
         run(self._settle(independent=independent))
 

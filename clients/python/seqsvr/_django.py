@@ -1,36 +1,30 @@
-"""Settles reservations after Django's outermost commit. It never imports Django."""
+"""Finds Django's open transactions, and hooks into their commit. It never imports Django.
+
+It reads undocumented members of a connection, so pyproject.toml names the supported versions.
+"""
 
 import sys
-import time
-from typing import Any
+from typing import Any, TypeVar
 
-from ._errors import LateError, SeqError, UsageError, log
-from ._ticket import Ticket
-
-OVERDUE_SETTLE_MAX_S = 0.05
-"""The timeout of a commit's further settles once one of them has timed out or was refused."""
+from ._errors import UsageError
 
 Database = Any
+Hook = TypeVar("Hook", bound="CommitHook")
 
 
 def is_in_transaction() -> bool:
     return any(_is_atomic(database) or _is_manual(database) for database in _databases())
 
 
-def settle_after_commit(ticket: Ticket) -> None:
-    """Settles once every open database has committed.
-
-    After a rollback the ticket expires, because the record may have been committed elsewhere.
-    """
+def atomic_databases() -> list[Database]:
+    """Returns the databases whose commit is due. Raises UsageError for a manual transaction."""
     for database in _databases():
         if _is_manual(database):
             raise UsageError(
                 f"the database {database.alias!r} must have autocommit on, because Django does not "
                 "report a manual commit: use transaction.atomic(), or commit inside store"
             )
-    hooks = [_CommitHook.of(database) for database in _databases() if _is_atomic(database)]
-    for hook in hooks:
-        hook.tickets[ticket] = hooks
+    return [database for database in _databases() if _is_atomic(database)]
 
 
 def close_broken_connections() -> None:
@@ -39,47 +33,36 @@ def close_broken_connections() -> None:
         database.close_if_unusable_or_obsolete()
 
 
-class _CommitHook:
-    """Settles all tickets of one transaction."""
+def close_connections() -> None:
+    """Must end a thread of ours, which would otherwise keep its connections from their pool."""
+    for database in _databases():
+        database.close()
+
+
+class CommitHook:
+    """Django calls a subclass's instance after the outermost commit of one transaction."""
 
     def __init__(self, database: Database) -> None:
-        self.tickets: dict[Ticket, list[_CommitHook]] = {}  # With the hooks of all their databases.
         self._database = database
-        self._has_committed = False
         self._hooks: list[tuple[Any, ...]] = []
         self._entry: tuple[Any, ...] = ()
 
-    @staticmethod
-    def of(database: Database) -> "_CommitHook":
+    @classmethod
+    def of(cls: type[Hook], database: Database) -> Hook:
         hooks = database.run_on_commit
-        if not hooks or not isinstance(hooks[0][1], _CommitHook):
-            database.on_commit(_CommitHook(database))
+        if not hooks or not isinstance(hooks[0][1], cls):
+            database.on_commit(cls(database))
             # Ours goes first, because a slow hook would make it late and a failing one skips it.
             # It belongs to no savepoint, because it also serves the writes outside this one.
             hooks.insert(0, (set(), *hooks.pop()[1:]))
-        hook: _CommitHook = hooks[0][1]
+        hook: Hook = hooks[0][1]
         hook._hooks, hook._entry = hooks, hooks[0]
         return hook
 
-    def __call__(self) -> None:
-        self._has_committed = True
-        committed: list[Ticket] = []
-        late: list[str] = []
-        for ticket, hooks in self.tickets.items():
-            if all(hook._has_committed for hook in hooks):
-                committed.append(ticket)
-            elif ticket.elapsed_s() >= ticket.lasts_s and not any(it._is_open() for it in hooks):
-                late += ticket.names  # Another database rolled back, but this may hold the record.
-        late += _settle_all(committed)
-        if late:
-            self._raise_last(
-                LateError(f"the transaction committed, but the record of {late} was late")
-            )
-
-    def _is_open(self) -> bool:
+    def is_open(self) -> bool:
         return self._entry in self._database.run_on_commit
 
-    def _raise_last(self, error: LateError) -> None:
+    def raise_last(self, error: Exception) -> None:
         def report() -> None:
             raise error
 
@@ -88,23 +71,6 @@ class _CommitHook:
         if self._entry in self._hooks:
             raise error
         self._hooks.append((set(), report, *self._entry[2:]))
-
-
-def _settle_all(tickets: list[Ticket]) -> list[str]:
-    """Returns the names that were late, or may have been."""
-    late: list[str] = []
-    is_overdue = False
-    for ticket, elapsed_s in [(ticket, ticket.elapsed_s()) for ticket in tickets]:
-        if is_overdue:
-            ticket.commands = ticket.commands.within(OVERDUE_SETTLE_MAX_S)
-        end = time.monotonic() + ticket.commands.timeout_s
-        try:
-            late += ticket.commands.io.run_in_hook(ticket.settle(elapsed_s))
-        except SeqError as failure:
-            late += ticket.names
-            log.warning("the settle of %s failed: %s", ticket.names, failure)
-        is_overdue = ticket.was_refused or time.monotonic() >= end
-    return late
 
 
 def _databases() -> list[Database]:

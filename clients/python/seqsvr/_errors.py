@@ -3,7 +3,8 @@
 import contextlib
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import Any
 
 import redis.exceptions
 
@@ -15,7 +16,7 @@ _CODE = re.compile(r"(?:[A-Z]+ )?([A-Z_]+): ")
 
 
 class RolledBack(Exception):
-    """Raise it in `store` only after your ROLLBACK has succeeded, and never for a failed COMMIT."""
+    """Raise it in `store` or a scope after your ROLLBACK succeeded, never for a failed COMMIT."""
 
 
 class SeqError(Exception):
@@ -25,9 +26,24 @@ class SeqError(Exception):
 
 
 class LateError(SeqError):
-    """A record is committed, but readers may have passed it. Write it again."""
+    """Readers may have passed a stored record. Write it again, or in a scope, roll back."""
 
     code = "TIMEOUT"
+
+
+class LateCommitError(LateError):
+    """The transaction has committed, so do NOT repeat it. Give its late records new numbers."""
+
+    late: Sequence[tuple[str | int, int]] = ()
+    """The counter and the number of each late record."""
+    result: Any = None
+    """What the function given to `scope` returned."""
+
+
+class NotVisibleError(SeqError):
+    """`is_visible` denied a record, failed or timed out, so nothing was settled."""
+
+    code = "INVALID_ARGUMENT"
 
 
 class CursorAheadError(SeqError):

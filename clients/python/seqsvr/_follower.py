@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import atexit
 import os
+import queue
 import threading
 import time
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
-from queue import SimpleQueue
 
 from . import _django
 from ._blocking_io import run
-from ._callbacks import check_callback, finish_blocking
+from ._callbacks import check_callback, finish, resolve_blocking
 from ._client import Client
 from ._commands import Commands, Counter
 from ._errors import ArgumentError, ClosedError, SeqError, UsageError, log
@@ -100,7 +100,8 @@ class _ReaderPool:
         self.readers: dict[Reader, Subscriber] = {}
         self._subscriptions = Subscriptions(commands)
         self._lock = self._subscriptions.lock
-        self._queue: SimpleQueue[Reader | None] = SimpleQueue()  # Holds each reader at most once.
+        # It holds each reader at most once. gevent may replace the class after our import.
+        self._queue: queue.SimpleQueue[Reader | None] = queue.SimpleQueue()
         self._scheduled: set[Reader] = set()  # Queued or running.
         self._due: set[Reader] = set()
         self._threads: list[threading.Thread] = []
@@ -190,7 +191,7 @@ class _ReaderPool:
         if new is None:
             return
         try:
-            finish_blocking(reader.read(new), FUTURE_WAIT_MAX_S)
+            run(finish(resolve_blocking, reader.read(new), FUTURE_WAIT_MAX_S))
         except Exception:
             _django.close_broken_connections()
             raise
@@ -199,7 +200,7 @@ class _ReaderPool:
 
 def _report(reader: Reader, error: SeqError) -> None:
     try:
-        finish_blocking(reader.on_error(error), FUTURE_WAIT_MAX_S)
+        run(finish(resolve_blocking, reader.on_error(error), FUTURE_WAIT_MAX_S))
     except BaseException:
         log.exception("the on_error of %r failed for: %s", reader.counter, error)
 
@@ -208,6 +209,8 @@ def _end_inherited_readers() -> None:
     """Continuing them in a forked child would deliver each range in both processes."""
     # A thread of the parent may hold any lock, so none is taken.
     readers = [key for pool in _pools for key, it in pool.readers.items() if not it.has_ended]
+    for pool in _pools:
+        pool.readers.clear()  # The threads of gevent survive a fork.
     _pools.clear()
 
     def report_all() -> None:

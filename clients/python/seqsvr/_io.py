@@ -74,8 +74,11 @@ class Io(Transport, Protocol):
     async def wait(self, future: Future[Any], limit_s: float) -> None:
         """Returns when the future is done or the limit is reached."""
 
-    async def finish(self, result: object, limit_s: float) -> None:
-        """Waits for the work that a callback returned, or raises UsageError if it cannot."""
+    async def resolve(self, part: object, limit_s: float) -> object:
+        """Waits for a future or the like that a callback returned, and returns its value."""
+
+    async def call(self, function: Callable[[], object], limit_s: float) -> object:
+        """Returns the value of a function that may block, from within spawned work."""
 
     def spawn(self, work: Work[None]) -> object:
         """Starts work in the background. Raises RuntimeError if no thread can be started."""
@@ -86,8 +89,11 @@ class Io(Transport, Protocol):
     async def in_django_thread(self, call: Callable[[], T]) -> T:
         """Calls a function in the thread that holds the caller's Django transactions."""
 
-    def run_in_hook(self, work: Work[T]) -> T:
-        """Runs work to its end from a commit hook of Django."""
+    def run_blocking(self, work: Work[T]) -> T:
+        """Runs work to its end from blocking code, such as a commit hook of Django."""
+
+    async def run_on(self, io: "Io", work: Work[T]) -> T:
+        """Runs the work of any `Io`, because one transaction may use both kinds of client."""
 
 
 def waits_until(end: float, target: Target | None) -> Iterator[float]:

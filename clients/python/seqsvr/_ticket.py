@@ -3,18 +3,20 @@
 import re
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from ._commands import Commands, Counter, kind_of, name_of
 from ._errors import (
     RETRYABLE_CODES,
     ArgumentError,
     BusyLoadingError,
+    DeadlineError,
     SeqError,
     WrongClusterError,
     log,
 )
 from ._io import Words, text_of
+from ._visibility import Number, VisibilityCheck
 
 ABANDON_MAX_S = 2
 """Limits the cancel of a failed reserve. A node answers it within 1 s."""
@@ -30,12 +32,16 @@ def names_of(counters: Sequence[Counter]) -> tuple[str, list[str]]:
 
 
 class Ticket:
-    def __init__(self, commands: Commands, kind: str, names: list[str]) -> None:
+    def __init__(
+        self, commands: Commands, kind: str, names: list[str], check: VisibilityCheck | None
+    ) -> None:
         self.commands = commands
+        self.check = check
         self.names = names
         self.seqs: list[int] = []
         self.lasts_s = 0.0
         self.was_refused = False
+        self.is_rolled_back = False
         self._kind = kind
         self._text = ""
         self._begin()
@@ -48,6 +54,15 @@ class Ticket:
     def elapsed_s(self) -> float:
         # The monotonic clock stops during a suspend.
         return max(time.monotonic() - self._steady, time.time() - self._wall)
+
+    def has_expired(self) -> bool:
+        return self.elapsed_s() >= self.lasts_s
+
+    def numbers(self, names: Sequence[str] | None = None) -> list[Number]:
+        """Returns the counter and the number of these names, or of all."""
+        counter_of: Callable[[str], Counter] = str if self._kind == "key" else int
+        seqs = dict(zip(map(counter_of, self.names), self.seqs, strict=True))
+        return [(it, seqs[it]) for it in (seqs if names is None else map(counter_of, names))]
 
     async def reserve(self) -> None:
         """Fills `seqs` and `lasts_s`. A failure frees the counters that were already reserved."""
@@ -76,6 +91,10 @@ class Ticket:
         self._text, self.seqs = text_of(text), [int(seq) for seq in seqs]
         match = _LASTS_MS.match(self._text)
         self.lasts_s = int(match[1]) / 1000 if match else float("inf")
+        if self.has_expired():
+            await self.cancel(min(ABANDON_MAX_S, left_s))
+            self._begin()
+            raise DeadlineError(f"the reservation of {self.names} expired before it arrived")
 
     async def _abandon(self) -> None:
         """Cancels by the id, and takes a new one unless the node certainly did nothing."""
@@ -100,8 +119,9 @@ class Ticket:
             return []
         return [text_of(name) for name in late]
 
-    async def cancel(self) -> None:
+    async def cancel(self, limit_s: float | None = None) -> None:
         try:
-            await self.commands.send("SEQ.CANCEL", self._text)
+            await self.commands.within(limit_s).send("SEQ.CANCEL", self._text)
         except SeqError as error:
+            self.was_refused = isinstance(error, WrongClusterError)
             log.warning("a cancel failed, so readers wait for the write timeout: %s", error)

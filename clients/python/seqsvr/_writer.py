@@ -6,10 +6,14 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 
 from . import _django
+from ._callbacks import finish
 from ._commands import Commands, Counter
+from ._commit import end_after_django
 from ._errors import ArgumentError, LateError, RolledBack
 from ._limiter import NEW_WAIT_MAX_S, REPEAT_WAIT_MAX_S, Limiter, Round
+from ._scope import BaseScope, current_scope, scope_of
 from ._ticket import Ticket, names_of
+from ._visibility import VisibilityCheck
 
 ROUNDS_MAX = 5
 RESERVE_MIN_S = 0.05
@@ -17,13 +21,13 @@ RESERVE_MIN_S = 0.05
 
 
 @dataclass
-class _Scope:
-    """A task that `store` starts inherits the scope, and may outlive it."""
+class _Store:
+    """One call of `store`. A task that it starts inherits this, and may outlive it."""
 
-    is_storing: bool = True
+    is_running: bool = True
 
 
-_scope: ContextVar[_Scope | None] = ContextVar("seqsvr_store", default=None)
+_current_store: ContextVar[_Store | None] = ContextVar("seqsvr_store", default=None)
 
 
 class Write:
@@ -31,9 +35,11 @@ class Write:
         self,
         commands: Commands,
         limiter: Limiter,
+        check: VisibilityCheck | None,
         counters: Sequence[Counter],
         store: Callable[[list[int]], object],
         *,
+        scope: BaseScope | None,
         independent: bool,
     ) -> None:
         self._commands = commands
@@ -41,12 +47,16 @@ class Write:
         self._limiter = limiter
         self._kind, self._names = names_of(counters)
         self._counters = counters
+        self._check = check
+        self._scope = scope_of(scope, independent=independent)
         self._store = store
         self._independent = independent
         self._seqs: dict[str, int] = {}
 
     async def run(self) -> list[int]:
         await self._commands.migrate(self._counters)
+        if self._scope:
+            return await self._run_in(self._scope)
         late = await self._round(self._names, is_repeat=False)
         for _ in range(ROUNDS_MAX - 1):
             try:
@@ -58,6 +68,24 @@ class Write:
             raise LateError(f"the record of {late} was late {ROUNDS_MAX} times")
         return [self._seqs[name] for name in self._names]
 
+    async def _run_in(self, scope: BaseScope) -> list[int]:
+        """Stores once and without a permit, because the transaction may hold locks."""
+        scope._admit(len(set(self._names)))
+        ticket = Ticket(self._commands, self._kind, self._names, self._check)
+        await ticket.reserve()
+        token = current_scope.set(scope)
+        try:
+            await self._store_under(ticket, Round())
+            if ticket.has_expired():
+                raise LateError(f"the store of {ticket.names} was late: roll the transaction back")
+        except BaseException as error:
+            scope._hold(ticket, error)
+            raise
+        finally:
+            current_scope.reset(token)
+        scope._hold(ticket)
+        return list(ticket.seqs)
+
     async def _round(self, names: list[str], *, is_repeat: bool) -> list[str]:
         """Returns the names that were late."""
         commands, permit, outcome = self._commands, None, Round()
@@ -67,7 +95,7 @@ class Write:
             permit = await self._limiter.acquire(self._io, limit_s, is_repeat=is_repeat)
             if not is_repeat:
                 commands = commands.within(max(RESERVE_MIN_S, end - time.monotonic()))
-        ticket = Ticket(commands, self._kind, names)
+        ticket = Ticket(commands, self._kind, names, self._check)
         try:
             try:
                 await ticket.reserve()
@@ -75,7 +103,9 @@ class Write:
                 await self._store_under(ticket, outcome)
             finally:
                 self._limiter.release(permit, outcome)
-        except RolledBack:
+        except RolledBack as error:
+            if scope := current_scope.get():
+                scope._claim_rollback(error)
             # After any other error the record may still be committed, so the ticket must expire.
             await self._io.shield(ticket.cancel())
             raise
@@ -83,23 +113,23 @@ class Write:
 
     async def _is_nested(self) -> bool:
         """A nested write must never wait, because it may hold locks that the others need."""
-        scope = _scope.get()
-        if scope is not None and scope.is_storing:
+        store, scope = _current_store.get(), current_scope.get()
+        if (store and store.is_running) or (scope and scope._is_open):
             return True
         return await self._io.in_django_thread(_django.is_in_transaction)
 
     async def _store_under(self, ticket: Ticket, outcome: Round) -> None:
         self._seqs.update(zip(ticket.names, ticket.seqs, strict=True))
-        scope, started_at = _Scope(), time.monotonic()
-        token = _scope.set(scope)
+        store, started_at = _Store(), time.monotonic()
+        token = _current_store.set(store)
         try:
             result = self._store([self._seqs[name] for name in self._names])
-            await self._io.finish(result, self._commands.timeout_s)
+            await finish(self._io.resolve, result, self._commands.timeout_s)
             outcome.has_succeeded = True
         finally:
             outcome.store_s, outcome.lasts_s = time.monotonic() - started_at, ticket.lasts_s
-            scope.is_storing = False
-            _scope.reset(token)
+            store.is_running = False
+            _current_store.reset(token)
 
 
 class BaseReservation:
@@ -129,7 +159,11 @@ class BaseReservation:
         if self._is_cancelled:
             raise ArgumentError(f"a cancelled reservation must not be settled, got {self.seqs}")
         self._is_committed = True
-        if late := await _settle(self._ticket, independent=independent):
+        scope = scope_of(None, independent=independent)
+        if scope and scope._is_open:
+            scope._admit(len(self._ticket.names))
+            scope._hold(self._ticket)
+        elif late := await _settle(self._ticket, independent=independent):
             raise LateError(f"the record of {late} was late")
 
     async def _cancel(self) -> None:
@@ -138,8 +172,10 @@ class BaseReservation:
             await self._ticket.commands.io.shield(self._ticket.cancel())
 
 
-async def reserve(commands: Commands, counters: Sequence[Counter]) -> Ticket:
-    ticket = Ticket(commands, *names_of(counters))
+async def reserve(
+    commands: Commands, counters: Sequence[Counter], check: VisibilityCheck | None
+) -> Ticket:
+    ticket = Ticket(commands, *names_of(counters), check)
     await commands.migrate(counters)
     await ticket.reserve()
     return ticket
@@ -149,8 +185,14 @@ async def _settle(ticket: Ticket, *, independent: bool) -> list[str]:
     """Settles now or after Django's commit, and returns the names that are known to be late."""
     io, elapsed_s = ticket.commands.io, ticket.elapsed_s()
     if independent or not await io.in_django_thread(_django.is_in_transaction):
-        return await io.shield(ticket.settle(elapsed_s))
+        return await io.shield(_check_and_settle(ticket, elapsed_s))
     if elapsed_s >= ticket.lasts_s:
         return ticket.names
-    await io.in_django_thread(lambda: _django.settle_after_commit(ticket))
+    await io.in_django_thread(lambda: end_after_django([ticket]))
     return []
+
+
+async def _check_and_settle(ticket: Ticket, elapsed_s: float) -> list[str]:
+    if ticket.check:
+        await ticket.check.verify(ticket.numbers())
+    return await ticket.settle(elapsed_s)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, overload
 
 import redis.asyncio
 
@@ -14,12 +15,14 @@ from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError
 from ._failover import Failover
 from ._guard import Guard
-from ._io import PerProcess
+from ._io import PerProcess, T, Work
 from ._limiter import Limiter
+from ._scope import BaseScope
 from ._subscriptions import Range, Subscriber, Subscriptions
+from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve
 
-__all__ = ["Client", "Reader", "Reservation"]
+__all__ = ["Client", "Reader", "Reservation", "Scope"]
 
 
 class Client:
@@ -35,6 +38,7 @@ class Client:
         nodes: str | Iterable[str] | None = None,
         cluster: str | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
+        is_visible: IsVisible | None = None,
     ) -> None:
         pool = getattr(connection, "connection_pool", None)
         if not isinstance(pool, redis.asyncio.ConnectionPool):
@@ -48,6 +52,10 @@ class Client:
             )
         self._commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
+        self._check = None
+        if is_visible is not None:
+            check_callback("is_visible", is_visible, can_await=True)
+            self._check = VisibilityCheck(self._commands, is_visible)
         self._subscriptions: dict[asyncio.AbstractEventLoop, Subscriptions] = {}
 
     async def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:
@@ -75,14 +83,16 @@ class Client:
         counter: Counter,
         store: Callable[[int], object],
         *,
+        scope: BaseScope | None = None,
         independent: bool = False,
         timeout_s: float | None = None,
     ) -> int:
         """Does `write_many` for one counter."""
         check_callback("store", store, can_await=True)
-        (seq,) = await self.write_many(
-            [counter], lambda seqs: store(seqs[0]), independent=independent, timeout_s=timeout_s
-        )
+        options: dict[str, Any] = {"independent": independent, "timeout_s": timeout_s}
+        if scope is not None:  # A subclass may override write_many without this option.
+            options["scope"] = scope
+        (seq,) = await self.write_many([counter], lambda seqs: store(seqs[0]), **options)
         return seq
 
     async def write_many(
@@ -90,6 +100,7 @@ class Client:
         counters: Sequence[Counter],
         store: Callable[[list[int]], object],
         *,
+        scope: BaseScope | None = None,
         independent: bool = False,
         timeout_s: float | None = None,
     ) -> list[int]:
@@ -100,9 +111,25 @@ class Client:
         write the record of a cancelled call again.
         """
         check_callback("store", store, can_await=True)
-        commands = self._commands.within(timeout_s)
-        write = Write(commands, self._limiter.get(), counters, store, independent=independent)
+        commands, limiter = self._commands.within(timeout_s), self._limiter.get()
+        write = Write(
+            commands, limiter, self._check, counters, store, scope=scope, independent=independent
+        )
         return await write.run()
+
+    @overload
+    def scope(self) -> Scope: ...
+    @overload
+    def scope(self, work: Callable[[Scope], Awaitable[T]]) -> Work[T]: ...
+    def scope(self, work: Callable[[Scope], object] | None = None) -> object:
+        """Does `seqsvr.Client.scope`, as `async with client.scope()` or `await client.scope(work)`.
+
+        A cancellation inside the scope lets its numbers expire, and one after it still settles.
+        """
+        if work is None:
+            return Scope(self._commands)
+        check_callback("work", work, can_await=True)
+        return Scope(self._commands)._run(work)
 
     async def reserve(self, counter: Counter, *, timeout_s: float | None = None) -> Reservation:
         """Does `reserve_many` for one counter."""
@@ -112,7 +139,7 @@ class Client:
         self, counters: Sequence[Counter], *, timeout_s: float | None = None
     ) -> Reservation:
         """Takes a number of 1 to 1,000 keys, or as many uids, for a transaction of your own."""
-        return Reservation(await reserve(self._commands.within(timeout_s), counters))
+        return Reservation(await reserve(self._commands.within(timeout_s), counters, self._check))
 
     def follow(self, counter: Counter, cursor: int, *, early: bool = False) -> Reader:
         """Yields adjacent ranges from `cursor` on to `async for`. A new device starts at 0.
@@ -143,6 +170,17 @@ class Client:
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
+
+
+class Scope(BaseScope):
+    """The context manager of `Client.scope`. Tasks that start inside it inherit it."""
+
+    async def __aenter__(self) -> Scope:
+        self._enter()
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        await self._exit(error)
 
 
 class Reservation(BaseReservation):

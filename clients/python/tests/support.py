@@ -66,6 +66,15 @@ class Gateway(socketserver.ThreadingTCPServer):
             return ["a"] if int(words[1]) >= LASTS_S * 1000 else []
         return [] if command == "SEQ.STABLE" else "OK"
 
+    def ended(self):
+        """Returns what became of each number that has not been left to expire."""
+        outcomes = {"SEQ.SETTLE": "settled", "SEQ.CANCEL": "cancelled"}
+        return {
+            int(ticket.split(":")[1]): outcome
+            for command, outcome in outcomes.items()
+            for ticket, *_ in self.got[command]
+        }
+
     def publish(self, state):
         self.state = state
         for session in self.sessions:

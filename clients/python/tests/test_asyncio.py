@@ -103,6 +103,16 @@ async def test_follow_unsubscribes_at_break_and_serves_other_readers(gateway, cl
     assert await anext(other) == (0, 1, 1)
 
 
+async def test_devices_follow_one_counter_with_their_own_cursors(gateway, client):
+    gateway.state = "5 5"
+    phone, laptop = client.follow("a", 0), client.follow("a", 3)
+    assert (await anext(phone), await anext(laptop)) == ((0, 5, 5), (3, 5, 5))
+    await laptop.aclose()
+    gateway.publish("6 6")
+    assert await anext(phone) == (5, 6, 6)
+    assert gateway.got["UNSUBSCRIBE"] == []
+
+
 async def test_follow_raises_for_a_cursor_ahead(gateway, client):
     gateway.script["SEQ.STABLE"] = [[["a", Exception("REFUSED OUT_OF_RANGE: ahead")]]]
     with pytest.raises(seqsvr.CursorAheadError):

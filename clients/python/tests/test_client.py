@@ -9,6 +9,7 @@ import redis
 from support import LIMIT_S, SILENCE, fail, until
 
 import seqsvr
+from seqsvr._callbacks import _warn_once
 
 INVALID = Exception("REFUSED INVALID_ARGUMENT: no such uid")
 LOADING = Exception("LOADING UNAVAILABLE: no owner")
@@ -138,13 +139,38 @@ def test_write_raises_the_error_of_store_and_cancels_only_a_rollback(gateway, cl
         lambda seq: asyncio.sleep(0),
         lambda seq: [asyncio.sleep(0)],
         lambda seq: (it for it in [seq]),
-        lambda seq: map(print, [seq]),
     ],
 )
 def test_write_rejects_a_store_that_has_not_run(gateway, client, store):
     with pytest.raises(TypeError, match="must"):
         client.write("a", store)
     assert gateway.got["SEQ.SETTLE"] == []
+
+
+class AwaitableModel:
+    def __await__(self):
+        yield
+
+
+def started_generator():
+    rows = (row for row in [1, 2])
+    next(rows)
+    return rows
+
+
+@pytest.mark.parametrize("result", [print, map(str, [1]), AwaitableModel(), started_generator()])
+def test_write_warns_once_of_a_result_whose_work_may_have_run(gateway, client, caplog, result):
+    _warn_once.cache_clear()
+    for _ in range(2):
+        client.write("a", lambda seq: result)
+    assert gateway.ended() == {1: "settled", 2: "settled"}
+    assert caplog.text.count("which is not run") == 1
+
+
+def test_reservation_without_time_is_replaced(gateway, client):
+    gateway.script["SEQ.RESERVE"] = [["id.0:9", 9]]
+    assert client.reserve("a").seq == 1
+    assert gateway.ended() == {9: "cancelled"}
 
 
 def test_write_raises_the_error_of_a_returned_future(client):

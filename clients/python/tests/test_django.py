@@ -40,6 +40,49 @@ def test_asyncio_write_under_async_to_sync_settles_after_the_commit(gateway, set
     assert len(settles) == 1
 
 
+def test_scope_inside_a_transaction_waits_for_its_commit(gateway, client):
+    with atomic():
+        client.scope(lambda _: client.write("a", str))
+        with contextlib.suppress(seqsvr.RolledBack), client.scope():
+            client.write("a", fail(seqsvr.RolledBack()))
+        assert gateway.ended() == {}
+    assert gateway.ended() == {1: "settled", 2: "cancelled"}
+
+
+def test_late_commit_around_a_scope_carries_its_result(client, expire):
+    with pytest.raises(seqsvr.LateCommitError) as caught, atomic():
+        client.scope(lambda _: client.write("a", str) and "order")
+        expire()
+    assert (caught.value.late, caught.value.result) == ([("a", 1)], "order")
+
+
+def test_settle_in_a_commit_hook_is_immediate(client, settles):
+    counts = []
+    with atomic():
+        transaction.on_commit(client.reserve("a").settle)
+        transaction.on_commit(lambda: counts.append(len(settles)))
+    assert counts == [1]
+
+
+def test_visibility_check_runs_after_the_commit_and_raises_after_the_hooks(gateway, settles):
+    calls = []
+    client = seqsvr.Client(redis.Redis(**gateway.address), is_visible=lambda *it: calls.append(it))
+    with pytest.raises(seqsvr.NotVisibleError), atomic():
+        client.write("a", str)
+        calls.append("commit")
+        transaction.on_commit(lambda: calls.append("hook"))
+    assert (calls, settles) == (["commit", ("a", 1), "hook"], [])
+
+
+def test_write_stores_once_after_an_outage_longer_than_the_write_timeout(gateway, client, expire):
+    gateway.script["SEQ.RESERVE"] = [lambda: expire() or Exception("LOADING UNAVAILABLE: down")]
+    stored = []
+    with atomic():
+        client.write("a", stored.append)
+    assert (stored, gateway.ended()) == ([2], {1: "cancelled", 2: "settled"})
+    assert len({words[1] for words in gateway.got["SEQ.RESERVE"]}) == 2
+
+
 def test_independent_write_settles_immediately(client, settles):
     with atomic():
         client.write("a", str, independent=True)

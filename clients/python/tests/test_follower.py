@@ -23,6 +23,17 @@ def listen(follower, counter="a", cursor=0, read=None):
     return lambda: news.get(timeout=LIMIT_S)
 
 
+def test_devices_follow_one_counter_with_their_own_cursors(gateway, follower):
+    gateway.state = "5 5"
+    phone, laptop = listen(follower, cursor=0), listen(follower, cursor=3)
+    tablet = follower.add("a", 4, len)
+    assert (phone(), laptop()) == ((0, 5, 5), (3, 5, 5))
+    follower.remove(tablet)
+    gateway.publish("6 6")
+    assert phone() == laptop() == (5, 6, 6)
+    assert gateway.got["UNSUBSCRIBE"] == []
+
+
 def test_follower_subscribes_again_after_a_disconnect(gateway, follower):
     take = listen(follower)
     assert take() == (0, 1, 1)

@@ -1,0 +1,136 @@
+"""Holds the reservations of a transaction until the application says that it has ended."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any
+
+from . import _django
+from ._callbacks import value_of
+from ._commands import Commands
+from ._commit import end_after_django, end_all
+from ._errors import RolledBack, TryAgainError, UsageError, log
+from ._ticket import Ticket
+
+RESERVATIONS_MAX = 10_000
+"""Counts each counter of each write, including those of nested scopes."""
+
+current_scope: ContextVar[BaseScope | None] = ContextVar("seqsvr_scope", default=None)
+
+
+class BaseScope:
+    """Holds what the blocking and the asyncio scope have in common. Safe for many threads."""
+
+    def __init__(self, commands: Commands) -> None:
+        self._commands = commands
+        self._lock = threading.Lock()
+        self._chain: list[BaseScope] = []  # This scope, then those that were open around it.
+        self._previous: BaseScope | None = None
+        self._is_open = False
+        self._has_failed = False
+        self._count = 0
+        self._tickets: list[Ticket] = []
+        self._doubtful: list[Ticket] = []  # Their store failed, so only a rollback frees them.
+        self._rollbacks: list[RolledBack] = []  # A store or an inner scope raised these first.
+
+    def _enter(self) -> None:
+        if self._chain:
+            raise UsageError("a scope must be entered only once: make one for each transaction")
+        self._previous = current_scope.get()
+        around = [it for it in self._previous._chain if it._is_open] if self._previous else []
+        self._chain, self._is_open = [self, *around], True
+        self._lock = self._chain[-1]._lock
+        current_scope.set(self)
+
+    async def _run(self, work: Callable[[Any], object]) -> object:
+        resolve, limit_s = self._commands.io.resolve, self._commands.timeout_s
+        self._enter()
+        try:
+            result = work(self)
+            while (value := await value_of(resolve, result, limit_s)) is not result:
+                result = value
+        except BaseException as error:
+            await self._exit(error)
+            raise
+        await self._exit(None, result)
+        return result
+
+    def _admit(self, count: int) -> None:
+        with self._lock:
+            scopes = [it for it in self._chain if it._is_open]
+            if scopes and (total := scopes[-1]._count + count) > RESERVATIONS_MAX:
+                raise TryAgainError(
+                    f"a scope must hold at most {RESERVATIONS_MAX} reservations, got {total}"
+                )
+            for scope in scopes:
+                scope._count += count
+
+    def _hold(self, ticket: Ticket, error: BaseException | None = None) -> None:
+        """Takes a ticket whose `store` has returned, or has raised `error`."""
+        with self._lock:
+            if self._is_open:
+                ticket.is_rolled_back = self._claim_rollback(error)
+                is_certain = error is None or ticket.is_rolled_back
+                (self._tickets if is_certain else self._doubtful).append(ticket)
+                return
+        log.warning(
+            "the write of %s outlived its scope, so readers wait for the write timeout: "
+            "give background work its own scope, or pass independent=True",
+            ticket.names,
+        )
+
+    async def _exit(self, error: BaseException | None, result: object = None) -> None:
+        # FastAPI ends a synchronous dependency in another context, where a token would be invalid.
+        if current_scope.get() is self:
+            current_scope.set(self._previous)
+        self._previous = None
+        with self._lock:
+            tickets = self._close(error)
+        if not tickets:
+            return
+        io = self._commands.io
+        if await io.in_django_thread(_django.is_in_transaction):
+            await io.in_django_thread(lambda: end_after_django(tickets, result))
+        else:
+            await io.shield(end_all(io.run_on, tickets, result))
+
+    def _close(self, error: BaseException | None) -> list[Ticket]:
+        """Returns the tickets to end now. The others pass to an outer scope, or expire."""
+        self._is_open, self._has_failed = False, error is not None
+        tickets = self._tickets
+        if self._claim_rollback(error):
+            tickets += self._doubtful
+            for ticket in tickets:
+                ticket.is_rolled_back = True
+        elif isinstance(error, RolledBack):
+            tickets = [ticket for ticket in tickets if ticket.is_rolled_back]
+        elif error is not None:
+            return []  # The commit may still land.
+        for outer in self._chain[1:]:
+            if outer._is_open:
+                outer._tickets += tickets
+            if outer._is_open or outer._has_failed:
+                return []
+        return tickets
+
+    def _claim_rollback(self, error: BaseException | None) -> bool:
+        """A RolledBack proves something only about the store or scope that first raised it."""
+        if not isinstance(error, RolledBack) or error in self._rollbacks:
+            return False
+        for scope in self._chain:
+            if scope._is_open:
+                scope._rollbacks.append(error)
+        return True
+
+
+def scope_of(scope: BaseScope | None, *, independent: bool) -> BaseScope | None:
+    """Returns the scope that a write with these options belongs to."""
+    if scope is None:
+        return None if independent else current_scope.get()
+    if not isinstance(scope, BaseScope) or not scope._chain:
+        raise UsageError(f"scope must be an entered client.scope(), got {scope!r}")
+    if independent:
+        raise UsageError("a write must not have both scope and independent")
+    return scope

@@ -1,0 +1,87 @@
+"""Asks the application whether other connections can see its records, before they are settled."""
+
+import contextvars
+import functools
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from typing import Any
+
+from . import _django
+from ._commands import Commands, Counter
+from ._errors import DeadlineError, NotVisibleError, SeqError, UsageError
+from ._io import PerProcess
+
+CHECK_MAX_S = 2
+RUNNING_MAX = 8
+"""Further checks wait, within the client's timeout. One that hangs in a thread keeps its slot."""
+SLOT_POLL_S = 0.005
+_CAUSES = (
+    "other connections cannot see the record. Its transaction has no scope around it, "
+    "its work was only queued, or its query never ran"
+)
+
+IsVisible = Callable[[Any, int], object]
+Number = tuple[Counter, int]
+
+
+class VisibilityCheck:
+    def __init__(self, commands: Commands, is_visible: IsVisible) -> None:
+        self.io = commands.io
+        self._wait_max_s = commands.timeout_s
+        self._is_visible = is_visible
+        self._slots = PerProcess(lambda: threading.Semaphore(RUNNING_MAX))
+
+    async def verify(self, numbers: Sequence[Number]) -> None:
+        """Raises NotVisibleError unless every record is visible."""
+        answers: dict[Number, Future[object]] = {number: Future() for number in numbers}
+        counter, seq = numbers[0]
+        try:
+            await self._start(answers)
+            for counter, seq in numbers:
+                if not await self._read(answers[counter, seq]):
+                    raise UsageError(_CAUSES)
+        except Exception as error:
+            text = f"the visibility check of number {seq} of {counter!r} failed: {error}"
+            failure = NotVisibleError(text)
+            failure.code = error.code if isinstance(error, SeqError) else "UNAVAILABLE"
+            raise failure from error
+        finally:
+            answers.clear()
+
+    async def _read(self, answer: Future[object]) -> bool:
+        await self.io.wait(answer, CHECK_MAX_S)
+        if not answer.done():
+            raise DeadlineError(f"no answer within {CHECK_MAX_S} s")
+        if isinstance(value := answer.result(), Exception):
+            raise value
+        if value not in (True, False, None):
+            raise UsageError(f"is_visible must return a boolean, got {value!r}")
+        return bool(value)
+
+    async def _start(self, answers: dict[Number, Future[object]]) -> None:
+        slots, end = self._slots.get(), time.monotonic() + self._wait_max_s
+        while not slots.acquire(blocking=False):
+            if time.monotonic() >= end:
+                raise DeadlineError(f"{RUNNING_MAX} other checks are still running")
+            await self.io.sleep(SLOT_POLL_S)
+        try:
+            # Frameworks find the writer's connection through its thread or its context.
+            contextvars.Context().run(self.io.spawn, self._ask(answers))
+        except RuntimeError:
+            slots.release()
+            raise
+
+    async def _ask(self, answers: dict[Number, Future[object]]) -> None:
+        """Stops once `verify` has cleared the answers."""
+        try:
+            for number, answer in answers.copy().items():
+                if answers:
+                    call = functools.partial(self._is_visible, *number)
+                    answer.set_result(await self.io.call(call, CHECK_MAX_S))
+        except Exception as error:
+            answer.set_result(error)
+        finally:
+            self._slots.get().release()
+            _django.close_connections()
