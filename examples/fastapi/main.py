@@ -4,14 +4,15 @@ import asyncio
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from typing import Annotated
 
 import redis.asyncio
-from fastapi import FastAPI, HTTPException, Request, WebSocket, WebSocketDisconnect
+from fastapi import Depends, FastAPI, HTTPException, Request, WebSocket, WebSocketDisconnect
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel
-from sqlalchemy import BigInteger, Index, func, select
+from sqlalchemy import BigInteger, Index, exists, func, select
 from sqlalchemy.dialects.postgresql import insert
-from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 import seqsvr.asyncio
@@ -20,12 +21,22 @@ STATUSES = {"INVALID_ARGUMENT": 400, "OUT_OF_RANGE": 409}
 
 engine = create_async_engine("postgresql+psycopg://")  # It reads PGHOST and the like.
 Session = async_sessionmaker(engine)
+check_engine = create_async_engine(engine.url)  # Writers cannot exhaust this pool.
+
+
+async def is_visible(counter: str, seq: int) -> bool:
+    row = exists().where(Message.inbox == counter.removeprefix("inbox/"), Message.seq >= seq)
+    async with check_engine.connect() as connection:
+        return await connection.scalar(select(row))
+
+
 client = seqsvr.asyncio.Client(
     redis.asyncio.Redis(
         host=os.environ.get("SEQSVR_HOST", "127.0.0.1"),
         port=int(os.environ.get("SEQSVR_PORT", "7078")),
     ),
     nodes=os.environ.get("SEQSVR_NODES"),
+    is_visible=is_visible if os.environ.get("DEVELOPMENT") else None,
 )
 
 
@@ -55,8 +66,24 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     yield
     await client.aclose()
     await engine.dispose()
+    await check_engine.dispose()
 
 
+async def transaction() -> AsyncIterator[AsyncSession]:
+    """Settles the handler's writes after the commit, and frees their readers after a rollback."""
+    try:
+        async with client.scope(), Session.begin() as session:
+            try:
+                yield session
+                await session.flush()
+            except Exception as error:  # The session rolls back before the scope sees this.
+                raise seqsvr.RolledBack from error
+    except seqsvr.RolledBack as rollback:
+        raise rollback.__cause__  # noqa: B904 - the error keeps its own cause.
+
+
+# By default, FastAPI would commit only after it has sent the response.
+Transaction = Annotated[AsyncSession, Depends(transaction, scope="function")]
 app = FastAPI(lifespan=lifespan)
 
 
@@ -66,7 +93,7 @@ async def handle_error(request: Request, error: seqsvr.SeqError) -> JSONResponse
 
 
 @app.post("/inboxes/{user}/messages", status_code=201)
-async def send(user: str, message: NewMessage) -> dict[str, str]:
+async def send(user: str, message: NewMessage, session: Transaction) -> dict[str, str]:
     async def store(seq: int) -> None:
         row = insert(Message).values(inbox=user, id=message.id, seq=seq, body=message.body)
         # Keep the higher number, or a delayed attempt would move the message behind a cursor.
@@ -74,20 +101,18 @@ async def send(user: str, message: NewMessage) -> dict[str, str]:
             index_elements=["inbox", "id"],
             set_={"seq": func.greatest(Message.seq, row.excluded.seq)},
         )
-        async with Session.begin() as session:
-            await session.execute(upsert)
-            if "spam" in message.body:  # Stands for any check that needs the transaction.
-                raise seqsvr.RolledBack("the message is spam")
+        await session.execute(upsert)
 
-    try:
-        return {"seq": str(await client.write(f"inbox/{user}", store))}
-    except seqsvr.RolledBack as error:
-        raise HTTPException(422, str(error)) from error
+    seq = await client.write(f"inbox/{user}", store)
+    if "spam" in message.body:  # Stands for any check that needs the transaction.
+        raise HTTPException(422, "the message is spam")
+    return {"seq": str(seq)}
 
 
 @app.get("/inboxes/{user}/messages")
 async def sync(user: str, after: int = 0) -> dict[str, object]:
-    return await read_page(user, after, await client.stable(f"inbox/{user}", after))
+    up_to = await client.stable(f"inbox/{user}", after)  # BEFORE the reading transaction begins.
+    return await read_page(user, after, up_to)
 
 
 @app.websocket("/inboxes/{user}/stream")

@@ -1,7 +1,6 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { portOf } from '../harness/ports.js';
@@ -10,9 +9,10 @@ import { startPostgresServer } from '../harness/processes/postgres.js';
 import { run } from '../harness/processes/run.js';
 import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
 import { Database } from './applications/database.js';
 import { HERE, installOnce, LIBRARIES, WORK } from './languages/language.js';
-import { exampleIn, python } from './languages/python.js';
+import { buildRecipeTests, python } from './languages/python.js';
 
 const LIMIT_MS = 900_000;
 const SOURCE = join(LIBRARIES, 'python');
@@ -33,22 +33,20 @@ describe('the Python library', function () {
     for (const stop of stops.toReversed()) await stop();
   });
 
-  it('runs the code of its README, with SQLAlchemy on PostgreSQL', async function () {
+  it('runs the recipes of its README for Flask, FastAPI and Django, and a preloaded gevent worker', async function () {
     const program = findProgram('postgres') ?? skip(this, 'PostgreSQL is not installed');
-    const [language, withSqlAlchemy] = [python(), exampleIn('fastapi')];
+    const language = python();
     const why = await language.fetch().then(() => undefined, messageOf);
     if (why !== undefined) skip(this, `the libraries of Python could not be fetched: ${why}`);
-    await Promise.all([language.build?.(), withSqlAlchemy.build()]);
+    const [command] = await Promise.all([buildRecipeTests(), language.build?.()]);
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-python-'));
     stops.push(() => rmSync(folder, { recursive: true, force: true }));
     const postgres = await startPostgresServer(program, folder);
     stops.push(() => postgres.stop());
     const database = await Database.create(postgres, 'readme');
     stops.push(() => database.close());
-    const command = withSqlAlchemy.command(join(HERE, 'python/readme.py'), join(SOURCE, 'README.md'), port);
-    expect(await run(command, { env: database.env })).to.equal(
-      "['hello']\nread above 0 up to 1\n3 [('m2', 2), ('m1', 3)]\n",
-    );
+    const env = { ...database.env, SEQSVR_PORT: port, MISSED_MESSAGE: violation('a reader missed a record') };
+    await run(command, { env });
   });
 
   for (const [index, versions] of ['oldest', 'newest'].entries()) {

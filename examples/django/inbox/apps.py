@@ -1,11 +1,19 @@
 import redis
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.conf import settings
 
 import seqsvr
 
+
+def is_visible(counter: str, seq: int) -> bool:
+    messages = apps.get_model("inbox.Message").objects
+    return messages.filter(inbox=counter.removeprefix("inbox/"), seq__gte=seq).exists()
+
+
 client = seqsvr.Client(
-    redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT), nodes=settings.SEQSVR_NODES
+    redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT),
+    nodes=settings.SEQSVR_NODES,
+    is_visible=is_visible if settings.SEQSVR_CHECKS_VISIBILITY else None,
 )
 follower = seqsvr.Follower(client)
 

@@ -3,7 +3,8 @@ import queue
 from collections.abc import Iterator
 
 from django.core.exceptions import BadRequest
-from django.db import connection, transaction
+from django.db import DataError, IntegrityError, connection, transaction
+from django.db.models.functions import Greatest
 from django.http import HttpRequest, JsonResponse, StreamingHttpResponse
 from django.views import View
 
@@ -17,6 +18,7 @@ UNSENT_RANGES_MAX = 100
 
 
 class MessagesView(View):
+    @transaction.atomic
     def post(self, request: HttpRequest, user: str) -> JsonResponse:
         try:
             data = json.loads(request.body)
@@ -26,12 +28,11 @@ class MessagesView(View):
 
         @transaction.atomic
         def store(seq: int) -> None:
-            message, is_new = Message.objects.get_or_create(
-                inbox=user, message_id=message_id, defaults={"seq": seq, "body": body}
-            )
-            # Keep the higher number, or a delayed attempt would move the message behind a cursor.
-            if not is_new:
-                Message.objects.filter(pk=message.pk, seq__lt=seq).update(seq=seq)
+            try:
+                upsert(user, message_id, seq, body)
+            except (DataError, IntegrityError) as error:
+                # The savepoint rolls back before `write` sees this, so readers need not wait.
+                raise seqsvr.RolledBack("the database rejected the message") from error
             if "spam" in body:  # Stands for any check that needs the transaction.
                 raise seqsvr.RolledBack("the message is spam")
 
@@ -42,10 +43,19 @@ class MessagesView(View):
 
     def get(self, request: HttpRequest, user: str) -> JsonResponse:
         after = cursor_of(request)
-        return JsonResponse(read_page(user, after, client.stable(f"inbox/{user}", after)))
+        up_to = client.stable(f"inbox/{user}", after)  # BEFORE any reading transaction begins.
+        return JsonResponse(read_page(user, after, up_to))
 
 
-@transaction.non_atomic_requests
+def upsert(user: str, message_id: str, seq: int, body: str) -> None:
+    message, is_new = Message.objects.get_or_create(
+        inbox=user, message_id=message_id, defaults={"seq": seq, "body": body}
+    )
+    # Keep the higher number, or a delayed attempt would move the message behind a cursor.
+    if not is_new:
+        Message.objects.filter(pk=message.pk).update(seq=Greatest("seq", seq))
+
+
 def stream(request: HttpRequest, user: str) -> StreamingHttpResponse:
     return StreamingHttpResponse(events(user, cursor_of(request)), content_type="text/event-stream")
 

@@ -10,7 +10,6 @@ DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.postgresql",
         "NAME": os.environ["PGDATABASE"],  # The driver reads PGHOST and the like.
-        "ATOMIC_REQUESTS": True,
         "OPTIONS": {"pool": {"max_size": 20}},
     }
 }
@@ -25,3 +24,4 @@ LOGGING = {
 SEQSVR_HOST = os.environ.get("SEQSVR_HOST", "127.0.0.1")
 SEQSVR_PORT = int(os.environ.get("SEQSVR_PORT", "7078"))
 SEQSVR_NODES = os.environ.get("SEQSVR_NODES")
+SEQSVR_CHECKS_VISIBILITY = bool(os.environ.get("DEVELOPMENT"))

@@ -69,13 +69,23 @@ function django(): Application {
 }
 
 /** Installs the packages of an example, and runs Python in its folder. */
-export function exampleIn(name: string): { build: () => Promise<void>; command: (...args: string[]) => Command } {
+function exampleIn(name: string): { build: () => Promise<void>; command: (...args: string[]) => Command } {
   const [source, packages] = [join(EXAMPLES, name), join(WORK, `python-${name}`)];
   const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
   return {
     build: () => installRequirements(packages, join(source, 'requirements.txt')),
     command: (...args: string[]): Command => ['env', '-C', source, path, 'python3', '-B', ...args],
   };
+}
+
+/** Installs the frameworks of the README's recipes, and returns the command that tests them. */
+export async function buildRecipeTests(): Promise<Command> {
+  const packages = join(WORK, 'python-recipes');
+  await exampleIn('fastapi').build();
+  await installRequirements(packages, join(HERE, 'python/recipes.txt'));
+  const path = `PYTHONPATH=${join(WORK, 'python-fastapi')}:${packages}:${TOOLS}:${LIBRARY}`;
+  const flags = ['--quiet', '--tb=short', '--disable-plugin-autoload', '-p', 'no:cacheprovider'];
+  return ['env', path, 'python3', '-B', '-m', 'pytest', ...flags, join(HERE, 'python/tests')];
 }
 
 function installRequirements(target: string, file: string): Promise<void> {

@@ -1,0 +1,36 @@
+"""Makes its client and follower on import, and answers each request with a reader's new cursor."""
+
+import os
+
+if os.environ["PATCH"] == "before import":
+    from gevent import monkey
+
+    monkey.patch_all()
+
+import queue
+import time
+import uuid
+
+import redis
+
+import seqsvr
+
+nodes = f"127.0.0.1:{os.environ['SEQSVR_PORT']}"
+client = seqsvr.Client(redis.Redis(), nodes=nodes, is_visible=lambda counter, seq: True)
+follower = seqsvr.Follower(client)
+inbox = uuid.uuid4().hex
+
+# The master's own reader prints its process and each new cursor.
+client.write(inbox, str)
+inherited = follower.add(inbox, 0, lambda new: print(os.getpid(), new.up_to, flush=True))
+while inherited.cursor == 0:
+    time.sleep(0.01)
+
+
+def app(request, start_response):
+    seq, ranges = client.scope(lambda _: client.write(inbox, str)), queue.Queue()
+    reader = follower.add(inbox, seq - 1, ranges.put)
+    up_to = ranges.get().up_to
+    follower.remove(reader)
+    start_response("200 OK", [])
+    return [str(up_to).encode()]

@@ -1,0 +1,167 @@
+"""Runs the code blocks of the library's README on a real cluster and PostgreSQL."""
+
+import asyncio
+import os
+import re
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import django
+import pytest
+from django.conf import settings
+from django.db import models
+from fastapi.testclient import TestClient
+from sqlalchemy import text
+
+import seqsvr
+
+README = Path(__file__).parents[4] / "clients/python/README.md"
+MISSED = os.environ["MISSED_MESSAGE"]
+WRITE_COUNT = 100
+SLOW_COMMITS = """
+  CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS
+    $$ BEGIN PERFORM pg_sleep(random() / 10); RETURN NEW; END $$;
+  CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON messages
+    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION delay()"""
+
+os.environ["DEVELOPMENT"] = "1"
+POSTGRES = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
+settings.configure(DEBUG=True, DATABASES={"default": POSTGRES})
+django.setup()
+
+
+class DjangoMessage(models.Model):
+    id = models.TextField(primary_key=True)
+    inbox = models.TextField()
+    seq = models.BigIntegerField()
+    body = models.TextField(null=True)
+
+    class Meta:
+        app_label = "readme"
+        db_table = "messages"
+
+
+def run_sections(*headings, **names):
+    sections = dict(it.split("\n", 1) for it in re.split(r"(?m)^#+ ", README.read_text())[1:])
+    names["__name__"] = __name__
+    for heading in headings:
+        for block in re.findall(r"```python\n(.*?)```", sections[heading], re.DOTALL):
+            exec(block.replace("7078", os.environ["SEQSVR_PORT"]), names)
+    return SimpleNamespace(**names)
+
+
+def new_id():
+    return uuid.uuid4().hex
+
+
+@pytest.fixture(scope="module")
+def page():
+    page = run_sections("SQLAlchemy", "Flask", "Edits and deletes", "A late commit")
+    page.Base.metadata.create_all(page.engine)
+    with page.engine.begin() as connection:
+        connection.execute(text(SLOW_COMMITS))
+    return page
+
+
+@pytest.fixture(scope="module", params=["Flask", "FastAPI", "Django"])
+def send(request, page):
+    """Yields a function that stores a message, and raises the application's error."""
+    if request.param == "Django":
+        recipe = run_sections("Django", Message=DjangoMessage)
+        yield lambda inbox, key: recipe.send(inbox, key, "hello")
+    elif request.param == "Flask":
+        page.app.testing = True
+        yield lambda inbox, key: int(page.app.test_client().post(f"/{inbox}/{key}").json["seq"])
+    else:
+        with TestClient(run_sections("SQLAlchemy", "FastAPI").app) as web:
+            yield lambda inbox, key: int(web.post(f"/{inbox}/{key}", json="hello").json()["seq"])
+
+
+def sync(page, inbox, after):
+    reply = page.app.test_client().get(f"/{inbox}?after={after}").json
+    return int(reply["upTo"]), reply["messages"]
+
+
+def test_first_examples(capsys):
+    asyncio.run(run_sections("seqsvr for Python", "High availability", "asyncio").main())
+    assert capsys.readouterr().out == "['hello', 'again']\nread above 0 up to 1\n"
+
+
+def test_reader_misses_nothing_and_the_check_accepts_every_write(page, send):
+    inbox, ids, cursor, received = new_id(), {new_id() for _ in range(WRITE_COUNT)}, 0, set()
+    with ThreadPoolExecutor(6) as pool:
+        sends = [pool.submit(send, inbox, key) for key in ids]
+        while not all(it.done() for it in sends) or cursor < max(it.result() for it in sends):
+            page.client.stable(inbox, cursor, wait_s=1)
+            cursor, messages = sync(page, inbox, cursor)
+            received.update(messages)
+    assert received == ids, MISSED
+
+
+def test_duplicate_key_keeps_its_error_and_does_not_hold_readers(page, send):
+    inbox, key = new_id(), new_id()
+    send(inbox, key)
+    with pytest.raises(Exception, match="duplicate key") as caught:
+        send(inbox, key)
+    assert caught.typename == "IntegrityError"
+    assert send(inbox, new_id()) == page.client.stable(inbox, 0) == 3
+
+
+@pytest.mark.parametrize("inbox_count", [1, WRITE_COUNT])
+def test_check_rejects_every_write_without_a_scope(page, inbox_count):
+    def is_rejected(inbox):
+        with suppress(seqsvr.NotVisibleError), page.Session.begin() as session:
+            row = page.insert(page.Message).values(id=new_id(), inbox=inbox)
+            page.client.write(inbox, lambda seq: session.execute(row.values(seq=seq)))
+            return False
+        return True
+
+    inboxes = [new_id() for _ in range(inbox_count)] * (WRITE_COUNT // inbox_count)
+    with ThreadPoolExecutor(6) as pool:
+        assert sum(pool.map(is_rejected, inboxes)) == WRITE_COUNT
+
+
+def test_django_check_does_not_use_the_connection_of_the_writer(page):
+    recipe, inbox = run_sections("Django", Message=DjangoMessage), new_id()
+
+    def store(seq):
+        DjangoMessage.objects.create(id=new_id(), inbox=inbox, seq=seq)
+
+    with pytest.raises(seqsvr.NotVisibleError, match="cannot see"), recipe.atomic():
+        recipe.client.write(inbox, store, independent=True)
+
+
+def test_overtaken_edit_and_delete_reach_a_device(page):
+    inbox, key = new_id(), new_id()
+    page.app.test_client().post(f"/{inbox}/{key}")
+
+    def edit(body):
+        with page.transaction() as session:
+            page.edit(session, inbox, key, body)
+
+    with page.transaction() as session, ThreadPoolExecutor() as pool:
+
+        def execute_after_another_edit(statement):
+            pool.submit(edit, "quick").result()
+            assert sync(page, inbox, 0) == (1, {key: "quick"}), MISSED
+            session.execute(statement)
+
+        page.edit(SimpleNamespace(execute=execute_after_another_edit), inbox, key, "slow")
+    assert sync(page, inbox, 2) == (3, {key: "slow"}), MISSED
+    edit(None)
+    assert sync(page, inbox, 3) == (4, {key: None}), MISSED
+
+
+def test_late_record_reaches_a_reader_that_has_passed_it(page):
+    inbox, key = new_id(), new_id()
+    with pytest.raises(seqsvr.LateCommitError) as caught, page.transaction() as session:
+        page.client.write(
+            inbox, lambda seq: session.add(page.Message(id=key, inbox=inbox, seq=seq))
+        )
+        assert page.client.stable(inbox, 0, wait_s=60) == 1
+    for counter, seq in caught.value.late:
+        page.renumber(counter, seq)
+    assert sync(page, inbox, 1) == (2, {key: None}), MISSED
