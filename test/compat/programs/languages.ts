@@ -46,7 +46,8 @@ async function buildGo(checkout: string, folder: string, release: Release): Prom
 async function buildPython(checkout: string, folder: string, release: Release): Promise<Command[]> {
   const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
   await run(['python3', '-m', 'pip', 'install', ...flags, REDIS_PY, join(checkout, 'clients', 'python')]);
-  const files = hasFailover(release) ? ['program.py', 'failover.py'] : ['program.py'];
+  // Release 0.5.0 rejected some callbacks that 0.4.0 accepts.
+  const files = ['program.py', hasFailover(release) ? 'failover.py' : 'callbacks.py'];
   return files.map((file) => ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', file)]);
 }
 
