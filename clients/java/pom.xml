@@ -10,6 +10,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
     <spring.version>7.1.0</spring.version>
+    <hibernate.version>7.4.15.Final</hibernate.version>
   </properties>
 
   <dependencies>
@@ -35,6 +36,18 @@
       <groupId>org.springframework</groupId>
       <artifactId>spring-context</artifactId>
       <version>${spring.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-orm</artifactId>
+      <version>${spring.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.hibernate.orm</groupId>
+      <artifactId>hibernate-core</artifactId>
+      <version>${hibernate.version}</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -76,6 +89,7 @@
       <properties>
         <lettuce.version>6.3.0.RELEASE</lettuce.version>
         <spring.version>6.1.1</spring.version>
+        <hibernate.version>6.3.1.Final</hibernate.version>
       </properties>
     </profile>
   </profiles>

@@ -70,6 +70,6 @@ async function buildJava(checkout: string, folder: string, release: Release): Pr
   const env = { MAVEN_OPTS: [process.env['MAVEN_OPTS'] ?? '', ...QUICK_JVM].join(' ') };
   await run(['mvn', ...flags, 'compile', MAVEN_CLASS_PATH], { cwd: folder, env });
   const classPath = [join(program, 'target', 'classes'), readFileSync(join(program, 'jars'), 'utf8').trim()];
-  const classes = hasFailover(release) ? ['Program', 'Failover'] : ['Program'];
+  const classes = hasFailover(release) ? ['Program', 'Failover'] : ['Program', 'Callback'];
   return classes.map((name) => ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), name]);
 }

@@ -39,10 +39,7 @@ public final class Follower implements AutoCloseable {
    */
   public record Range(long after, long upTo, long showUpTo) {}
 
-  /**
-   * Reads a range before it returns. If it throws, the range comes again after a second. It is
-   * Serializable for the same reason as {@link SeqClient.Store}.
-   */
+  /** Reads a range before it returns. If it throws, the range comes again after a second. */
   @FunctionalInterface
   public interface Read extends Serializable {
     void read(Range range) throws Exception;
@@ -102,12 +99,11 @@ public final class Follower implements AutoCloseable {
   }
 
   /**
-   * Calls {@code read} with adjacent ranges from {@code cursor} on. A new device starts at 0.
-   * {@code onError} gets CursorAheadException, IllegalArgumentException for an invalid counter, or
-   * a RedisException if access is denied, if the nodes belong to the wrong cluster, or if the
-   * follower, its workers or its Redis client were shut down. The reader is then closed.
-   *
-   * @throws IllegalArgumentException if {@code read} drops a Mono or Stream, which never runs
+   * Calls {@code read} with adjacent ranges from {@code cursor} on. A new device starts at 0, and
+   * each reader of a counter has its own cursor. {@code onError} gets CursorAheadException,
+   * IllegalArgumentException for an invalid counter, or a RedisException if access is denied, if
+   * the nodes belong to the wrong cluster, or if the follower, its workers or its Redis client were
+   * shut down. The reader is then closed.
    */
   public Reader add(Counter counter, long cursor, Read read, Consumer<RuntimeException> onError) {
     return new Reader(counter, cursor, false, read, onError).start();
@@ -324,13 +320,12 @@ public final class Follower implements AutoCloseable {
         boolean isEarly,
         Read read,
         Consumer<RuntimeException> onError) {
-      Callbacks.requireBlocking(read);
       this.counter = counter;
       // An early channel also tells the stable number, and bounds a cursor at once.
       this.name = "early:" + counter.kind() + ":" + counter.name();
       this.cursor = cursor;
       this.isEarly = isEarly;
-      this.read = read;
+      this.read = Objects.requireNonNull(read, "the callback must not be null");
       this.onError = onError;
     }
 

@@ -12,6 +12,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
@@ -43,11 +44,7 @@ final class Gateway {
           THREAD_IDLE_SECONDS,
           SECONDS,
           new SynchronousQueue<>(),
-          task -> {
-            Thread thread = new Thread(task, "seqsvr-gateway");
-            thread.setDaemon(true);
-            return thread;
-          });
+          daemonThreads("seqsvr-gateway"));
 
   Gateway(RedisClient redis, List<Node> nodes, String cluster) {
     this.nodes = new Nodes(nodes, cluster);
@@ -57,6 +54,14 @@ final class Gateway {
   Gateway withCluster(String cluster) {
     var copies = nodes.listed.stream().map(it -> new Node(it.uri, it.toString())).toList();
     return new Gateway(redis, copies, cluster);
+  }
+
+  static ThreadFactory daemonThreads(String name) {
+    return task -> {
+      Thread thread = new Thread(task, name);
+      thread.setDaemon(true);
+      return thread;
+    };
   }
 
   /** Repeats an attempt until it has a final result. Throws the last error at the deadline. */

@@ -42,12 +42,9 @@ final class Monitor {
     this.redis = redis;
     this.nodes = nodes;
     unchecked = new HashSet<>(nodes.listed);
-    threads =
-        nodes.listed.stream().map(it -> new Thread(new Checker(it), "seqsvr-health")).toList();
-    for (Thread thread : threads) {
-      thread.setDaemon(true);
-      thread.start();
-    }
+    var factory = Gateway.daemonThreads("seqsvr-health");
+    threads = nodes.listed.stream().map(Checker::new).map(factory::newThread).toList();
+    threads.forEach(Thread::start);
   }
 
   /** Keeps the checks running. Returns false if they have already ended. */

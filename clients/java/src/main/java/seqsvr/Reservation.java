@@ -9,6 +9,9 @@ import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import seqsvr.Connection.Command;
+import seqsvr.Pending.Outcome;
+import seqsvr.SeqClient.LateCommitException;
+import seqsvr.SeqClient.Numbered;
 
 /**
  * Numbers that readers do not pass until they are settled or cancelled, or until they expire. If
@@ -53,16 +56,22 @@ public final class Reservation {
   }
 
   /**
-   * Tells readers that the record is committed. Call it only AFTER the commit.
+   * Tells readers that the record is committed. Call it only AFTER the commit, or inside a scope or
+   * Spring transaction, where it takes effect after the commit. Spring's commit then only logs an
+   * error of it. In an after-commit hook, it is immediate.
    *
    * @throws SeqClient.LateException if readers may have passed the record. Reserve again, and store
    *     it under the new numbers.
    * @throws RedisException if no node answered within the timeout. The call may be repeated.
    */
   public void settle() {
-    List<Counter> late = settle(elapsedMs());
-    if (!late.isEmpty())
-      throw new SeqClient.LateException(late + " was committed late, so write it again", null);
+    Scope scope = Scope.of(client);
+    if ((scope != null || client.waitsForSpring()) && !Spring.isDirectlyInHook()) {
+      defer(scope);
+      return;
+    }
+    List<Counter> late = settleNow();
+    if (!late.isEmpty()) throw new LateCommitException(numbersOf(late), null);
   }
 
   /**
@@ -81,14 +90,48 @@ public final class Reservation {
     }
   }
 
+  void sendCancel() {
+    client.gateway.send(Command.CANCEL, List.of(ticket), client.deadline());
+  }
+
+  /** Leaves the settle to the scope, or to Spring if that is null. Throws if no time is left. */
+  void defer(Scope scope) {
+    var pending = new Pending(this, isOverdue() ? Outcome.FAILED : Outcome.SUCCEEDED);
+    if (scope == null) SpringTransaction.holdSettle(pending);
+    else scope.hold(pending);
+    if (!pending.isStored()) throw SeqClient.LateException.beforeCommit(numbers());
+  }
+
+  /** Returns the counters that were late. The visibility check does not count as elapsed time. */
+  List<Counter> settleNow() {
+    long elapsedMs = elapsedMs();
+    requireVisible();
+    return sendSettle(elapsedMs);
+  }
+
+  void requireVisible() {
+    if (client.visibility != null) client.visibility.require(numbers());
+  }
+
   /** Returns the counters that were late. {@code elapsedMs} must be measured after the commit. */
-  List<Counter> settle(long elapsedMs) {
+  List<Counter> sendSettle(long elapsedMs) {
     var words = List.of(ticket, Long.toString(elapsedMs));
     List<?> names = client.gateway.send(Command.SETTLE, words, client.deadline());
     var late =
         counters.stream().distinct().filter(it -> names.contains(it.canonicalName())).toList();
     // A name that is not recognized may stand for any of the counters.
     return late.stream().map(Counter::canonicalName).toList().containsAll(names) ? late : counters;
+  }
+
+  List<Numbered> numbers() {
+    return numbersOf(counters);
+  }
+
+  List<Numbered> numbersOf(List<Counter> some) {
+    return some.stream()
+        .distinct()
+        .map(it -> new Numbered(it, seqs.get(counters.indexOf(it))))
+        .toList();
   }
 
   long elapsedMs() {

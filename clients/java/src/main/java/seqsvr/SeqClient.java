@@ -8,6 +8,11 @@ import java.io.Serializable;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Function;
 import seqsvr.Connection.Command;
 
 /**
@@ -21,10 +26,12 @@ public final class SeqClient implements AutoCloseable {
   private static final long DEFAULT_TIMEOUT_MS = 30_000;
   private static final Duration TIMEOUT_MAX = Duration.ofDays(1);
   private static final Duration STABLE_WAIT_MAX = Duration.ofSeconds(60);
+  private static final String NO_CALLBACK = "the callback must not be null";
 
-  /** Throw it in a Store only after your ROLLBACK has succeeded, and never for a failed COMMIT. */
+  /** Throw it in a store or scope after your ROLLBACK has succeeded, never for a failed COMMIT. */
   public static final class RolledBack extends RuntimeException {
     private static final long serialVersionUID = 1;
+    final AtomicBoolean isClaimed = new AtomicBoolean();
 
     public RolledBack(Throwable cause) {
       super("rolled back", cause);
@@ -32,11 +39,15 @@ public final class SeqClient implements AutoCloseable {
   }
 
   /** A record may be committed, but readers may have passed it. Write it again. */
-  public static final class LateException extends RuntimeException implements SeqError {
+  public static sealed class LateException extends RuntimeException implements SeqError {
     private static final long serialVersionUID = 1;
 
     LateException(String message, Throwable cause) {
       super(message, cause);
+    }
+
+    static LateException beforeCommit(List<Numbered> late) {
+      return new LateException(late + " expired before the commit; roll back and retry", null);
     }
 
     @Override
@@ -45,17 +56,66 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
+  /** The transaction HAS COMMITTED. Do not repeat it, but give the late records new numbers. */
+  public static final class LateCommitException extends LateException {
+    private static final long serialVersionUID = 1;
+    private final transient List<Numbered> late;
+    private final transient Object result;
+
+    LateCommitException(List<Numbered> late, Object result) {
+      super("the transaction committed, but too late for " + late + "; write those again", null);
+      this.late = List.copyOf(late);
+      this.result = result;
+    }
+
+    /** Returns the numbers that readers may have passed. */
+    public List<Numbered> late() {
+      return late;
+    }
+
+    /** Returns the result of the scope that threw this, or null if Spring or settle() threw it. */
+    public Object result() {
+      return result;
+    }
+  }
+
+  /** A counter, and the number that a record has in it. */
+  public record Numbered(Counter counter, long seq) {
+    @Override
+    public String toString() {
+      return "number " + seq + " of " + counter.kind() + " " + counter.name();
+    }
+  }
+
   /**
-   * Stores a record under its numbers, and either commits it or leaves it in the thread's Spring
-   * transaction. If it was late, it runs again with higher numbers, so it must upsert by the
+   * Stores a record under its numbers, and either commits it or leaves it in the transaction of a
+   * scope or of Spring. If it was late, it runs again with higher numbers, so it must upsert by the
    * record's id and KEEP THE HIGHER NUMBER.
    *
-   * <p>A store is never serialized. Being Serializable lets the client recognize and reject a
-   * lambda that only starts its work, such as one that drops a future.
+   * <p>It must finish before it returns. For a future, use {@link #writeAndAwait}. It is never
+   * serialized.
    */
   @FunctionalInterface
   public interface Store<Seqs, Failure extends Exception> extends Serializable {
     void store(Seqs seqs) throws Failure;
+  }
+
+  /** Runs one transaction, and returns only AFTER its commit. */
+  @FunctionalInterface
+  public interface Work<Result, Failure extends Exception> {
+    Result run() throws Failure, InterruptedException;
+  }
+
+  /** A {@link Work} without a result. */
+  @FunctionalInterface
+  public interface VoidWork<Failure extends Exception> {
+    void run() throws Failure, InterruptedException;
+  }
+
+  /** Asks ANOTHER connection whether the counter has a record with this number or a higher one. */
+  @FunctionalInterface
+  public interface VisibilityCheck {
+    boolean isVisible(Counter counter, long seq) throws Exception;
   }
 
   /** Consecutive numbers, including {@code first} and {@code last}. */
@@ -65,6 +125,8 @@ public final class SeqClient implements AutoCloseable {
   final Clock clock;
   final WriteLimiter limiter;
   final boolean isIndependent;
+  final Scope scope;
+  final Visibility visibility;
   private final long timeoutMs;
 
   /** {@code redis} must have been created with the address of the port. */
@@ -94,14 +156,24 @@ public final class SeqClient implements AutoCloseable {
     this.clock = clock;
     this.limiter = new WriteLimiter(clock);
     this.isIndependent = false;
+    this.scope = null;
+    this.visibility = null;
     this.timeoutMs = DEFAULT_TIMEOUT_MS;
   }
 
-  private SeqClient(SeqClient shared, Gateway gateway, long timeoutMs, boolean isIndependent) {
+  private SeqClient(
+      SeqClient shared,
+      Gateway gateway,
+      long timeoutMs,
+      boolean isIndependent,
+      Scope scope,
+      Visibility visibility) {
     this.gateway = gateway;
     this.clock = shared.clock;
     this.limiter = shared.limiter;
     this.isIndependent = isIndependent;
+    this.scope = scope;
+    this.visibility = visibility;
     this.timeoutMs = timeoutMs;
   }
 
@@ -114,7 +186,7 @@ public final class SeqClient implements AutoCloseable {
    */
   public SeqClient withCluster(String cluster) {
     Gateway own = gateway.withCluster(cluster == null ? "" : cluster.strip());
-    return new SeqClient(this, own, timeoutMs, isIndependent);
+    return new SeqClient(this, own, timeoutMs, isIndependent, scope, visibility);
   }
 
   /**
@@ -124,15 +196,39 @@ public final class SeqClient implements AutoCloseable {
    */
   public SeqClient withTimeout(Duration timeout) {
     long ms = toMs("timeout", timeout, Duration.ofMillis(1), TIMEOUT_MAX);
-    return new SeqClient(this, gateway, ms, isIndependent);
+    return new SeqClient(this, gateway, ms, isIndependent, scope, visibility);
   }
 
   /**
-   * Returns a client on the same connections whose writes do not wait for an open Spring
-   * transaction. Use it only for a store that commits by itself, such as with REQUIRES_NEW.
+   * Returns a client on the same connections that does not wait for a Spring transaction, or for a
+   * scope that an ordinary client has opened. Use it only for a store or scope that commits by
+   * itself, such as with REQUIRES_NEW.
    */
   public SeqClient independent() {
-    return new SeqClient(this, gateway, timeoutMs, true);
+    return new SeqClient(this, gateway, timeoutMs, true, null, visibility);
+  }
+
+  /**
+   * Returns a client on the same connections whose writes join the current scope from any thread. A
+   * write that outlives the scope expires, with a warning.
+   *
+   * @throws IllegalArgumentException outside a scope
+   */
+  public SeqClient withCurrentScope() {
+    Scope current = Scope.of(this);
+    if (current == null) throw Errors.invalid("withCurrentScope must be called inside a scope");
+    return new SeqClient(this, gateway, timeoutMs, false, current, visibility);
+  }
+
+  /**
+   * Returns a client on the same connections that checks each record before it settles. Create it
+   * once, in development. Up to 8 checks run at a time, on other threads. Nothing is settled if one
+   * returns false (INVALID_ARGUMENT), throws (UNAVAILABLE) or exceeds 2 s (TIMEOUT). Null sets no
+   * check.
+   */
+  public SeqClient withVisibilityCheck(VisibilityCheck check) {
+    Visibility own = check == null ? null : new Visibility(check);
+    return new SeqClient(this, gateway, timeoutMs, isIndependent, scope, own);
   }
 
   /** Returns a number above all earlier ones. Use write if the counter has readers. */
@@ -153,8 +249,8 @@ public final class SeqClient implements AutoCloseable {
 
   /**
    * Returns how far a reader at the cursor {@code after} may read, or {@code after} while no higher
-   * number is known to be stable. Call it FIRST, then read (after, result] from your primary in a
-   * new snapshot, and save the result as the cursor.
+   * number is known to be stable. Call it BEFORE the reading transaction begins, then read (after,
+   * result] from your primary in a new snapshot, and save the result as the cursor.
    *
    * @throws Follower.CursorAheadException if the cursor is above the counter
    */
@@ -179,10 +275,8 @@ public final class SeqClient implements AutoCloseable {
   /** Does {@link #writeMany} for one counter. */
   public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> store)
       throws Failure, InterruptedException {
-    Callbacks.requireBlocking(store);
-    return new Write<Failure>(this, List.of(counter), seqs -> store.store(seqs.get(0)))
-        .run()
-        .get(0);
+    Objects.requireNonNull(store, NO_CALLBACK);
+    return this.<Failure>writeMany(List.of(counter), seqs -> store.store(seqs.get(0))).get(0);
   }
 
   /**
@@ -190,20 +284,67 @@ public final class SeqClient implements AutoCloseable {
    * frees the numbers. After any other error, the record may exist without reaching readers: write
    * it again. The reservation is settled or cancelled even if the thread is interrupted.
    *
-   * <p>Inside a Spring transaction, the reservation is settled after the commit, which throws a
-   * LateException if it comes too late. The store never runs after this method has returned.
+   * <p>Inside a {@link #scope(Work) scope} or a Spring transaction, the reservation is settled
+   * after the commit, which throws a LateException if it comes too late. The store never runs after
+   * this method has returned.
    *
    * <p>While the database is slow, a write may wait 5 s and then fail with RESOURCE_EXHAUSTED
    * before anything is stored. A late record waits up to 10 minutes to be stored again.
    *
-   * @throws IllegalArgumentException if the store only starts its work, and does not wait for it
    * @throws InterruptedException if the thread was interrupted before the record was stored
    */
   public <Failure extends Exception> List<Long> writeMany(
       List<Counter> counters, Store<List<Long>, Failure> store)
       throws Failure, InterruptedException {
-    Callbacks.requireBlocking(store);
-    return new Write<>(this, groupOf(counters), store).run();
+    Objects.requireNonNull(store, NO_CALLBACK);
+    return new Write<Failure>(this, groupOf(counters), store::store).run();
+  }
+
+  /** Does {@link #writeManyAndAwait} for one counter. */
+  public long writeAndAwait(Counter counter, Function<Long, ? extends Future<?>> store)
+      throws ExecutionException, InterruptedException {
+    Objects.requireNonNull(store, NO_CALLBACK);
+    return writeManyAndAwait(List.of(counter), seqs -> store.apply(seqs.get(0))).get(0);
+  }
+
+  /**
+   * Does {@link #writeMany} for a store that returns a future. It blocks until the future is done,
+   * or fails with TIMEOUT after the client's timeout.
+   *
+   * @throws ExecutionException if the future fails. RolledBack is thrown unwrapped.
+   */
+  public List<Long> writeManyAndAwait(
+      List<Counter> counters, Function<List<Long>, ? extends Future<?>> store)
+      throws ExecutionException, InterruptedException {
+    Objects.requireNonNull(store, NO_CALLBACK);
+    Write.Store<ExecutionException> blocking = seqs -> Write.await(store.apply(seqs), timeoutMs);
+    return new Write<>(this, groupOf(counters), blocking).run();
+  }
+
+  /**
+   * Runs one transaction, then settles the writes that this thread made in it, and returns its
+   * result. If another scope or a Spring transaction is open around it, settling waits for that
+   * too. After an error the reservations expire, but RolledBack cancels them.
+   *
+   * <p>In a scope, a store runs once, and its write throws LateException if it is late. A write
+   * beyond 10,000 reservations, nested scopes included, throws IllegalArgumentException.
+   *
+   * @throws LateCommitException if the transaction committed too late for some records
+   */
+  public <Result, Failure extends Exception> Result scope(Work<Result, Failure> work)
+      throws Failure, InterruptedException {
+    return new Scope(this).run(Objects.requireNonNull(work, NO_CALLBACK));
+  }
+
+  /** Does {@link #scope(Work)} without a result. */
+  public <Failure extends Exception> void scope(VoidWork<Failure> work)
+      throws Failure, InterruptedException {
+    Objects.requireNonNull(work, NO_CALLBACK);
+    scope(
+        () -> {
+          work.run();
+          return null;
+        });
   }
 
   /** Does {@link #reserveMany} for one counter. */
@@ -213,6 +354,8 @@ public final class SeqClient implements AutoCloseable {
 
   /** Reserves a number for 1 to 1,000 keys, or as many uids. The caller settles or cancels it. */
   public Reservation reserveMany(List<Counter> counters) {
+    Scope current = Scope.of(this);
+    if (current != null) current.admit(counters.size());
     return new ReserveCall(this, groupOf(counters), deadline()).run();
   }
 
@@ -220,6 +363,10 @@ public final class SeqClient implements AutoCloseable {
   @Override
   public void close() {
     gateway.close();
+  }
+
+  boolean waitsForSpring() {
+    return !isIndependent && Spring.isInTransaction();
   }
 
   Deadline deadline() {

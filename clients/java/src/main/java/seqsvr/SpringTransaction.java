@@ -1,49 +1,54 @@
 package seqsvr;
 
 import static java.lang.System.Logger.Level.WARNING;
-import static org.springframework.transaction.support.TransactionSynchronizationManager.getResourceMap;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.getSynchronizations;
-import static org.springframework.transaction.support.TransactionSynchronizationManager.isActualTransactionActive;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
 import static seqsvr.SeqClient.LOG;
 
-import io.lettuce.core.RedisException;
 import java.util.ArrayList;
 import java.util.List;
-import javax.sql.DataSource;
 import org.springframework.transaction.support.TransactionSynchronization;
+import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
+import seqsvr.SeqClient.Numbered;
 
 /**
- * Settles the reservations of one Spring transaction after its commit. No other class refers to
- * Spring, and this one is loaded only if Spring is present.
+ * Settles the reservations of one Spring transaction after its commit. This class is loaded only if
+ * Spring is present.
  *
- * <p>A rollback NEVER cancels: a store may have committed elsewhere, and Spring also reports a
- * rollback after a commit whose outcome is unknown.
+ * <p>A rollback alone NEVER cancels: a store may have committed elsewhere, and Spring also reports
+ * a rollback after a commit whose outcome is unknown.
  */
 final class SpringTransaction implements TransactionSynchronization {
-  /** A replaced round may be late, because its record was stored again under a newer number. */
-  private record Round(Reservation reservation, boolean isReplaced) {}
+  private static final String UNOBSERVED =
+      "Spring does not report the commit of a write in an after-commit hook or listener without"
+          + " REQUIRES_NEW (where JPA saves nothing), or inside transactions of two databases";
 
-  private final List<Round> rounds = new ArrayList<>();
-  private final List<Counter> late = new ArrayList<>();
+  private final List<Pending> writes = new ArrayList<>();
+
+  /** The calls of settle(). Their records may be committed elsewhere, so they fail no commit. */
+  private final List<Pending> settles = new ArrayList<>();
+
+  private RuntimeException failure;
   private boolean isCompleting;
+  private boolean isCommitReported;
   private boolean isSettled;
 
-  static boolean isOpen() {
-    return isActualTransactionActive();
+  static void holdWrites(List<Pending> writes) {
+    if (isSynchronizationActive()) current().writes.addAll(writes);
+    else Pending.warnOfExpiry(UNOBSERVED);
   }
 
-  static void settleAfterCommit(Reservation reservation, boolean isReplaced) {
-    if (isSynchronizationActive()) current().rounds.add(new Round(reservation, isReplaced));
-    else warnOfExpiry("after the end of its transaction");
+  static void holdSettle(Pending settle) {
+    if (isSynchronizationActive()) current().settles.add(settle);
+    else Pending.warnOfExpiry(UNOBSERVED);
   }
 
   /** Spring suspends synchronizations with their transaction, so REQUIRES_NEW gets its own. */
   private static SpringTransaction current() {
     for (TransactionSynchronization other : getSynchronizations())
-      if (other instanceof SpringTransaction ours && !ours.isSettled) return ours;
+      if (other instanceof SpringTransaction ours && !ours.hasEnded()) return ours;
     var transaction = new SpringTransaction();
     registerSynchronization(transaction);
     // With the default order, the check follows the application's ordered hooks.
@@ -51,7 +56,8 @@ final class SpringTransaction implements TransactionSynchronization {
         new TransactionSynchronization() {
           @Override
           public void beforeCommit(boolean isReadOnly) {
-            transaction.requireTimeLeft();
+            List<Numbered> late = transaction.overdue();
+            if (!late.isEmpty()) throw LateException.beforeCommit(late);
           }
         });
     return transaction;
@@ -71,77 +77,65 @@ final class SpringTransaction implements TransactionSynchronization {
         new TransactionSynchronization() {
           @Override
           public void afterCommit() {
-            throwIfLate();
+            throwFailure();
           }
         });
   }
 
   @Override
   public void afterCommit() {
-    settleAll();
-    if (!isCompleting) throwIfLate();
+    isCommitReported = true;
+    // In a listener, Spring also calls this for a method that has only joined the finished
+    // transaction. Only the status in afterCompletion shows whether anything was committed.
+    if (Spring.databaseCount() <= 1 && !Spring.isInListener()) settleAll();
+    else if (!overdue().isEmpty()) failure = new LateCommitException(overdue(), null);
+    if (!isCompleting) throwFailure();
   }
 
+  /** Spring only logs an exception of this hook. */
   @Override
   public void afterCompletion(int status) {
-    if (status != STATUS_COMMITTED || isSettled) return;
-    // Either an earlier afterCommit hook has thrown, or such a hook made these writes. JDBC commits
-    // a hook's statements only when Spring resets the connection, which no callback reports.
-    if (isCompleting) {
+    // JDBC commits a hook's statements when Spring resets the connection, which no callback
+    // reports.
+    boolean isObserved = hasEnded() && status != STATUS_UNKNOWN && Spring.databaseCount() <= 1;
+    if (!isObserved) {
+      if (isCommitReported || status == STATUS_COMMITTED) Pending.warnOfExpiry(UNOBSERVED);
+    } else if (status == STATUS_ROLLED_BACK) {
+      Pending.settleAll(writes.stream().filter(Pending::isRolledBack).toList(), null);
+    } else if (!isSettled) {
       settleAll();
-      throwIfLate();
-    } else {
-      warnOfExpiry("after the end of its transaction");
     }
+    throwFailure();
   }
 
-  private void requireTimeLeft() {
-    for (Round round : rounds) {
-      if (round.isReplaced || !round.reservation.isOverdue()) continue;
-      String rule = "a transaction must commit within " + round.reservation.lastsMs + " ms";
-      throw new LateException(rule + " of its write to " + round.reservation.counters, null);
-    }
+  private boolean hasEnded() {
+    return isCompleting || isCommitReported;
+  }
+
+  private List<Numbered> overdue() {
+    return writes.stream()
+        .filter(it -> it.outcome() == Pending.Outcome.SUCCEEDED && it.reservation().isOverdue())
+        .flatMap(it -> it.reservation().numbers().stream())
+        .toList();
   }
 
   private void settleAll() {
     isSettled = true;
-    long[] elapsedMs = rounds.stream().mapToLong(it -> it.reservation.elapsedMs()).toArray();
-    boolean maySettle = !isAnotherDatabaseOpen();
-    if (!maySettle) warnOfExpiry("inside the transactions of two databases");
-    for (int at = 0; at < rounds.size(); at++) {
-      Reservation reservation = rounds.get(at).reservation;
-      // Without an answer from the owner, the writer's own clocks decide.
-      List<Counter> verdict =
-          elapsedMs[at] < reservation.lastsMs ? List.of() : reservation.counters;
-      try {
-        if (maySettle) verdict = reservation.settle(elapsedMs[at]);
-      } catch (RedisException error) {
-        LOG.log(WARNING, "a settle failed, so readers wait for the write timeout", error);
-        // An outage must not cost the caller one timeout for each record.
-        maySettle = !Errors.isTransient(error);
-      }
-      if (!rounds.get(at).isReplaced) late.addAll(verdict);
+    try {
+      Pending.settleAll(writes, null);
+    } catch (RuntimeException error) {
+      failure = error;
+    }
+    try {
+      Pending.settleAll(settles, null);
+    } catch (RuntimeException error) {
+      LOG.log(WARNING, "a settle() that waited for a commit failed: " + error.getMessage(), error);
     }
   }
 
-  /**
-   * An outer transaction of another manager keeps its connection bound, and may hold the record.
-   */
-  private static boolean isAnotherDatabaseOpen() {
-    return getResourceMap().keySet().stream().filter(DataSource.class::isInstance).count() > 1;
-  }
-
-  private void throwIfLate() {
-    if (!late.isEmpty())
-      throw new LateException(late + " was committed late, so write it again", null);
-  }
-
-  private static void warnOfExpiry(String where) {
-    LOG.log(
-        WARNING,
-        "a write ran "
-            + where
-            + ", so its commit cannot be observed and readers wait for the write timeout; if the"
-            + " store commits by itself, use SeqClient.independent()");
+  private void throwFailure() {
+    RuntimeException error = failure;
+    failure = null;
+    if (error != null) throw error;
   }
 }

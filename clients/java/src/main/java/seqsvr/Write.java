@@ -3,30 +3,41 @@ package seqsvr;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import seqsvr.Pending.Outcome;
 import seqsvr.SeqClient.LateException;
 import seqsvr.SeqClient.RolledBack;
-import seqsvr.SeqClient.Store;
 
 /** One call of write. It reserves, stores and settles in rounds, until no counter is late. */
 final class Write<Failure extends Exception> {
   private static final int ROUNDS_MAX = 5;
   private static final long NEW_WAIT_MAX_MS = 5_000;
   private static final long REPEAT_WAIT_MAX_MS = 600_000;
-  private static final boolean HAS_SPRING = hasSpring();
   private static final ThreadLocal<Boolean> IS_IN_STORE = ThreadLocal.withInitial(() -> false);
 
+  /** A store that may be interrupted while it waits for a future. */
+  interface Store<Failure extends Exception> {
+    void store(List<Long> seqs) throws Failure, InterruptedException;
+  }
+
   private final SeqClient client;
+  private final Scope scope;
   private final List<Counter> counters;
-  private final Store<List<Long>, Failure> store;
+  private final Store<Failure> store;
   private final Map<Counter, Long> seqs = new HashMap<>();
 
-  Write(SeqClient client, List<Counter> counters, Store<List<Long>, Failure> store) {
+  Write(SeqClient client, List<Counter> counters, Store<Failure> store) {
     this.client = client;
+    this.scope = Scope.of(client);
     this.counters = counters;
     this.store = store;
   }
 
   List<Long> run() throws Failure, InterruptedException {
+    if (scope != null) scope.admit(counters.size());
     List<Counter> late = settle(reserveAndStore(counters, false));
     for (int round = 1; !late.isEmpty(); round++) {
       if (round == ROUNDS_MAX) throw new LateException(late + " was late five times", null);
@@ -45,7 +56,9 @@ final class Write<Failure extends Exception> {
       throws Failure, InterruptedException {
     Deadline deadline = client.deadline();
     Reservation reservation = null;
-    try (var permit = client.limiter.request(isRepeat, IS_IN_STORE.get() || isInTransaction())) {
+    boolean isInScope = scope != null || Scope.CURRENT.get() != null;
+    boolean isNested = isInScope || IS_IN_STORE.get() || Spring.isInTransaction();
+    try (var permit = client.limiter.request(isRepeat, isNested)) {
       permit.await(
           isRepeat ? Deadline.inMs(REPEAT_WAIT_MAX_MS) : deadline.atMostMs(NEW_WAIT_MAX_MS));
       reservation = new ReserveCall(client, due, isRepeat ? client.deadline() : deadline).run();
@@ -56,14 +69,18 @@ final class Write<Failure extends Exception> {
       for (int at = 0; at < due.size(); at++) seqs.put(due.get(at), reservation.seqs().get(at));
       runStore(permit, reservation.lastsMs);
       return reservation;
-    } catch (RolledBack error) {
+    } catch (Throwable error) {
+      if (reservation == null) throw error;
+      var pending = new Pending(reservation, Outcome.of(error));
+      if (scope != null) scope.hold(pending);
       // After any other error the record may still be committed, so the reservation must expire.
-      reservation.cancel();
+      else if (error instanceof RolledBack) reservation.cancel();
       throw error;
     }
   }
 
-  private void runStore(WriteLimiter.Permit permit, long lastsMs) throws Failure {
+  private void runStore(WriteLimiter.Permit permit, long lastsMs)
+      throws Failure, InterruptedException {
     boolean wasInStore = IS_IN_STORE.get();
     boolean hasThrown = true;
     long startMs = client.clock.now().monotonicMs();
@@ -79,10 +96,14 @@ final class Write<Failure extends Exception> {
 
   /** Settles now or with the open transaction, and returns the counters that are already late. */
   private List<Counter> settle(Reservation reservation) {
-    if (client.isIndependent || !isInTransaction())
-      return reservation.settle(reservation.elapsedMs());
+    if (scope != null) {
+      reservation.defer(scope);
+      return List.of();
+    }
+    if (!client.waitsForSpring()) return reservation.settleNow();
     boolean isReplaced = reservation.isOverdue();
-    SpringTransaction.settleAfterCommit(reservation, isReplaced);
+    var pending = new Pending(reservation, isReplaced ? Outcome.REPLACED : Outcome.SUCCEEDED);
+    SpringTransaction.holdWrites(List.of(pending));
     return isReplaced ? reservation.counters : List.of();
   }
 
@@ -90,16 +111,17 @@ final class Write<Failure extends Exception> {
     return counters.stream().map(seqs::get).toList();
   }
 
-  private static boolean isInTransaction() {
-    return HAS_SPRING && SpringTransaction.isOpen();
-  }
-
-  private static boolean hasSpring() {
+  /** Waits for the future of a store. A timeout or an interrupt leaves it running. */
+  static void await(Future<?> future, long limitMs)
+      throws ExecutionException, InterruptedException {
+    if (future == null) throw Errors.invalid("the store must return a future, got null");
     try {
-      Class.forName("org.springframework.transaction.support.TransactionSynchronization");
-      return true;
-    } catch (ClassNotFoundException absent) {
-      return false;
+      future.get(limitMs, TimeUnit.MILLISECONDS);
+    } catch (TimeoutException error) {
+      throw new Errors.Failed("TIMEOUT", "the store's future exceeded " + limitMs + " ms", error);
+    } catch (ExecutionException error) {
+      if (error.getCause() instanceof RolledBack rolledBack) throw rolledBack;
+      throw error;
     }
   }
 }

@@ -1,148 +1,83 @@
 package seqsvr;
 
-import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
+import static seqsvr.FakeGateway.array;
 
-import java.util.ArrayList;
+import io.lettuce.core.RedisException;
+import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutorService;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ForkJoinPool;
-import java.util.logging.Logger;
-import java.util.logging.SimpleFormatter;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
-import org.springframework.scheduling.annotation.Async;
 import reactor.core.publisher.Mono;
+import seqsvr.SeqClient.RolledBack;
 
 class CallbacksTest extends ClientFixture {
-  private final ExecutorService pool = ForkJoinPool.commonPool();
+  private final ForkJoinPool pool = ForkJoinPool.commonPool();
 
   @Test
-  void writeRejectsAStoreThatOnlyStartsItsWork() {
-    List<SeqClient.Store<Long, Exception>> stores =
-        List.of(
-            this::saveLater,
-            seq -> saveLater(toRow(seq).seq()),
-            seq -> saveLater(seq + 5_000_000_000L),
-            seq -> saveLater(seq).thenRun(() -> {}),
-            seq -> pool.submit(() -> stored.add(seq)),
-            seq -> pool.execute(() -> stored.add(seq)),
-            seq -> new Thread(() -> stored.add(seq)).start(),
-            seq -> CompletableFuture.runAsync(() -> stored.add(seq)),
-            seq -> Mono.just(seq).map(stored::add),
-            seq -> Stream.of(seq).map(stored::add),
-            seq -> redis.connect().async().set("row", "" + seq),
-            seq -> saveThroughSpring(seq),
-            seq -> {
-              for (int at = 0; at < 300; at++) saveLater(seq);
-              System.out.println("saved " + seq);
-            });
-    for (var store : stores)
-      assertThrows(
-          IllegalArgumentException.class,
-          () -> client.write(A, store),
-          "store " + stores.indexOf(store));
+  void writeAcceptsAStoreThatStartsOtherWorkWithoutAWarning() throws Exception {
+    client.write(
+        A,
+        seq -> {
+          if (new Row(stored, seq).insert()) pool.execute(() -> {});
+        });
+    client.write(A, seq -> Mono.just(stored.add(seq)));
+    assertEquals(List.of(1L, 2L), stored);
+    assertEnded(2, 0);
+    assertEquals(List.of(), warnings);
+  }
+
+  @Test
+  void writeAndAwaitSettlesOnlyAfterTheFuture() throws Exception {
+    var saved = new CompletableFuture<Void>();
+    var write = inThread(() -> client.writeAndAwait(A, seq -> saved));
+    until(() -> saved.getNumberOfDependents() > 0);
+    assertEnded(0, 0);
+    saved.complete(null);
+    assertEquals(1, write.get());
+    assertEnded(1, 0);
+  }
+
+  @Test
+  void writeManyAndAwaitRepeatsALateStore() throws Exception {
+    gateway.script("SEQ.SETTLE", array("b"));
+    client.writeManyAndAwait(List.of(A, B), seqs -> pool.submit(() -> stored.addAll(seqs)));
+    assertEquals(List.of(1L, 2L, 1L, 3L), stored);
+  }
+
+  @Test
+  void failedFutureCancelsOnlyAfterRolledBack() {
     assertThrows(
+        ExecutionException.class,
+        () -> client.writeAndAwait(A, seq -> Mono.error(new IOException()).toFuture()));
+    assertEnded(0, 0);
+    assertThrows(
+        RolledBack.class,
+        () -> client.writeAndAwait(A, seq -> CompletableFuture.runAsync(() -> rollBack())));
+    assertEnded(0, 1);
+  }
+
+  @Test
+  void missingOrEndlessFutureIsNeverSettled() {
+    assertFails(
         IllegalArgumentException.class,
-        () -> client.writeMany(List.of(A), seqs -> saveLater(seqs.get(0))));
-    assertEquals(0, count("SEQ.RESERVE"));
+        "INVALID_ARGUMENT",
+        () -> client.writeAndAwait(A, seq -> null));
+    var brief = client.withTimeout(Duration.ofMillis(300));
+    assertFails(
+        RedisException.class,
+        "TIMEOUT",
+        () -> brief.writeAndAwait(A, seq -> new CompletableFuture<>()));
+    assertEquals(0, count("SEQ.SETTLE"));
   }
 
-  @Test
-  void writeAcceptsAStoreThatFinishesItsWork() throws Exception {
-    List<SeqClient.Store<Long, Exception>> stores =
-        List.of(
-            stored::add,
-            this::saveNow,
-            seq -> announce(insertRow(seq) != null),
-            this::saveAndAnnounce,
-            seq -> saveNow(seq),
-            seq -> saveLater(seq).join(),
-            seq -> pool.submit(() -> stored.add(seq)).get(),
-            seq -> Mono.just(seq).map(stored::add).block(),
-            seq -> Mono.just(seq).subscribe(stored::add),
-            seq -> announce(stored.add(seq)),
-            seq -> announce(saveLater(seq).join()),
-            seq -> {
-              saveNow(seq);
-              announce(true);
-            },
-            seq -> {
-              stored.add(seq);
-              announce(true);
-            },
-            seq -> {
-              var done = new CountDownLatch(1);
-              saveLater(seq).thenRun(done::countDown);
-              done.await();
-            });
-    for (var store : stores) assertTrue(stored.contains(client.write(A, store)));
-  }
-
-  @Test
-  void writeWarnsOnceOfADroppedFutureBesideOtherWork() throws Exception {
-    var warnings = new ArrayList<String>();
-    Logger logger = Logger.getLogger(SeqClient.LOG.getName());
-    logger.setFilter(entry -> warnings.add(new SimpleFormatter().formatMessage(entry)));
-    try {
-      for (int at = 0; at < 2; at++) client.write(A, seq -> announce(stored.add(seq)));
-    } finally {
-      logger.setFilter(null);
+  private record Row(List<Long> table, long seq) {
+    boolean insert() {
+      return table.add(seq);
     }
-    assertEquals(1, warnings.stream().filter(text -> text.contains("announce()")).count());
-  }
-
-  @Test
-  void addAcceptsAReaderThatHandsItsRangeToAnotherThread() {
-    try (var follower = new Follower(client, pool)) {
-      assertDoesNotThrow(() -> follower.add(A, 0, range -> saveLater(range.upTo()), error -> {}));
-    }
-  }
-
-  @Test
-  void addRejectsAReaderWhoseWorkNeverRuns() {
-    try (var follower = new Follower(client, pool)) {
-      assertFails(
-          IllegalArgumentException.class,
-          "INVALID_ARGUMENT",
-          () -> follower.add(A, 0, range -> Mono.just(range.upTo()).map(stored::add), error -> {}));
-    }
-  }
-
-  private record Row(long seq) {}
-
-  private static Row toRow(long seq) {
-    return new Row(seq);
-  }
-
-  private Row insertRow(long seq) {
-    stored.add(seq);
-    return new Row(seq);
-  }
-
-  private CompletableFuture<Boolean> saveLater(long seq) {
-    return CompletableFuture.supplyAsync(() -> stored.add(seq));
-  }
-
-  private CompletableFuture<Boolean> saveNow(long seq) {
-    return CompletableFuture.completedFuture(stored.add(seq));
-  }
-
-  private CompletableFuture<Void> saveAndAnnounce(long seq) {
-    stored.add(seq);
-    return announce(true);
-  }
-
-  @Async
-  void saveThroughSpring(long seq) {
-    stored.add(seq);
-  }
-
-  private CompletableFuture<Void> announce(boolean isSaved) {
-    return CompletableFuture.runAsync(() -> System.out.println(isSaved));
   }
 }

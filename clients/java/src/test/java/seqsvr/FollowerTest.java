@@ -57,6 +57,24 @@ class FollowerTest extends ClientFixture {
   }
 
   @Test
+  void devicesOfOneCounterKeepTheirOwnCursorsAndOutliveEachOther() throws Exception {
+    var phone = new LinkedBlockingQueue<Follower.Range>();
+    var tablet = new LinkedBlockingQueue<Follower.Range>();
+    gateway.publish(5);
+    follower = new Follower(client, pool);
+    follower.add(A, 3, phone::add, errors::add);
+    assertEquals(new Follower.Range(3, 5, 5), phone.take());
+    var second = follower.add(A, 0, tablet::add, errors::add);
+    assertEquals(new Follower.Range(0, 5, 5), tablet.take());
+    second.close();
+    follow(B); // Its first range shows that the follower has handled the close.
+    cursors.take();
+    gateway.publish(6);
+    assertEquals(new Follower.Range(5, 6, 6), phone.take());
+    assertEquals(0, count("UNSUBSCRIBE") + tablet.size());
+  }
+
+  @Test
   void readersRunOnADirectExecutor() throws Exception {
     follower = new Follower(client, Runnable::run);
     followToFirstRange();

@@ -175,7 +175,7 @@ class SpringTransactionTest extends ClientFixture {
     return jdbc.queryForList("SELECT seq FROM records ORDER BY seq", Long.class);
   }
 
-  private static void onCommit(Runnable hook) {
+  static void onCommit(Runnable hook) {
     TransactionSynchronizationManager.registerSynchronization(
         new TransactionSynchronization() {
           @Override
@@ -185,7 +185,7 @@ class SpringTransactionTest extends ClientFixture {
         });
   }
 
-  private static DriverManagerDataSource newDatabase() {
+  static DriverManagerDataSource newDatabase() {
     return new DriverManagerDataSource("jdbc:h2:mem:" + UUID.randomUUID() + ";DB_CLOSE_DELAY=-1");
   }
 }

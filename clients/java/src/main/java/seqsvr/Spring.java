@@ -1,0 +1,73 @@
+package seqsvr;
+
+import static org.springframework.transaction.support.TransactionSynchronizationManager.getResourceMap;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.isActualTransactionActive;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
+
+import java.lang.StackWalker.StackFrame;
+import java.util.List;
+import java.util.Set;
+import javax.sql.DataSource;
+
+/**
+ * Reads the state of this thread's Spring transaction. Spring reports a finished transaction as
+ * active while its hooks run, so only the call stack shows a hook.
+ */
+final class Spring {
+  private static final String HOOKS =
+      "org.springframework.transaction.support.TransactionSynchronizationUtils";
+
+  /** The classes that call the application's hooks and transactions. */
+  private static final Set<String> CALLERS =
+      Set.of(
+          HOOKS,
+          "org.springframework.transaction.support.TransactionTemplate",
+          "org.springframework.transaction.interceptor.TransactionAspectSupport",
+          Scope.class.getName());
+
+  private static final boolean IS_PRESENT = isPresent();
+
+  private Spring() {}
+
+  static boolean isInTransaction() {
+    if (!IS_PRESENT) return false;
+    // A transactional call in a listener clears Spring's flag, but the connection stays bound.
+    return isActualTransactionActive() || (!isSynchronizationActive() && databaseCount() > 0);
+  }
+
+  /** An outer transaction of another manager keeps its connection bound, and is counted too. */
+  static long databaseCount() {
+    return getResourceMap().keySet().stream().filter(DataSource.class::isInstance).count();
+  }
+
+  /** Returns whether a hook or listener runs after a transaction, and has not entered another. */
+  static boolean isDirectlyInHook() {
+    if (!isInTransaction()) return false;
+    String hook = isSynchronizationActive() ? "invokeAfterCommit" : "invokeAfterCompletion";
+    return callers().indexOf(hook) == 0;
+  }
+
+  static boolean isInListener() {
+    return callers().contains("invokeAfterCompletion");
+  }
+
+  /** Returns the running methods of CALLERS, innermost first. */
+  private static List<String> callers() {
+    return StackWalker.getInstance()
+        .walk(
+            frames ->
+                frames
+                    .filter(it -> CALLERS.contains(it.getClassName()))
+                    .map(StackFrame::getMethodName)
+                    .toList());
+  }
+
+  private static boolean isPresent() {
+    try {
+      Class.forName(HOOKS);
+      return true;
+    } catch (ClassNotFoundException absent) {
+      return false;
+    }
+  }
+}
