@@ -20,6 +20,7 @@ export const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugi
 const MAVEN_LIMIT_MS = 600_000;
 const JAVA_VERSION_MIN = 17;
 const PROJECTS = join(WORK, 'maven');
+const CLASS_PATH_FILE = join(WORK, 'java', 'class-path-arguments');
 
 export function java(): Language {
   const folder = join(WORK, 'java');
@@ -34,9 +35,6 @@ export function java(): Language {
     join(EXAMPLES, 'spring-boot/src'),
     join(projectRoot, 'test/compat'),
   ].flatMap(sourcesIn);
-  const argumentFile = join(folder, 'class-path-arguments');
-  const classPath = `@${argumentFile}`;
-  const main = (...args: string[]): Command => ['java', ...QUICK_JVM, classPath, ...args];
   return {
     name: 'Java',
     fetch: async () => {
@@ -48,7 +46,7 @@ export function java(): Language {
           env: MAVEN_ENV,
           limitMs: FETCH_LIMIT_MS,
         });
-        writeFileSync(argumentFile, `-cp "${folder}:${readFileSync(jars, 'utf8').trim()}"\n`);
+        writeFileSync(CLASS_PATH_FILE, `-cp "${folder}:${readFileSync(jars, 'utf8').trim()}"\n`);
       });
     },
     build: async () => {
@@ -57,7 +55,7 @@ export function java(): Language {
         ...QUICK_JVM.map((flag) => `-J${flag}`),
         '-Xlint:all',
         '-Werror',
-        classPath,
+        `@${CLASS_PATH_FILE}`,
         '-d',
         folder,
         ...sources,
@@ -68,7 +66,7 @@ export function java(): Language {
         (name) => `--add-exports=jdk.compiler/com.sun.tools.javac.${name}=ALL-UNNAMED`,
       );
       await run(
-        main(
+        javaCommand(
           ...exports,
           'com.google.googlejavaformat.java.Main',
           '--dry-run',
@@ -79,23 +77,28 @@ export function java(): Language {
       );
     },
     drivers: {
-      Jedis: main('Driver', 'jedis'),
-      Lettuce: main('Driver', 'lettuce'),
-      "Spring's StringRedisTemplate": main('Driver', 'spring'),
+      Jedis: javaCommand('Driver', 'jedis'),
+      Lettuce: javaCommand('Driver', 'lettuce'),
+      "Spring's StringRedisTemplate": javaCommand('Driver', 'spring'),
     },
     patterns: (url, key, lines) => {
       const source = join(folder, 'Lines.java');
       writeFileSync(source, javaOf(lines));
-      return main(source, url, key);
+      return javaCommand(source, url, key);
     },
-    library: main('LibraryDriver'),
-    example: main('Inbox'),
+    library: javaCommand('LibraryDriver'),
+    example: javaCommand('Inbox'),
     documentedExample: async () => {
       await installLibrary();
       return ['mvn', '-B', '-q', '-f', copyProject(join(EXAMPLES, 'java'), 'example'), 'compile', 'exec:java'];
     },
     applications: [springBoot()],
   };
+}
+
+/** Returns a command that runs with the built classes and their libraries. */
+export function javaCommand(...args: string[]): Command {
+  return ['java', ...QUICK_JVM, `@${CLASS_PATH_FILE}`, ...args];
 }
 
 /** Returns a fresh copy of a project, because Maven builds beside the sources. */

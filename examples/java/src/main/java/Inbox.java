@@ -9,7 +9,6 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
-import java.util.function.BinaryOperator;
 import seqsvr.Counter;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
@@ -53,7 +52,7 @@ public final class Inbox {
   private static void store(UUID id, Row row) {
     if (row.text().isEmpty()) throw new SeqClient.RolledBack(new Exception("the text is empty"));
     // Keep the higher number, or a delayed attempt would move the record behind a cursor.
-    ROWS.merge(id, row, BinaryOperator.maxBy(BY_SEQ));
+    ROWS.merge(id, row, (old, edit) -> new Row(Math.max(old.seq(), edit.seq()), edit.text()));
   }
 
   private static void receive(Follower.Range range) {

@@ -6,7 +6,9 @@ import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.Environment;
 import org.springframework.core.task.TaskExecutor;
+import org.springframework.jdbc.core.simple.JdbcClient;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
 
@@ -25,10 +27,14 @@ public class InboxApplication {
   SeqClient seqClient(
       RedisClient redis,
       @Value("${seqsvr.url}") String url,
-      @Value("${seqsvr.nodes}") String nodes) {
-    return nodes.isEmpty()
-        ? new SeqClient(redis)
-        : new SeqClient(redis, RedisURI.create(url), nodes);
+      @Value("${seqsvr.nodes}") String nodes,
+      Environment environment,
+      JdbcClient jdbc) {
+    SeqClient client =
+        nodes.isEmpty() ? new SeqClient(redis) : new SeqClient(redis, RedisURI.create(url), nodes);
+    if (!environment.matchesProfiles("dev")) return client;
+    // The check can share the pool, because a scope ends after its connection is returned.
+    return client.withVisibilityCheck((inbox, seq) -> InboxService.isVisible(jdbc, inbox, seq));
   }
 
   @Bean

@@ -36,7 +36,7 @@ class InboxController {
   }
 
   @PostMapping("/messages")
-  Receipt send(@PathVariable String user, @RequestBody Draft draft) throws InterruptedException {
+  Receipt send(@PathVariable String user, @RequestBody Draft draft) throws Exception {
     if (draft.id() == null || draft.body() == null)
       throw new ResponseStatusException(
           HttpStatus.BAD_REQUEST, "a message must have an id and a body");

@@ -4,7 +4,6 @@ import java.util.List;
 import org.springframework.http.HttpStatus;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.stereotype.Service;
-import org.springframework.transaction.annotation.Transactional;
 import org.springframework.web.server.ResponseStatusException;
 import seqsvr.Counter;
 import seqsvr.SeqClient;
@@ -16,30 +15,45 @@ public class InboxService {
 
   public record Page(String upTo, List<Message> messages) {}
 
+  private static final String KEY_PREFIX = "inbox/";
+
   // Keep the higher number, or a delayed attempt would move the message behind a cursor.
   private static final String UPSERT =
       """
       INSERT INTO messages (inbox, id, seq, body) VALUES (?, ?, ?, ?)
       ON CONFLICT (inbox, id) DO UPDATE SET seq = GREATEST(messages.seq, EXCLUDED.seq)
       """;
+  // Messages are never edited. Rows that move with each edit are read without the upper bound.
   private static final String SELECT =
       "SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? AND seq <= ? ORDER BY seq";
 
   private final SeqClient client;
   private final JdbcClient jdbc;
+  private final Transactions transactions;
 
-  InboxService(SeqClient client, JdbcClient jdbc) {
+  InboxService(SeqClient client, JdbcClient jdbc, Transactions transactions) {
     this.client = client;
     this.jdbc = jdbc;
+    this.transactions = transactions;
   }
 
   static Counter inboxOf(String user) {
-    return Counter.key("inbox/" + user);
+    return Counter.key(KEY_PREFIX + user);
+  }
+
+  static boolean isVisible(JdbcClient jdbc, Counter inbox, long seq) {
+    return jdbc.sql("SELECT EXISTS (SELECT 1 FROM messages WHERE inbox = ? AND seq >= ?)")
+        .params(inbox.name().substring(KEY_PREFIX.length()), seq)
+        .query(Boolean.class)
+        .single();
   }
 
   /** Readers get the message after this transaction has committed. */
-  @Transactional(rollbackFor = Exception.class)
-  public long send(String user, String id, String body) throws InterruptedException {
+  public long send(String user, String id, String body) throws Exception {
+    return transactions.inTransaction(() -> store(user, id, body));
+  }
+
+  private long store(String user, String id, String body) throws InterruptedException {
     long written =
         client.write(inboxOf(user), seq -> jdbc.sql(UPSERT).params(user, id, seq, body).update());
     // This stands for any later step that rolls the transaction back.
@@ -48,6 +62,7 @@ public class InboxService {
     return written;
   }
 
+  /** It must not be transactional, because the snapshot has to begin AFTER stable returns. */
   public Page sync(String user, long after) {
     return read(user, after, client.stable(inboxOf(user), after));
   }

@@ -1,0 +1,93 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
+import { run } from '../harness/processes/run.js';
+import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
+import { java, javaCommand } from './languages/java.js';
+import { LIBRARIES } from './languages/language.js';
+
+const LIMIT_MS = 900_000;
+const RIGHT_WRITES = ['plain', 'scope', 'Spring write', 'Spring settle'];
+const WRONG_WRITES = ['no scope', 'queued task', 'no query'];
+
+describe("the Java library's recipes on PostgreSQL", function () {
+  this.timeout(LIMIT_MS).slow(LIMIT_MS);
+  let folder: string | undefined;
+  let postgres: PostgresServer | undefined;
+  let cluster: TestCluster | undefined;
+  let lines: string[];
+
+  before(async function () {
+    const program = findProgram('postgres') ?? skip(this, 'PostgreSQL is not installed');
+    const language = java();
+    const why = await language.fetch().then(() => undefined, messageOf);
+    if (why !== undefined) skip(this, `the libraries of Java could not be fetched: ${why}`);
+    await language.build?.();
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-java-recipes-'));
+    postgres = await startPostgresServer(program, folder);
+    cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'] });
+    const source = join(folder, 'Readme.java');
+    writeFileSync(source, programOfReadme());
+    const redis = `redis://${cluster.addressOf('alloc-1', 'redisListen')}`;
+    const database = `jdbc:postgresql://127.0.0.1:${postgres.port}/postgres?user=${postgres.user}`;
+    lines = (await run(javaCommand(source, redis, database))).split('\n');
+  });
+
+  after(async () => {
+    await Promise.all([cluster?.dispose(), postgres?.stop()]);
+    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
+  });
+
+  it('settle both writes of the first example', () => {
+    expect(lines).to.include('first example: 2');
+  });
+
+  it('free readers after a duplicate key, also in a nested transaction', () => {
+    expect(lines).to.include.members(['stable after a duplicate key: 2', 'stable after a duplicate key: 3']);
+  });
+
+  it('deliver an edit that is committed during a sync request', () => {
+    expect(lines, violation('a device missed an edit')).to.include('missed by sync: 0');
+  });
+
+  for (const name of RIGHT_WRITES) {
+    it(`accept and deliver 200 correct writes: ${name}`, () => {
+      expect(lines).to.include(`rejected of ${name}: 0`);
+      expect(lines, violation('a reader missed records')).to.include(`missed of ${name}: 0`);
+    });
+  }
+
+  for (const name of WRONG_WRITES) {
+    it(`reject 200 wrong writes: ${name}`, () => {
+      expect(lines).to.include(`rejected of ${name}: 200`);
+    });
+  }
+});
+
+function programOfReadme(): string {
+  const page = readFileSync(join(LIBRARIES, 'java/README.md'), 'utf8');
+  const blocks = [...page.matchAll(/```java\n(.*?)```/gs)].map((match) => match[1]!);
+  const block = (text: string): string =>
+    blocks.find((code) => code.includes(text)) ?? expect.fail(`the README has no block with ${text}`);
+  return `import java.util.Map;
+    import java.util.concurrent.Callable;
+    import java.util.function.Consumer;
+    import org.springframework.transaction.support.TransactionTemplate;
+    import seqsvr.*;
+    class Readme extends Recipes {
+      protected void firstExample(java.sql.Connection connection) throws Exception { ${block('client.write(')} }
+      protected void enableCheck() { ${block('withVisibilityCheck')} }
+      ${block('T inTransaction(')}
+      ${block('long sync(')}
+      public static void main(String[] args) {
+        try { new Readme().run(args); System.exit(0); }
+        catch (Throwable error) { error.printStackTrace(); System.exit(1); }
+      }
+    }`;
+}

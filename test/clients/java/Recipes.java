@@ -1,0 +1,222 @@
+import com.zaxxer.hikari.HikariDataSource;
+import io.lettuce.core.RedisClient;
+import java.sql.Connection;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.function.Consumer;
+import org.springframework.dao.DuplicateKeyException;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import seqsvr.Counter;
+import seqsvr.Follower;
+import seqsvr.SeqClient;
+
+/** Runs the recipes of the library's README on PostgreSQL. The suite puts them into a subclass. */
+public abstract class Recipes {
+  private static final int WRITE_COUNT = 200;
+
+  private interface Step {
+    void run(Counter inbox, String id) throws Exception;
+  }
+
+  protected final boolean isDevelopment = true;
+  protected SeqClient client;
+  protected JdbcTemplate jdbc;
+  protected JdbcTemplate checkJdbc;
+  protected PlatformTransactionManager manager;
+  private final ExecutorService writers = Executors.newFixedThreadPool(8);
+  private Runnable afterSnapshot;
+
+  protected abstract void firstExample(Connection connection) throws Exception;
+
+  protected abstract void enableCheck();
+
+  protected abstract <T> T inTransaction(Callable<T> work) throws Exception;
+
+  protected abstract void save(Counter inbox, String id, long seq, String body);
+
+  protected abstract long sync(Counter inbox, long after, Consumer<Map<String, Object>> send);
+
+  protected void upsert(Connection connection, String id, long seq) throws Exception {
+    try (var insert =
+        connection.prepareStatement("INSERT INTO messages VALUES ('inbox/james', ?, ?)")) {
+      insert.setString(1, id);
+      insert.setLong(2, seq);
+      insert.execute();
+    }
+  }
+
+  protected void checkAccess(Counter inbox) {
+    jdbc.queryForList("SELECT 1 FROM messages LIMIT 1");
+    CompletableFuture.runAsync(afterSnapshot).join();
+  }
+
+  /** Takes the URLs of the Redis port and of the database. */
+  protected void run(String[] args) throws Exception {
+    client = new SeqClient(RedisClient.create(args[0]));
+    jdbc = connect(args[1]);
+    checkJdbc = connect(args[1]);
+    manager = new JdbcTransactionManager(jdbc.getDataSource());
+    jdbc.execute(
+        "CREATE TABLE messages (inbox text, id text, seq bigint, body text, PRIMARY KEY (inbox,"
+            + " id))");
+    checkJdbc.queryForList("SELECT 1");
+    enableCheck();
+    try (var connection = jdbc.getDataSource().getConnection()) {
+      firstExample(connection);
+    }
+    System.out.println("first example: " + client.stable(Counter.key("inbox/james"), 0));
+    insertTwice();
+    syncDuringAWrite();
+    followRightWrites();
+    makeWrongWrites();
+  }
+
+  private void insertTwice() throws Exception {
+    Counter inbox = Counter.key("duplicate");
+    Callable<Long> insert =
+        () ->
+            client.write(
+                inbox,
+                seq -> jdbc.update("INSERT INTO messages VALUES ('duplicate', 'id', ?)", seq));
+    inTransaction(insert);
+    for (Callable<Long> work : List.of(insert, () -> inTransaction(insert))) {
+      try {
+        inTransaction(work);
+      } catch (DuplicateKeyException error) {
+        System.out.println("stable after a duplicate key: " + client.stable(inbox, 0));
+      }
+    }
+  }
+
+  private void syncDuringAWrite() throws Exception {
+    Counter inbox = Counter.key("sync");
+    Set<Object> bodies = new HashSet<>();
+    afterSnapshot =
+        () -> {
+          var older = client.reserve(inbox);
+          var newer = client.reserve(inbox);
+          save(inbox, "id", newer.seq(), "first");
+          newer.settle();
+          save(inbox, "id", older.seq(), "edited");
+          older.settle();
+        };
+    long cursor = sync(inbox, 0, row -> bodies.add(row.get("body")));
+    afterSnapshot = () -> {};
+    sync(inbox, cursor, row -> bodies.add(row.get("body")));
+    System.out.println("missed by sync: " + (bodies.contains("edited") ? 0 : 1));
+  }
+
+  private void followRightWrites() throws Exception {
+    Step write = (inbox, id) -> client.write(inbox, seq -> save(inbox, id, seq, ""));
+    Step settle =
+        (inbox, id) -> {
+          var reservation = client.reserve(inbox);
+          save(inbox, id, reservation.seq(), "");
+          reservation.settle();
+        };
+    follow("plain", write);
+    follow("scope", (inbox, id) -> inTransaction(() -> runAndLinger(write, inbox, id)));
+    follow("Spring write", inSpring(write));
+    follow("Spring settle", inSpring(settle));
+  }
+
+  private void follow(String name, Step step) throws Exception {
+    Counter shared = Counter.key(name);
+    Set<String> seen = ConcurrentHashMap.newKeySet();
+    var caughtUp = new CompletableFuture<Void>();
+    try (var follower = new Follower(client, Runnable::run)) {
+      String select = "SELECT id FROM messages WHERE inbox = ? AND seq > ? AND seq <= ?";
+      follower.add(
+          shared,
+          0,
+          range -> {
+            seen.addAll(jdbc.queryForList(select, String.class, name, range.after(), range.upTo()));
+            if (range.upTo() >= WRITE_COUNT) caughtUp.complete(null);
+          },
+          caughtUp::completeExceptionally);
+      countRejected(name, (own, id) -> step.run(shared, id));
+      caughtUp.join();
+    }
+    System.out.println("missed of " + name + ": " + (WRITE_COUNT - seen.size()));
+  }
+
+  private void makeWrongWrites() throws Exception {
+    countRejected(
+        "no scope",
+        (inbox, id) -> {
+          try (var connection = jdbc.getDataSource().getConnection();
+              var insert =
+                  connection.prepareStatement("INSERT INTO messages VALUES (?, 'id', ?)")) {
+            connection.setAutoCommit(false);
+            insert.setString(1, inbox.name());
+            client.write(
+                inbox,
+                seq -> {
+                  insert.setLong(2, seq);
+                  insert.execute();
+                });
+            connection.commit();
+          }
+        });
+    var queue = new ConcurrentLinkedQueue<Runnable>();
+    countRejected(
+        "queued task",
+        (inbox, id) -> client.write(inbox, seq -> queue.add(() -> save(inbox, id, seq, ""))));
+    countRejected("no query", (inbox, id) -> inTransaction(() -> client.write(inbox, seq -> {})));
+  }
+
+  /** Offers each write its own inbox, because a neighbour's higher number would hide a mistake. */
+  private void countRejected(String name, Step step) throws Exception {
+    List<Callable<Integer>> writes = new ArrayList<>();
+    for (int at = 0; at < WRITE_COUNT; at++) {
+      String id = name + at;
+      writes.add(
+          () -> {
+            try {
+              step.run(Counter.key(id), id);
+              return 0;
+            } catch (IllegalArgumentException error) {
+              if (!error.getMessage().contains("not visible")) throw error;
+              return 1;
+            }
+          });
+    }
+    int rejectedCount = 0;
+    for (var result : writers.invokeAll(writes)) rejectedCount += result.get();
+    System.out.println("rejected of " + name + ": " + rejectedCount);
+  }
+
+  private Step inSpring(Step step) {
+    return (inbox, id) -> {
+      var status = manager.getTransaction(null);
+      runAndLinger(step, inbox, id);
+      manager.commit(status);
+    };
+  }
+
+  /** Gives the reader time to pass a record that was settled before its commit. */
+  private Void runAndLinger(Step step, Counter inbox, String id) throws Exception {
+    step.run(inbox, id);
+    Thread.sleep(10);
+    return null;
+  }
+
+  private static JdbcTemplate connect(String url) {
+    var pool = new HikariDataSource();
+    pool.setJdbcUrl(url);
+    // As with MySQL's default, a transaction keeps the snapshot of its first query.
+    pool.setTransactionIsolation("TRANSACTION_REPEATABLE_READ");
+    return new JdbcTemplate(pool);
+  }
+}
