@@ -152,6 +152,7 @@ const RELEASE: readonly Stage[] = [
       'clients/',
       'examples/',
       'clients/go/README.md',
+      'clients/java/README.md',
       'clients/python/README.md',
       'docs/grpc.md',
       ...CLUSTER_PAGES,
