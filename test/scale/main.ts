@@ -196,7 +196,7 @@ function sectionLoad(): void {
   goal('a section of 100,000 untouched uids loads', loadMs < 1, `${loadMs.toFixed(3)} ms (goal: under 1 ms)`);
 }
 
-function inProcess(): void {
+async function inProcess(): Promise<void> {
   console.log(
     `2^32 uids, ${ALLOCS} AllocSvrs, 3 StoreSvrs: the real planner, codec and state machine, no network, no disk`,
   );
@@ -215,7 +215,10 @@ function inProcess(): void {
     [42_950, 10_000],
     [1_000_000, 1_000],
   ] as const) {
-    const { sections, usedSections, entries, entryBytes, workMs, longestMs } = plannedStop({ sectionCount, usedCount });
+    const { sections, usedSections, entries, entryBytes, workMs, longestMs } = await plannedStop({
+      sectionCount,
+      usedCount,
+    });
     line(
       `${sections} sections, ${usedSections} of its own in use`,
       `${entries} entries of ${bytes(entryBytes)} together; ${ms(workMs)} of work, the longest step ${ms(longestMs)}`,
@@ -416,6 +419,6 @@ else if (flags.stop || flags.restart) {
     isMetered: isTraced || flags.meter === true || flags.tenfold === true,
     isTraced,
   });
-} else inProcess();
+} else await inProcess();
 console.log(`\n${goals.join('\n')}`);
 process.exitCode = goals.some((text) => text.startsWith('MISS')) ? 1 : 0;

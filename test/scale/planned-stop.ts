@@ -1,11 +1,13 @@
 import { OwnedSections } from '../../src/alloc/counters/owned-sections.js';
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
-import { BATCH_SECTIONS_MAX } from '../../src/alloc/handoff/limits.js';
+import { Releaser } from '../../src/alloc/handoff/releaser.js';
+import { sectionsIn } from '../../src/arbiter/cluster-view.js';
 import { planDrain } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
+import { systemRandom } from '../../src/base/random.js';
 import { uidCountOf } from '../../src/model/geometry.js';
 import { type Slot, toSectionId } from '../../src/model/ids.js';
-import type { Caller, ReleasedRange } from '../../src/store/state/command.js';
+import type { Caller } from '../../src/store/state/command.js';
 import { ScaledSet } from '../harness/fixtures/full-set.js';
 
 /** What the planned stop of one AllocSvr comes to, without network and disks. */
@@ -22,15 +24,15 @@ export interface StopFigures {
 
 /**
  * One of three AllocSvrs stops while every `usedEvery`th section of the set is in use: the real planner, state machine
- * and owner's books.
+ * and batches of releases.
  */
-export function plannedStop({
+export async function plannedStop({
   sectionCount,
   usedCount,
 }: {
   readonly sectionCount: number;
   readonly usedCount: number;
-}): StopFigures {
+}): Promise<StopFigures> {
   const set = new ScaledSet(3, {
     firstUid: 0n,
     lastUid: BigInt(sectionCount) * 100_000n - 1n,
@@ -56,16 +58,32 @@ export function plannedStop({
     turn(() => owned.adopt(set.state.windowsOf(leaving)));
     turn(() => set.state.windowsOf(taker));
   };
-  const release = (releases: readonly ReleasedRange[]): void =>
-    apply({ type: 'release', ...leaving, generation: set.state.version.generation, releases });
+  const ignore = (): void => undefined;
+  const releaser = new Releaser({
+    clock: systemClock,
+    random: systemRandom,
+    release: async (releases) => {
+      apply({ type: 'release', ...leaving, generation: set.state.version.generation, releases });
+      return { releasedCount: sectionsIn(releases), refusedCount: 0 };
+    },
+    load: () => Promise.reject(new Error('no release is refused')),
+    isGivenUp: (range) => owned.holdsGivenUp(range),
+    observe: ignore,
+    onReleased: ignore,
+    onRefused: ignore,
+    onError: ignore,
+  });
 
   apply({ type: 'drain', ...leaving, reason: 'scale', atMs: 0 });
   const { moves } = turn(() => planDrain(set.situation()));
   apply(set.planMove(moves));
-  const idle = turn(() => owned.giveUpIdle((run) => run.leaving));
-  release(idle.map(({ base, ...run }) => ({ ...run, trueMax: base })));
-  for (let at = 0; at < used.length; at += BATCH_SECTIONS_MAX)
-    release(used.slice(at, at + BATCH_SECTIONS_MAX).map(sealed));
+  releaser.releaseIdle(turn(() => owned.giveUpLeaving()));
+  await releaser.idle();
+  // The successors pull the rest, including short gaps. The owner seals those in turns of a millisecond.
+  const pulled = [...owned.leavingSections()].flatMap((section) => owned.get(section) ?? []);
+  for (const allocator of pulled) allocator.seal({ handsOff: true });
+  releaser.release(pulled);
+  await releaser.idle();
   if (set.state.windowsOf(leaving).length > 0) throw new Error('something was left behind');
   const workMs = turnsMs.reduce((sum, each) => sum + each, 0);
   return {
@@ -118,10 +136,4 @@ function use(
     }
   }
   return used;
-}
-
-function sealed(allocator: SectionAllocator): ReleasedRange {
-  allocator.seal({ handsOff: true });
-  const { section, epoch, trueMax, digest } = allocator;
-  return { firstSection: section, sectionCount: 1, epoch, trueMax, ...(digest === undefined ? {} : { digest }) };
 }

@@ -197,7 +197,7 @@ const RELEASE: readonly Stage[] = [
   {
     name: 'scale',
     reads: ['test/scale/', 'deploy/systemd/', ...CLUSTER_PAGES],
-    serial: [script('scale:sets', { limitMinutes: 60 })],
+    serial: [script('scale'), script('scale:sets', { limitMinutes: 60 })],
   },
   { name: 'guards', reads: ['test/bench/', ...CLUSTER_PAGES], serial: [script('bench --guards', { needs: 'wrk' })] },
   { name: 'model', reads: ['test/model-checker/'], serial: [script('model', { limitMinutes: 60 })] },
