@@ -38,41 +38,60 @@ export interface EarlyRange extends StableRange {
   readonly showUpTo: bigint;
 }
 
+/** One reader's own cursor in a watch, such as that of a device or a browser tab. */
+export interface Subscription {
+  /** Removes this cursor from the watch, and no other. Idempotent. */
+  close(): void;
+}
+
+type RangeOf<Counter, Range = StableRange> = Range & {
+  readonly counter: Counter;
+  /** What subscribe() returned for this cursor. Absent if the cursor came from add(). */
+  readonly subscription?: Subscription;
+};
+
+type ErrorHandler<Counter> = (error: SeqError, counter: Counter, subscription?: Subscription) => void;
+
 /**
  * Yields the stable ranges of many counters in turn. Nothing queues up behind a slow consumer; its ranges get longer.
  * The iteration ends with close(), with the signal, with `break`, or when the client is closed.
  */
-export interface WatchOf<Counter, Range = StableRange>
-  extends AsyncIterableIterator<Range & { readonly counter: Counter }> {
-  /** The number of watched counters. */
+export interface WatchOf<Counter, Range = StableRange> extends AsyncIterableIterator<RangeOf<Counter, Range>> {
+  /** The number of added counters and open subscriptions. */
   readonly size: number;
   /**
    * Watches a counter from the cursor `after`, which replaces its cursor if the same uid or key is watched. Does
    * nothing once the watch has ended. Throws INVALID_ARGUMENT, or RESOURCE_EXHAUSTED above 100,000 counters per client.
    */
   add(counter: Counter, after: SeqLike): void;
-  /** Stops watching the counter's uid or key, and returns whether it was watched. */
+  /** Removes the cursor that add() set for the counter's uid or key, and returns whether there was one. */
   delete(counter: Counter): boolean;
   /**
-   * Yields the ranges of all counters that are ready, so that one query can read them. A batch has 1 to `countMax`
-   * ranges (default 1,000, at most 100,000), each of another counter. It ends like the watch, and `break` closes that.
+   * Watches a counter with a separate cursor, so that several devices can follow it. Its ranges carry the result as
+   * `subscription`, and add() and delete() do not affect it. It counts towards the limit of add(), and throws like it.
    */
-  batches(countMax?: number): AsyncIterableIterator<(Range & { readonly counter: Counter })[]>;
+  subscribe(counter: Counter, after: SeqLike): Subscription;
+  /**
+   * Yields the ranges of all cursors that are ready, so that one query can read them. A batch has 1 to `countMax`
+   * ranges (default 1,000, at most 100,000), each of another cursor. It ends like the watch, and `break` closes that.
+   */
+  batches(countMax?: number): AsyncIterableIterator<RangeOf<Counter, Range>[]>;
   /** Ends the iteration. Idempotent. */
   close(): void;
 }
 
 export interface WatchOptionsOf<Counter> extends FollowOptions {
   /**
-   * Called in a microtask for a counter that cannot be watched, such as a uid outside the cluster's range. The counter
-   * is deleted and the watch goes on. Default: the iteration throws the error and ends.
+   * Called in a microtask for a counter that cannot be watched, such as a uid outside the cluster's range. Its cursor
+   * is removed and the watch goes on. Default: the iteration throws the error and ends.
    */
-  readonly onError?: (error: SeqError, counter: Counter) => void;
+  readonly onError?: ErrorHandler<Counter>;
   /**
    * Called in a microtask, with OUT_OF_RANGE, for a cursor above its counter. The watch keeps that cursor, and so skips
-   * the records up to it, until add() replaces it. Default: one warning for each watch (the client's `onWarning`).
+   * the records up to it, until add() replaces it or its subscription is closed. Default: one warning for each watch
+   * (the client's `onWarning`).
    */
-  readonly onCursorAhead?: (error: SeqError, counter: Counter) => void;
+  readonly onCursorAhead?: ErrorHandler<Counter>;
 }
 
 const BATCH_COUNT_DEFAULT = 1_000;
@@ -321,6 +340,7 @@ const DONE = { done: true, value: undefined } as const;
 interface Watched<Counter> {
   readonly counter: Counter;
   readonly target: Target;
+  readonly subscription: Subscription | undefined;
   readonly tracker: StableTracker;
   /** The end of the last range that was yielded. */
   cursor: bigint;
@@ -331,16 +351,14 @@ interface Watched<Counter> {
   stop?: () => void;
 }
 
-type RangeOf<Counter> = StableRange & { readonly counter: Counter };
-
 class CounterWatch<Counter> implements WatchOf<Counter> {
   readonly #reader: ReaderOptions;
   readonly #cursorChecks: CursorChecks;
   readonly #targetOf: (counter: Counter) => Target;
   readonly #options: WatchOptionsOf<Counter>;
   readonly #detach: () => void;
-  readonly #watched = new Map<Target, Watched<Counter>>();
-  /** The counters with a range to yield, oldest first. */
+  readonly #watched = new Map<Target | Subscription, Watched<Counter>>();
+  /** The cursors with a range to yield, oldest first. */
   readonly #ready = new Set<Watched<Counter>>();
   /** Kept between calls, because a new iterator would have to skip all deleted entries. It is never run to its end. */
   readonly #nextReady = this.#ready.values();
@@ -368,36 +386,23 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
   }
 
   add(counter: Counter, after: SeqLike): void {
-    const target = this.#targetOf(counter);
-    const cursor = parseCursor(after);
-    if (this.#isClosed) return;
-    const tracker = this.#watched.get(target)?.tracker ?? new StableTracker();
-    this.delete(counter);
-    const watched: Watched<Counter> = { counter, target, tracker, cursor, isSuspect: false };
-    watched.stop = track(this.#reader, {
-      target,
-      after: cursor,
-      early: this.#options.early === true,
-      tracker,
-      onChange: (answer) => this.#onChange(watched, answer),
-      onError: (error) => this.#onError(error, counter),
-    });
-    this.#watched.set(target, watched);
+    this.#start(counter, after);
   }
 
   delete(counter: Counter): boolean {
-    const target = this.#targetOf(counter);
-    const watched = this.#watched.get(target);
-    if (watched === undefined) return false;
-    watched.stop?.();
-    this.#ready.delete(watched);
-    return this.#watched.delete(target);
+    return this.#stop(this.#targetOf(counter));
+  }
+
+  subscribe(counter: Counter, after: SeqLike): Subscription {
+    const subscription: Subscription = { close: () => void this.#stop(subscription) };
+    this.#start(counter, after, subscription);
+    return subscription;
   }
 
   close(): void {
     this.#isClosed = true;
     this.#detach();
-    for (const { counter } of this.#watched.values()) this.delete(counter);
+    for (const key of this.#watched.keys()) this.#stop(key);
     this.#wake();
   }
 
@@ -434,6 +439,33 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
     return this;
   }
 
+  #start(counter: Counter, after: SeqLike, subscription?: Subscription): void {
+    const target = this.#targetOf(counter);
+    const cursor = parseCursor(after);
+    if (this.#isClosed) return;
+    const key = subscription ?? target;
+    const tracker = this.#watched.get(key)?.tracker ?? new StableTracker();
+    this.#stop(key);
+    const watched: Watched<Counter> = { counter, target, subscription, tracker, cursor, isSuspect: false };
+    watched.stop = track(this.#reader, {
+      target,
+      after: cursor,
+      early: this.#options.early === true,
+      tracker,
+      onChange: (answer) => this.#onChange(watched, answer),
+      onError: (error) => this.#onError(error, watched),
+    });
+    this.#watched.set(key, watched);
+  }
+
+  #stop(key: Target | Subscription): boolean {
+    const watched = this.#watched.get(key);
+    if (watched === undefined) return false;
+    watched.stop?.();
+    this.#ready.delete(watched);
+    return this.#watched.delete(key);
+  }
+
   /** Waits for at least one range. Returns none once the watch has ended. */
   async #take(countMax: number): Promise<RangeOf<Counter>[]> {
     while (!this.#isClosed && this.#ready.size === 0) await new Promise<void>((resolve) => this.#wakers.push(resolve));
@@ -447,7 +479,7 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
     const watched = this.#nextReady.next().value;
     assert(watched !== undefined, 'a counter is ready');
     this.#ready.delete(watched);
-    const { counter, cursor: after, tracker, answer } = watched;
+    const { counter, subscription, cursor: after, tracker, answer } = watched;
     // Only the stable number moves the cursor. A hint says nothing about the records that may still appear.
     const upTo = higherOf(after, tracker.stable);
     watched.cursor = upTo;
@@ -455,6 +487,7 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
       counter,
       after,
       upTo,
+      ...(subscription !== undefined && { subscription }),
       ...(this.#options.early === true && { showUpTo: higherOf(upTo, answer?.latest ?? 0n) }),
     };
   }
@@ -474,33 +507,38 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
   #checkCursor(watched: Watched<Counter>): void {
     if (watched.isSuspect) return;
     watched.isSuspect = true;
-    const { counter, target, cursor: after } = watched;
+    const { target, subscription, cursor: after } = watched;
     this.#cursorChecks.add({
       target,
-      isWanted: () => this.#watched.get(target) === watched,
+      isWanted: () => this.#watched.get(subscription ?? target) === watched,
       onLatest: (latest) => {
         // After a failed check, the counter's next event starts another. No record is skipped without an event.
         if (latest === undefined || latest >= after) watched.isSuspect = false;
-        else this.#reportCursor({ target, after, latest }, counter);
+        else this.#reportCursor({ target, after, latest }, watched);
       },
     });
   }
 
-  #reportCursor(ahead: CursorAhead, counter: Counter): void {
+  #reportCursor(ahead: CursorAhead, watched: Watched<Counter>): void {
     const { onCursorAhead } = this.#options;
     const error = cursorAheadError(ahead);
     this.#reader.onCursorAhead(ahead);
-    if (onCursorAhead !== undefined) return queueMicrotask(() => onCursorAhead(error, counter));
+    if (onCursorAhead !== undefined) return this.#notify(onCursorAhead, error, watched);
     if (!this.#hasWarned)
       this.#reader.warn?.(`${error.message}. The watch goes on; the event 'cursorAhead' reports further such cursors`);
     this.#hasWarned = true;
   }
 
-  #onError(error: SeqError, counter: Counter): void {
+  #onError(error: SeqError, watched: Watched<Counter>): void {
     const { onError } = this.#options;
-    this.delete(counter);
+    this.#stop(watched.subscription ?? watched.target);
     if (onError === undefined) this.fail(error);
-    else queueMicrotask(() => onError(error, counter));
+    else this.#notify(onError, error, watched);
+  }
+
+  /** A handler such as console.error would print a third argument that is `undefined`. */
+  #notify(handler: ErrorHandler<Counter>, error: SeqError, { counter, subscription }: Watched<Counter>): void {
+    queueMicrotask(() => (subscription ? handler(error, counter, subscription) : handler(error, counter)));
   }
 
   #wake(): void {

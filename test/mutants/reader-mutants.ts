@@ -79,6 +79,13 @@ export const READER_MUTANTS: readonly Mutant[] = [
     to: 'this.fail(error);',
     test: ['client/reader.test.ts', 'makes a watch warn once'],
   }),
+  mutant('devices-share-a-cursor', {
+    rule: 'each subscription of a watch has its own cursor',
+    file: 'client/reader.ts',
+    from: 'const key = subscription ?? target;',
+    to: 'const key = target;',
+    test: ['client/reader.test.ts', 'gives each device of a counter its own cursor'],
+  }),
   mutant('lowering-shortens-the-wait-at-once', {
     rule: "the first entry of a lowering shortens only the writers' time",
     file: 'store/state/write-timeout.ts',

@@ -9,6 +9,7 @@ import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
 import { WATCH_SILENCE_MAX_MS } from '../../../src/rpc/limits.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
 import { expectIdle } from '../../harness/idle.js';
+import { violation } from '../../harness/violation.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 import { tableOf } from './tables.js';
@@ -402,6 +403,70 @@ describe('client/reader', () => {
       cluster.watch.tell({ stable: 9n });
       await cluster.clock.elapse(2_000);
       expect(reportedCount).to.equal(CURSOR_CHECKS_MAX + 10);
+    });
+  });
+
+  describe('watch.subscribe', () => {
+    it('gives each device of a counter its own cursor, next to that of add()', async () => {
+      const counter = cluster.client.uid(1);
+      const watch = cluster.client.watch([{ counter, after: 1n }], { early: true });
+      const [phone, tablet] = [watch.subscribe(counter, 0n), watch.subscribe(counter, '4')];
+      watch.add(counter, 2n);
+      await cluster.clock.elapse(20);
+      cluster.watch.tell({ stable: 5n, latest: 9n, latestStableInMs: 2_000 });
+      const range = { counter, upTo: 5n, showUpTo: 9n };
+      expect((await watch.batches().next()).value, violation('a device missed a range')).to.deep.equal([
+        { ...range, after: 0n, subscription: phone },
+        { ...range, after: 4n, subscription: tablet },
+        { ...range, after: 2n },
+      ]);
+    });
+
+    it('keeps yielding to one device after another has left, or the counter was deleted', async () => {
+      const counter = cluster.client.uid(1);
+      const watch = cluster.client.watch();
+      const [phone, tablet] = [watch.subscribe(counter, 0n), watch.subscribe(counter, 0n)];
+      await cluster.clock.elapse(20);
+      cluster.watch.tell({ stable: 3n });
+      tablet.close();
+      tablet.close();
+      expect([watch.delete(counter), watch.size]).to.deep.equal([false, 1]);
+      cluster.watch.tell({ stable: 5n });
+      expect((await watch.batches().next()).value, violation('a device missed a range')).to.deep.equal([
+        { counter, after: 0n, upTo: 5n, subscription: phone },
+      ]);
+    });
+
+    it('tells the handlers which subscription has a wrong cursor or counter', async () => {
+      const { client } = cluster;
+      cluster.answer = () => known(9n);
+      const reports: unknown[] = [];
+      const report = ({ code }: SeqError, ...source: unknown[]) => reports.push([code, ...source]);
+      const [counter, unserved] = [client.uid(1), client.uid(5_000)];
+      const watch = client.watch([{ counter, after: 10n }], { onError: report, onCursorAhead: report });
+      watch.subscribe(counter, 9n);
+      const [ahead, failed] = [watch.subscribe(counter, 10n), watch.subscribe(unserved, 0n)];
+      await cluster.clock.elapse(500);
+      cluster.watch.tell({ stable: 9n });
+      await cluster.clock.elapse(20);
+      expect(reports).to.have.deep.members([
+        ['INVALID_ARGUMENT', unserved, failed],
+        ['OUT_OF_RANGE', counter],
+        ['OUT_OF_RANGE', counter, ahead],
+      ]);
+      expect(watch.size).to.equal(3);
+    });
+
+    it('rejects a malformed cursor, and holds nothing once the watch is closed', async () => {
+      const counter = cluster.client.uid(1);
+      const watch = cluster.client.watch();
+      expect(() => watch.subscribe(counter, -1)).to.throw(SeqError, '-1');
+      watch.subscribe(counter, 0n);
+      await cluster.clock.elapse(20);
+      watch.close();
+      watch.subscribe(counter, 0n);
+      expect(watch.size).to.equal(0);
+      expect(cluster.client.underWay).to.include({ subscriptions: 0 });
     });
   });
 
