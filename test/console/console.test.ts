@@ -18,11 +18,11 @@ import type { Role } from '../../src/rpc/auth/access.js';
 import { AdminServer } from '../../src/telemetry/admin-server.js';
 import { LogThreshold } from '../../src/telemetry/log-level.js';
 import { freePorts } from '../harness/ports.js';
+import { launchChromium } from '../harness/processes/chromium.js';
 import { projectRoot } from '../harness/project-root.js';
 import { sampleOf } from '../harness/fixtures/console.js';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { skip } from '../harness/skip.js';
-import { launchChromium } from './browser.js';
 
 const MARKUP = '<img src=x><b>bold</b>';
 const fail = (error: unknown): never => expect.fail(String(error));

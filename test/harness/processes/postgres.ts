@@ -26,8 +26,12 @@ export interface PostgresServer {
   readonly stop: () => Promise<void>;
 }
 
-/** One that answers on loopback and has no tables, with its data below `folder`. */
-export async function startPostgresServer(program: string, folder: string): Promise<PostgresServer> {
+/** Starts a server on loopback, with its data below `folder`. It is empty, or a streaming replica of `primary`. */
+export async function startPostgresServer(
+  program: string,
+  folder: string,
+  primary?: PostgresServer,
+): Promise<PostgresServer> {
   const owner = userInfo().uid === 0 ? accountOf(ACCOUNTS) : undefined;
   const home = mkdtempSync(join(folder, 'postgres-'));
   if (owner !== undefined) chownSync(home, owner.uid, owner.gid);
@@ -35,11 +39,11 @@ export async function startPostgresServer(program: string, folder: string): Prom
   if (owner !== undefined) chmodSync(folder, 0o711);
   const dataDir = join(home, 'data');
   const options = { cwd: home, timeout: INITDB_LIMIT_MS, ...owner };
-  await promisify(execFile)(
-    join(dirname(program), 'initdb'),
-    ['-D', dataDir, '-U', USER, '--auth=trust', '--no-sync', '-E', 'UTF8', '--locale=C'],
-    options,
-  );
+  const [tool, flags] =
+    primary === undefined
+      ? ['initdb', ['--auth=trust', '-E', 'UTF8', '--locale=C']]
+      : ['pg_basebackup', ['-h', '127.0.0.1', '-p', String(primary.port), '--write-recovery-conf', '-c', 'fast']];
+  await promisify(execFile)(join(dirname(program), tool), ['-D', dataDir, '-U', USER, '--no-sync', ...flags], options);
   const [port = 0] = await freePorts(1);
   const settings = {
     port,
@@ -51,7 +55,7 @@ export async function startPostgresServer(program: string, folder: string): Prom
   const server = new GuardedProcess({
     program,
     args: ['-D', dataDir, ...Object.entries(settings).flatMap(([name, value]) => ['-c', `${name}=${value}`])],
-    logFile: join(folder, 'postgres.log'),
+    logFile: join(folder, primary === undefined ? 'postgres.log' : 'replica.log'),
     owner,
     // Immediate shutdown: all its processes end, and nobody needs the data any more.
     signal: 'QUIT',
