@@ -3,7 +3,7 @@ import { messageOf, SeqError } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import { type Incarnation, parseIncarnation } from '../model/ids.js';
 import type { LogThreshold } from '../telemetry/log-level.js';
-import type { RecentLog } from '../telemetry/log.js';
+import { type RecentLog, stderrSink } from '../telemetry/log.js';
 import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
 import type { NodeLog } from './log-lines.js';
 import { hasTerminal } from './signals.js';
@@ -166,7 +166,7 @@ export const systemProcess: ProcessHost = {
   isConnected: () => process.connected,
   on: (event: string, handle: (error: unknown) => void) => void process.on(event, handle),
   send: (message) => void process.send?.(message, undefined, undefined, onSent),
-  printError: (line) => void process.stderr.write(`${line}\n`),
+  printError: (line) => stderrSink().write(`${line}\n`),
   exit: (code) => process.exit(code),
 };
 

@@ -45,7 +45,7 @@ interface LogOptions {
 }
 
 export function createLog(options: LogOptions): Log {
-  const sink = options.sink ?? new LogSink({ fd: STDERR, onLost: options.onLost ?? (() => undefined) });
+  const sink = options.sink ?? stderrSink(options.onLost);
   const logger = pino(
     {
       // Let everything through pino, because the adjustable threshold does the filtering.
@@ -62,6 +62,20 @@ export function createLog(options: LogOptions): Log {
     },
   );
   return logOf(logger, PROCESS, options.threshold);
+}
+
+/** Writes to standard error, and drops lines instead of waiting for a stopped terminal (Ctrl-S, a stalled ssh). */
+export function stderrSink(onLost: (count: number) => void = () => undefined): Pick<LogSink, 'write'> {
+  const sink = new LogSink({ fd: STDERR, onLost });
+  const streams: object[] = process.platform === 'win32' ? [] : [process.stdout, process.stderr];
+  return {
+    write: (line) => {
+      // Node makes a terminal blocking, also whenever a child inherits it, and has no public way to undo that.
+      for (const stream of streams as { _handle?: { setBlocking?(isBlocking: boolean): void } }[])
+        stream._handle?.setBlocking?.(false);
+      sink.write(line);
+    },
+  };
 }
 
 /**
