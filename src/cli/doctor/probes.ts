@@ -1,9 +1,10 @@
 import { execFile } from 'node:child_process';
-import { existsSync, readFileSync, statfsSync } from 'node:fs';
+import { existsSync, statfsSync } from 'node:fs';
 import { open, rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { type Clock, type Instant, sleep } from '../../base/clock.js';
 import type { Random } from '../../base/random.js';
+import { openFilesMax } from '../../rpc/server/file-limit.js';
 import { findTimeDaemon, type TimeDaemon } from './time-daemon.js';
 
 /** The fsync probe stops after this many writes or this much time, whichever comes first. */
@@ -38,8 +39,7 @@ export function realProbes({ clock, random }: { readonly clock: Clock; readonly 
       const { bavail, blocks, bsize, type } = statfsSync(folder);
       return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize, isMemory: TMPFS_TYPES.has(type) };
     },
-    openFilesMax: () =>
-      existsSync('/proc/self/limits') ? softLimitIn(readFileSync('/proc/self/limits', 'utf8')) : undefined,
+    openFilesMax,
     isClockSynced: queryTimedatectl,
     timeDaemon: () => findTimeDaemon(),
   };
@@ -60,13 +60,6 @@ export function existingFolder(folder: string): string {
   let at = resolve(folder);
   while (!existsSync(at) && dirname(at) !== at) at = dirname(at);
   return at;
-}
-
-/** Parses the soft open-file limit from /proc/self/limits: Infinity if unlimited, `undefined` if not listed. */
-export function softLimitIn(text: string): number | undefined {
-  const soft = /^Max open files\s+(\d+|unlimited)\s/m.exec(text)?.[1];
-  if (soft === undefined) return undefined;
-  return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft);
 }
 
 async function timeSyncs(path: string, clock: Clock): Promise<number[]> {

@@ -5,6 +5,7 @@ import { principalOfAltNames } from '../auth/access.js';
 import { certificateOf, TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
 import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.js';
 import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_MS } from './connection-age.js';
+import { FileLimit } from './file-limit.js';
 
 /** The listen backlog is large because all clients reconnect at once after a restart. */
 const BACKLOG = 4_096;
@@ -23,6 +24,8 @@ const PACED_WAIT_MAX_MS = 3_000;
 const PACED_FAULT_FACTOR = 16;
 /** What a missed deadline counts towards that pace. It is no violation, but a flood of resets may claim to be one. */
 const MISSED_DEADLINE_FAULTS = 1 / 16;
+
+const processFiles = new FileLimit();
 
 export interface ListenerLimits {
   /** Open connections. A further connection evicts one that has never sent a request, or is closed. */
@@ -173,6 +176,7 @@ export class Listener {
   /** Binds and serves. Throws INVALID_ARGUMENT if the address is in use, and UNAVAILABLE if it is not local (yet). */
   async listen(): Promise<void> {
     const { address, security } = this.#options;
+    processFiles.refresh();
     const { host, port } = splitAddress(address);
     // Node listens on all interfaces if the host is omitted, and expects IPv6 hosts without brackets.
     const where = host === '*' ? { port } : { host: host.replace(/^\[|\]$/g, ''), port };
@@ -280,7 +284,8 @@ export class Listener {
   /** Returns whether another connection from an address fits, evicting the oldest unused connection if necessary. */
   #makeRoom(from: string): boolean {
     const isAddressFull = this.countFrom(from) >= this.#limits.connectionsPerAddressMax;
-    if (!isAddressFull && this.stats.openCount < this.#limits.connectionsMax) return true;
+    const { openCount } = this.stats;
+    if (!isAddressFull && openCount < this.#limits.connectionsMax && processFiles.hasRoom(openCount)) return true;
     this.stats.refusedCount += 1;
     const cutoffMs = this.#options.clock.nowMs() - EVICTION_GRACE_MS;
     for (const unused of this.#unused) {
@@ -303,8 +308,10 @@ export class Listener {
     // Watch from BEFORE the handshake, which would still trust a CA that is removed meanwhile.
     this.#ages.watch(connection, socket);
     this.stats.openCount += 1;
+    processFiles.openCount += 1;
     socket.once('close', () => {
       this.stats.openCount -= 1;
+      processFiles.openCount -= 1;
       this.#ages.forget(connection);
       this.#unused.delete(connection);
       if (this.#byPeer.get(key) === connection) this.#byPeer.delete(key);
