@@ -75,6 +75,12 @@ const DISK_FAULTS = [
     cause: 'the file system is read-only',
     cure: `mount it writable, or ${REPLACE_DISK}`,
   },
+  {
+    code: 'ENODEV',
+    text: /No such device$/,
+    cause: 'the device is gone, or its file system does not support mapping a file',
+    cure: 'use a local file system, such as ext4 or XFS',
+  },
 ] as const;
 
 /** The maximum length of a cause chain, which guards against cycles. */

@@ -1,26 +1,29 @@
 import { open, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { InvariantError } from '../../base/assert.js';
 import { nextTurn } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import type { DataDir } from './data-dir.js';
+import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js';
 import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 
-/** The glibc and musl messages for EIO, ENOSPC, EDQUOT, EROFS, EACCES, EPERM, EMFILE, ENFILE, ENOMEM and ESTALE. */
+/** The glibc and musl messages for the errors that say nothing about the data, such as EIO, ENOSPC and EMFILE. */
 const SYSTEM_ERROR = new RegExp(
   String.raw`: (Input\/output error|I\/O error|No space left on device|(Disk )?[Qq]uota exceeded` +
     '|Read-only file system|Permission denied|Operation not permitted|Too many open files( in system)?' +
-    '|No file descriptors available|Cannot allocate memory|Out of memory|Stale file handle)$',
+    '|No file descriptors available|Cannot allocate memory|Out of memory|Stale file handle' +
+    '|No such device|Function not implemented|(Operation n|N)ot supported)$',
 );
+/** LevelDB reports every failure to lock as a held lock, also these. */
+const NO_LOCKS = /(No locks available|not implemented|not supported|not permitted|Invalid argument)$/i;
 
 export const realDisk: Disk = { openDatabase, openFile: open };
 
 /**
  * Opens a data directory's database and holds LevelDB's lock until it is closed. In a new directory it creates the
  * database, which may contain leftovers of an earlier attempt. Throws INVALID_ARGUMENT if another process holds the
- * lock, and CorruptionError if the files are not a valid database. System errors pass through.
+ * lock or the file system is unsuitable, and CorruptionError if the files are invalid. System errors pass through.
  */
 export async function openDatabase(dataDir: DataDir): Promise<Database> {
   const { databasePath } = dataDir;
@@ -31,10 +34,13 @@ export async function openDatabase(dataDir: DataDir): Promise<Database> {
       return openOverLeftover(dataDir);
     });
   } catch (error) {
+    if (isLocked(error) && NO_LOCKS.test(innermost(error)))
+      throw unsupportedError({ path: databasePath, feature: 'file locks (fcntl)', cause: error });
     if (isLocked(error))
       throw new SeqError('INVALID_ARGUMENT', `data directory ${databasePath} is in use by another seqsvr process`, {
         cause: error,
       });
+    await requireFileSystem(dirname(databasePath));
     throw toCorruption(error, `the database ${databasePath} cannot be opened`);
   }
 }

@@ -10,7 +10,7 @@ import {
   rmSync,
   writeSync,
 } from 'node:fs';
-import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
+import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
@@ -25,6 +25,9 @@ const FORMAT = 1;
 
 /** The prefix of temporary identity files. Those left by a crash are ignored. */
 const IDENTITY_TEMP_PREFIX = 'identity.json.';
+
+/** The errors with which file systems reject an operation that they lack. */
+const UNSUPPORTED = ['EINVAL', 'ENOTSUP', 'ENOSYS', 'EPERM', 'EXDEV', 'EEXIST', 'EBADF'];
 
 const QUARANTINE_FILE = 'quarantine.json';
 /** The note's temporary file. One left by a crash is ignored. */
@@ -294,6 +297,42 @@ export async function syncDirectory(path: string): Promise<void> {
   }
 }
 
+/**
+ * Throws INVALID_ARGUMENT if the file system of a data directory lacks an operation that a store needs. It explains a
+ * start that has failed, so it ignores all other errors, and a healthy start does not pay for its syncs.
+ */
+export async function requireFileSystem(path: string): Promise<void> {
+  const from = join(path, `${IDENTITY_TEMP_PREFIX}probe`);
+  const to = `${from}.target`;
+  const probe = (feature: string, attempt: Promise<unknown>): Promise<unknown> =>
+    attempt.catch((cause: unknown) => {
+      if (hasCode(cause, ...UNSUPPORTED)) throw unsupportedError({ path, feature, cause });
+    });
+  const file = await open(from, 'w').catch(() => undefined);
+  if (file === undefined) return;
+  try {
+    await probe('syncing a file (fsync)', Promise.all([file.sync(), file.datasync()]));
+    await probe('syncing a directory (fsync)', syncDirectory(path));
+    await probe('creating a file', writeFile(to, ''));
+    await probe('renaming a file over another', rename(from, to));
+  } finally {
+    await Promise.allSettled([file.close(), rm(from), rm(to)]);
+  }
+}
+
+export function unsupportedError({
+  path,
+  feature,
+  cause,
+}: {
+  path: string;
+  feature: string;
+  cause: unknown;
+}): SeqError {
+  const message = `the file system of ${path} does not support ${feature}; use a local one, such as ext4 or XFS`;
+  return new SeqError('INVALID_ARGUMENT', message, { cause });
+}
+
 function drawIdentity({ clusterId, nodeId, random }: ExpectedIdentity & { readonly random: Random }): Identity {
   return { clusterId, nodeId: nodeId ?? drawJoiningId(random), nodeUuid: random.id128() };
 }
@@ -365,7 +404,10 @@ function isIdentity(value: unknown): value is Identity {
 
 /** Creates the identity file. Throws INVALID_ARGUMENT if another process created it first. */
 function claimIdentityFile(path: string, identity: IdentityFile): Promise<void> {
-  return writeIdentity(path, identity, claim);
+  return writeIdentity(path, identity, claim).catch(async (error: unknown) => {
+    if (hasCode(error, ...UNSUPPORTED)) await requireFileSystem(path);
+    throw error;
+  });
 }
 
 /** Writes atomically by syncing a temporary file, publishing it and syncing the directory. */
