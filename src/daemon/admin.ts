@@ -6,7 +6,6 @@ import { Monitor, type Sample } from '../console/overview.js';
 import { splitAddress } from '../model/address.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { ServerSecurity } from '../rpc/server/server.js';
 import type { Transport } from '../rpc/transport.js';
 import { AdminServer, type PrimaryCheck, type ReadinessCheck } from '../telemetry/admin-server.js';
 import { type DebugOptions, Profiler } from '../telemetry/debug-handler.js';
@@ -15,6 +14,7 @@ import type { Metrics } from '../telemetry/metrics.js';
 import { nodeQueries, type QueryNodes } from './console-samples.js';
 import { configPage, type Pages } from './debug-pages.js';
 import type { ProcessContext, Running } from './process.js';
+import type { PortSecurity } from './security.js';
 
 /** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {
@@ -47,7 +47,7 @@ export async function withAdmin(options: {
     Partial<Pick<Telemetry<never, never>, 'listening' | 'sample'>>;
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
   /** `undefined` if TLS is disabled. */
-  readonly security?: ServerSecurity | undefined;
+  readonly security?: PortSecurity | undefined;
   /** The transport over which the console queries the other nodes. Defaults to plaintext gRPC. */
   readonly wire?: Transport | undefined;
   readonly start: () => Promise<Running>;
@@ -55,6 +55,7 @@ export async function withAdmin(options: {
   const { address, config, telemetry, context, security, start } = options;
   let isStopping = false;
   const checks = [...telemetry.checks, { name: 'not stopping', isPassed: () => !isStopping }];
+  if (security !== undefined) checks.push({ name: 'certificate valid', isPassed: () => !security.hasExpired() });
   const debug: DebugOptions = {
     pages: {
       ...telemetry.pages,

@@ -12,8 +12,13 @@ import { nodeTransport, type Transport } from '../rpc/transport.js';
 import { eventLogger } from '../telemetry/log.js';
 import type { NodeLog } from './log-lines.js';
 import type { Running } from './process.js';
-import { earliestExpiryMs, watchTlsFiles } from './tls-files.js';
+import { earliestExpiryMs, type WatchedFiles, watchTlsFiles } from './tls-files.js';
 import { watchTokenFile } from './token-file.js';
+
+export interface PortSecurity extends ServerSecurity {
+  /** Whether any of the node's own certificates has expired, which fails its readiness. */
+  readonly hasExpired: () => boolean;
+}
 
 /** The transports and credentials of a node. */
 export interface NodeSecurity {
@@ -22,7 +27,7 @@ export interface NodeSecurity {
   /** The transport between stores. */
   readonly peerTransport: Transport;
   /** The security settings of the HTTP ports. `undefined` if TLS is disabled. */
-  readonly callers: ServerSecurity | undefined;
+  readonly callers: PortSecurity | undefined;
   /**
    * Returns the seconds until each certificate expires. 'listen' and 'peerListen' are the node's own certificates;
    * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts; 'caller:ROLE/NAME' is a recent caller's.
@@ -58,6 +63,7 @@ export function nodeSecurity(
     };
   }
   const closers: (() => void)[] = [];
+  const certificates: WatchedFiles[] = [];
   /** By the file of each certificate. */
   const troubles = new Map<string, string>();
   const tokens =
@@ -94,10 +100,13 @@ export function nodeSecurity(
     else alarms.raise('CERTIFICATE', [...troubles.values()].join('; '), clock.wallMs());
   }
 
-  function securityOf(port: 'listen' | 'peerListen', files: TlsFiles, lookup: TokenLookup | undefined): ServerSecurity {
+  function securityOf(port: 'listen' | 'peerListen', files: TlsFiles, lookup: TokenLookup | undefined): PortSecurity {
     const onChecked = (trouble: string | undefined): void => noteTrouble(files.cert, trouble);
+    const watched = track(watchTlsFiles(files, { clock, log, host: dialedHostOf(config, port), onChecked }));
+    certificates.push(watched);
     return {
-      identity: track(watchTlsFiles(files, { clock, log, host: dialedHostOf(config, port), onChecked })).identity,
+      identity: watched.identity,
+      hasExpired: () => certificates.some((certificate) => certificate.hasExpired()),
       // With a token file, a caller may present a token instead of a certificate.
       isCertificateRequired: lookup === undefined,
       authenticator: new Authenticator(lookup),

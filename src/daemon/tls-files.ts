@@ -48,8 +48,10 @@ export function requireTls(tls: TlsConfig | undefined): void {
   }
 }
 
-interface WatchedFiles {
+export interface WatchedFiles {
   readonly identity: TlsIdentity;
+  /** Whether the certificate in use had expired at the last check. */
+  readonly hasExpired: () => boolean;
   readonly close: () => void;
 }
 
@@ -76,7 +78,8 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
   const flawOf = (material: TlsMaterial): string | undefined =>
     findFlaw(material, { inUse: identity.material, host, wallMs: clock.wallMs() });
   let refusal: string | undefined;
-  onChecked?.(flawOf(identity.material));
+  let hasExpired = false;
+  check();
   const close = every(clock, RELOAD_EVERY_MS, () => {
     try {
       reload();
@@ -86,9 +89,16 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
         log.write('error', 'certificateRefused', { cert: files.cert, reason: messageOf(error) });
       refusal = messageOf(error);
     }
-    onChecked?.(refusal ?? flawOf(identity.material));
+    check();
   });
-  return { identity, close };
+  return { identity, hasExpired: () => hasExpired, close };
+
+  function check(): void {
+    const flaw = flawOf(identity.material);
+    // The file may hold an expired intermediate that the chain does not need.
+    hasExpired = flaw !== undefined && earliestExpiryMs(identity.material.cert ?? '') <= clock.wallMs();
+    onChecked?.(refusal ?? flaw);
+  }
 
   function reload(): void {
     const found = readTls(files);

@@ -104,7 +104,7 @@ export interface ClusterReport {
   readonly warnings: readonly string[];
   /** How many more stores, and how many more AllocSvrs, may fail without an outage. `undefined` if no store leads. */
   readonly redundancy: { readonly stores: number; readonly allocs: number } | undefined;
-  /** Of the alarms, only DELETED makes a cluster unhealthy. */
+  /** Of the alarms, only DELETED, and CERTIFICATE for one that has expired, make a cluster unhealthy. */
   readonly alarmCount: number;
   readonly routingVersion: Version;
   readonly nodes: readonly NodeView[];
@@ -221,6 +221,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     ...(leader?.allocs ?? [])
       .filter(({ isUnreachable }) => isUnreachable)
       .map(({ id, address }) => `${id} runs, but other AllocSvrs cannot connect to ${address}: check its firewall`),
+    ...answers.flatMap(certificateProblem),
     ...nodes.flatMap((node) => problemOf(node, leader)),
     ...(pause === undefined ? [] : [pauseText(pause)]),
     ...(isLoneSurvivor(known)
@@ -333,6 +334,13 @@ export function sharedAddressProblems(allocs: readonly { readonly id: string; re
         'give each its own, and put a gateway behind a shared address ' +
         "(if one of them is gone for good: 'seqctl alloc remove NAME')",
     );
+}
+
+/** Without the alarm, only an intermediate has expired that the chain does not need. */
+function certificateProblem({ status }: NodeAnswer): string[] {
+  if (!status?.alarms.some(({ kind }) => kind === 'CERTIFICATE')) return [];
+  const { listen = Infinity, peerListen = Infinity } = status.vitals?.certificateSecondsLeft ?? {};
+  return Math.min(listen, peerListen) <= 0 ? [`the certificate of ${status.name} has expired`] : [];
 }
 
 function pauseText({ reason, since }: NonNullable<ClusterReport['pause']>): string {
