@@ -18,7 +18,6 @@ import { messageOf } from '../../src/base/errors.js';
 import type { Random } from '../../src/base/random.js';
 import { projectRoot } from '../harness/project-root.js';
 
-const SOURCE = join(projectRoot, 'test', 'jepsen', 'shim', 'faulty-disk.c');
 /** struct control of the C source: where each field is, and how long all of it is. */
 const AT = {
   mode: 0,
@@ -56,10 +55,11 @@ export function whyNoShim(): string | undefined {
   }
 }
 
-/** Builds the shim into a folder. Returns the path of the library. */
-export function buildShim(folder: string): string {
-  const library = join(folder, 'faulty-disk.so');
-  execFileSync('gcc', ['-shared', '-fPIC', '-O2', '-Wall', '-Werror', '-o', library, SOURCE, '-ldl'], {
+/** Builds a shim into a folder. Returns the path of the library. */
+export function buildShim(folder: string, name = 'faulty-disk'): string {
+  const library = join(folder, `${name}.so`);
+  const source = join(projectRoot, 'test', 'jepsen', 'shim', `${name}.c`);
+  execFileSync('gcc', ['-shared', '-fPIC', '-O2', '-Wall', '-Werror', '-o', library, source, '-ldl'], {
     stdio: 'pipe',
   });
   return library;

@@ -22,7 +22,7 @@ const LINES_LOOKED_AT = 20;
 const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
 
 /** What nemeses may ask of the machine. */
-export type Need = 'namespaces' | 'proxy' | 'shim' | 'faketime' | 'cgroup' | 'prlimit';
+export type Need = 'namespaces' | 'proxy' | 'shim' | 'faketime' | 'cgroup' | 'schedstat' | 'prlimit';
 
 /** A process that ended although nobody ended it. */
 export interface Ending {
@@ -165,6 +165,16 @@ export class World {
     const followers = this.stores.filter((name) => name !== leader);
     const follower = random.pick(followers.length === 0 ? this.stores : followers);
     return wantsLeader ? leader : follower;
+  }
+
+  /** A random AllocSvr among those that own sections. */
+  async anyOwner(random: SeededRandom): Promise<string> {
+    const owners = await until('an AllocSvr owns sections', WHOLE_LIMIT_MS, async () => {
+      const statuses = await Promise.all(this.allocs.map((name) => this.cluster.allocStatus(name)));
+      const names = this.allocs.filter((_, index) => statuses[index]!.sectionCount > 0);
+      return names.length > 0 ? names : undefined;
+    });
+    return random.pick(owners);
   }
 
   /** While `act` runs, these nodes are the nemesis's own to stop and to start. */

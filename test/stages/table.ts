@@ -95,6 +95,7 @@ const LIVE: Stage = {
     'local-subscribers',
     'name-servers',
     'operators',
+    'outages',
     'primary',
     'planned-stop',
     'replaced-stores',
@@ -102,6 +103,7 @@ const LIVE: Stage = {
     'set-life-cycle',
     'sets',
     'slow-disks',
+    'surroundings',
     'workers',
   ].map((name) => files(`jepsen/${name}`)),
 };
@@ -184,7 +186,7 @@ const RELEASE: readonly Stage[] = [
     name: 'jepsen',
     reads: JEPSEN_FILES,
     serial: ['', ' --combined --seconds 10'].map((flags) =>
-      script(`jepsen --campaign 21${flags}`, { limitMinutes: 60 }),
+      script(`jepsen --campaign 23${flags}`, { limitMinutes: 60 }),
     ),
   },
   {

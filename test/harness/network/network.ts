@@ -91,6 +91,11 @@ export class Network {
     this.#nft(place, `add rule inet chaos loss numgen random mod 100 < ${percent} counter name lost drop`);
   }
 
+  /** Drops what others send to these TCP ports of a place. The connections that the place opens still work. */
+  blockPorts(place: string, ports: readonly number[]): void {
+    this.#nft(place, `add rule inet chaos loss iifname "eth0" tcp dport { ${ports.join(', ')} } counter name cut drop`);
+  }
+
   heal(place: string): void {
     this.#nft(place, 'flush set inet chaos in\nflush set inet chaos out\nflush chain inet chaos loss');
   }

@@ -20,6 +20,8 @@ export interface Wires {
   cut(ways: readonly Way[]): Promise<void>;
   /** So many percent of the packets of a node are lost. Only where `kind` is 'namespaces'. */
   lose(name: string, percent: number): void;
+  /** Drops the packets that come to these ports of a node. Only where `kind` is 'namespaces'. */
+  blockPorts(name: string, ports: readonly number[]): void;
   /** What is wrong with the connections that come to a node. */
   disturb(name: string, faults: Omit<ProxyFaults, 'held'>): Promise<void>;
   /** Heals everything. */
@@ -82,6 +84,10 @@ export class NamespaceWires implements Wires {
     this.#network.lose(name, percent);
   }
 
+  blockPorts(name: string, ports: readonly number[]): void {
+    this.#network.blockPorts(name, ports);
+  }
+
   async disturb(name: string, faults: ProxyFaults): Promise<void> {
     await this.#proxies.get(name)?.order({ faults });
   }
@@ -141,6 +147,10 @@ export class LoopbackWires implements Wires {
     this.#held = [...this.#held, ...ways];
     this.#apply();
     return Promise.resolve();
+  }
+
+  blockPorts(): void {
+    throw new Error('ports can be blocked in network namespaces only');
   }
 
   lose(): void {

@@ -3,13 +3,14 @@ import { existsSync } from 'node:fs';
 import { messageOf } from '../../../src/base/errors.js';
 import { whyNoShim } from '../faulty-disk.js';
 import { Network } from '../../harness/network/network.js';
+import { whyNoCpuLimit } from '../../harness/processes/cpu-limit.js';
 import { type Need, whyNotFaketime } from '../world.js';
 import { clock } from './clocks.js';
 import { lostDirectory, oldCopy } from './data-dirs.js';
 import { diskFull, fsyncError, hungDisk, lyingFsync, powerLoss, slowDisks } from './disks.js';
-import { cpuQuota, fileLimit } from './limits.js';
+import { cpuLimit, cpuQuota, fileLimit } from './limits.js';
 import type { Nemesis } from './nemesis.js';
-import { cutConnections, delay, loss, partition } from './network.js';
+import { blockedInbound, cutConnections, delay, loss, partition } from './network.js';
 import { drain, leaderTransfer, membership } from './operators.js';
 import { kill, pauseNodes, rollingRestart } from './processes.js';
 
@@ -36,6 +37,8 @@ export const NEMESES: readonly Nemesis[] = [
   cpuQuota,
   fileLimit,
   slowDisks,
+  cpuLimit,
+  blockedInbound,
 ];
 
 /** Asks the machine once. By need: why it cannot be had here, undefined when it can. */
@@ -57,6 +60,7 @@ const LIMITS: Readonly<Record<Need, () => string | undefined>> = {
     process.getuid?.() === 0 && existsSync('/sys/fs/cgroup/cpu/cgroup.procs')
       ? undefined
       : 'no CPU quota can be set here (root and cgroup v1 are needed)',
+  schedstat: whyNoCpuLimit,
   prlimit: () => {
     try {
       execFileSync('prlimit', ['--version'], { stdio: 'ignore' });

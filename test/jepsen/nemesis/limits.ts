@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
+import { limitCpu } from '../../harness/processes/cpu-limit.js';
 import { pause } from '../../harness/until.js';
 import { LEASE_MS, type World } from '../world.js';
 import type { Nemesis } from './nemesis.js';
@@ -34,6 +35,25 @@ export const cpuQuota: Nemesis = {
         writeFileSync(`${CPU}/cgroup.procs`, pid);
       rmdirSync(group);
     }
+  },
+};
+
+/** An owner gets 3 to 12 % of one CPU, and must work off a pause under that limit. The pause may outlast its lease. */
+export const cpuLimit: Nemesis = {
+  name: 'cpu-limit',
+  needs: ['schedstat'],
+  async strike(world, random) {
+    const name = await world.anyOwner(random);
+    const percent = 3 + random.below(10);
+    const pauseMs = LEASE_MS / 4 + random.below(LEASE_MS);
+    const durationMs = LEASE_MS * 2 + random.below(LEASE_MS * 2);
+    const pid = world.cluster.pidOf(name);
+    await limitCpu(pid, { share: 0, durationMs: pauseMs });
+    const throttledCount = await limitCpu(pid, { share: percent / 100, durationMs });
+    return {
+      what: `${name} pauses for ${pauseMs} ms, and then has ${percent} % of a CPU for ${durationMs} ms`,
+      proof: throttledCount > 0 ? `throttled in ${throttledCount} periods` : undefined,
+    };
   },
 };
 

@@ -1,3 +1,4 @@
+import { splitAddress } from '../../../src/model/address.js';
 import type { SeededRandom } from '../../harness/seeded-random.js';
 import type { Way } from '../../harness/network/proxy.js';
 import { pause } from '../../harness/until.js';
@@ -32,6 +33,25 @@ export const partition: Nemesis = {
       what: `${shape.name}${isOneWay ? ', one way' : ''}, ${ways.length} links for ${durationMs} ms: ${show(ways)}`,
       durationMs,
       begin: () => world.wires.cut(ways),
+      proof: ({ cut }) => (cut > 0 ? `${cut} packets dropped` : undefined),
+    });
+  },
+};
+
+/** Nobody reaches an owner, which still renews its lease. The block may end before, during or after the forced move. */
+export const blockedInbound: Nemesis = {
+  name: 'blocked-inbound',
+  needs: ['namespaces'],
+  async strike(world, random) {
+    const { cluster, wires } = world;
+    const name = await world.anyOwner(random);
+    const addresses = [cluster.addressOf(name), cluster.addressOf(name, 'redisListen')];
+    const ports = addresses.map((address) => splitAddress(address).port);
+    const durationMs = 6_000 + random.below(18_000);
+    return during(world, {
+      what: `the ports of ${name} are blocked for ${durationMs} ms`,
+      durationMs,
+      begin: async () => wires.blockPorts(cluster.machineOf(name), ports),
       proof: ({ cut }) => (cut > 0 ? `${cut} packets dropped` : undefined),
     });
   },
