@@ -1,8 +1,11 @@
 import { expect } from 'chai';
 import { stableAfterMsOf } from '../../src/model/stable.js';
+import { checkHistory } from '../../src/verify/check-history.js';
+import type { AnyOperation } from '../../src/verify/history.js';
 import { violation } from '../harness/violation.js';
 import { showEarly } from './early-reader.js';
 import { type Fault, type FaultKind, MOVE_FAULTS } from './fault-kinds.js';
+import { OnlineCheck } from './online-check.js';
 import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
 import { clusterOf, ORDINARY } from './ordinary.js';
 import { type SimResult, simulate } from './run.js';
@@ -32,6 +35,28 @@ describe('fixed scenarios of a simulated cluster', function () {
         expect(tookMs, `seed ${seed}, silent: ${isSilent}`).to.be.at.most(FIRST_RENEWAL_MAX_MS);
       }
     }
+  });
+
+  it('a live owner is reported dead: no repeat, STRICT stays in order, and the checkers find the rest', async () => {
+    for (let seed = 1; seed <= 3; seed++) {
+      const operations = await cutOffOwner(seed, { isReportedDead: true });
+      expect(faultsIn(operations, isStrict), violation(`uniqueness or STRICT order, seed ${seed}`)).to.deep.equal([]);
+      expect(
+        faultsIn(operations, () => true),
+        `seed ${seed}`,
+      ).to.deep.equal(['order']);
+      const kinds = checkHistory(operations).violations.map(({ kind }) => kind);
+      expect(kinds, violation(`uniqueness, seed ${seed}`)).not.to.include('uniqueness');
+      expect(kinds, `seed ${seed}`).to.include('order');
+    }
+  });
+
+  it('the same owner is only cut off: all calls stay in order', async () => {
+    const operations = await cutOffOwner(1, { isReportedDead: false });
+    expect(
+      faultsIn(operations, () => true),
+      violation('order'),
+    ).to.deep.equal([]);
   });
 
   it('all stores replaced: AllocSvrs learn the new addresses, and find them again after a restart', async () => {
@@ -225,6 +250,49 @@ async function firstRenewalsAfterMs(seed: number, { isSilent }: { readonly isSil
   await world.run(20_000, () => waiting.size === 0);
   expect(bugs).to.deep.equal([]);
   return world.nowMs - electedMs;
+}
+
+/** Cuts an owner and half of the clients off from everything else for more than a lease. Returns all calls. */
+async function cutOffOwner(
+  seed: number,
+  { isReportedDead }: { readonly isReportedDead: boolean },
+): Promise<readonly AnyOperation[]> {
+  const calls = { callsPerSecond: 5, strictShare: 0.1, currentShare: 0, manyShare: 0, advanceShare: 0 };
+  const { cluster, bugs } = clusterOf(seed, { ...calls, clientCount: 16, sectionCount: 1, uidCount: 1 });
+  const { world, net, stores, allocs, clients, recorder } = cluster;
+  cluster.start();
+  await world.run(5_000, () => false);
+  cluster.startClients();
+  await world.run(1_000, () => false);
+  const owner = allocs.find(({ name }) => name === cluster.leader?.state.sections[0]?.owner?.allocId)!;
+  const island = [owner, ...clients.slice(0, clients.length / 2)].map(({ name }) => name);
+  for (const { name } of [...stores, ...allocs, ...clients]) {
+    for (const inside of island.includes(name) ? [] : island) {
+      net.cut(name, inside);
+      net.cut(inside, name);
+    }
+  }
+  const cutNs = recorder.stamp();
+  if (isReportedDead) cluster.reportDeath(owner);
+  await world.run(5_000, () => false);
+  net.healAll();
+  await world.run(2_000, () => false);
+  expect(bugs).to.deep.equal([]);
+  const strict = recorder.operations.filter((call) => isStrict(call) && call.invokedNs > cutNs);
+  expect(strict.filter(({ outcome }) => outcome.type === 'numbers')).not.to.have.length(0);
+  return recorder.operations;
+}
+
+function isStrict({ client }: AnyOperation): boolean {
+  return client.endsWith('!');
+}
+
+/** The kinds of violation that the online check finds. */
+function faultsIn(operations: readonly AnyOperation[], holdsOrder: (operation: AnyOperation) => boolean): string[] {
+  const kinds = new Set<string>();
+  const online = new OnlineCheck({ report: (kind) => void kinds.add(kind), holdsOrder });
+  for (const operation of operations) online.check(operation);
+  return [...kinds];
 }
 
 /** Adds a store, which then leads, while one founder is down. */
