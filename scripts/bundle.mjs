@@ -17,12 +17,12 @@ const NOT_BUNDLED = [
   'reflect-metadata',
 ];
 
-/** Writes `bundle/main.js`, its chunks and the licences of the bundled packages into `dist`. */
+/** Writes the programs, their chunks and the licences of the bundled packages into `dist/bundle`. */
 export async function bundleProgram(dist) {
   const folder = resolve(dist, 'bundle');
   rmSync(folder, { recursive: true, force: true });
   const { metafile } = await build({
-    entryPoints: [resolve(dist, 'src', 'cli', 'main.js')],
+    entryPoints: ['main.js', 'report-death.js'].map((file) => resolve(dist, 'src', 'cli', file)),
     outdir: folder,
     // Under `npm start`, the dev cluster finds the program at `../main.js`, and the console finds its files at `page/`.
     chunkNames: 'chunks/[name]-[hash]',

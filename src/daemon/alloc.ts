@@ -7,12 +7,16 @@ import type { AllocConfig } from '../config/config.js';
 import type { Backend, Local } from '../gateway/backend.js';
 import type { Cost } from '../model/operation.js';
 import { processHosts } from '../rpc/client/host-cache.js';
+import type { Transport } from '../rpc/transport.js';
+import { StoreClient } from '../store/client/client.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
 import { outlastDnsCaches } from './dns-caches.js';
+import { ExitReporter, reportLogger } from './exit-reporter.js';
 import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import { Incarnations } from './incarnations.js';
+import { ProcessNote, RUNTIME_DIR_ENV } from './process-note.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
@@ -133,13 +137,19 @@ async function startAlloc(
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
   let started: AllocServer | undefined;
+  const updateNote = keepNote(config, context, transport);
+  const onTable = (): void => {
+    if (started === undefined) return;
+    preloadHosts(started);
+    updateNote(started);
+  };
   const observers = [
     logEvent,
-    ({ type }: AllocEvent) => type === 'tableAdopted' && preloadHosts(started),
+    ({ type }: AllocEvent) => type === 'tableAdopted' && onTable(),
     allocAlarms(alarms, context.clock),
     ...(telemetry === undefined ? [] : [telemetry.observe]),
   ];
-  const hostAddresses = await outlastDnsCaches(config, context);
+  const hostAddresses = await outlastDnsCaches(config, { ...context, wire: transport });
   const options: AllocServerOptions = {
     hostAddresses,
     alarms,
@@ -171,7 +181,7 @@ async function startAlloc(
       // The gateways know the first address, so a port that was picked then must stay.
       const listen = config.advertise === undefined ? (started?.address ?? config.listen) : config.listen;
       started = await AllocServer.start({ ...options, ...own, listen });
-      preloadHosts(started);
+      onTable();
       telemetry?.watch(started);
       return started;
     },
@@ -181,12 +191,50 @@ async function startAlloc(
     assert(started !== undefined, 'an incarnation has started');
     return started;
   };
-  const stop = () => incarnations.stop(stopLimitsOf(context.stopLimitMs).drainMs).then(besideStore?.onDrained);
+  const stop = async (): Promise<void> => {
+    await incarnations.stop(stopLimitsOf(context.stopLimitMs).drainMs);
+    updateNote(undefined);
+    besideStore?.onDrained();
+  };
   return { address: server().address, server, stop };
 }
 
+/**
+ * Reports a predecessor that is proven dead, without delaying the start. Returns a function that notes the running
+ * incarnation, or removes the note after a clean stop.
+ */
+function keepNote(config: AllocConfig, context: ProcessContext, wire: Transport): (server?: AllocServer) => void {
+  const { clock, random, log } = context;
+  const folder = process.env[RUNTIME_DIR_ENV];
+  if (!folder) return () => undefined;
+  const note = new ProcessNote({ folder, name: config.name });
+  const withSeeds = (stores: readonly string[]): string[] => [...new Set([...stores, ...config.stores])];
+  const dead = note.provenDead(config.cluster);
+  if (dead !== undefined) {
+    const store = new StoreClient({
+      endpoints: withSeeds(dead.stores),
+      clusterId: dead.clusterId,
+      clock,
+      random,
+      wire,
+    });
+    void new ExitReporter({ store, clock, observe: reportLogger(log) }).reportProven(dead);
+  }
+  return (server) => {
+    const table = server?.node.table;
+    try {
+      if (server === undefined || table?.clusterId === undefined) return note.remove();
+      const { id: allocId, incarnation } = server.node;
+      const stores = withSeeds(table.stores.map(({ address }) => address));
+      note.write({ allocId, incarnation, clusterId: table.clusterId, stores, tls: config.tls });
+    } catch (error) {
+      log.write('warn', 'processNoteFailed', { error });
+    }
+  };
+}
+
 /** Looks up the other nodes before they are needed, because the leader or an owner may change during a DNS outage. */
-function preloadHosts(server: AllocServer | undefined): void {
-  const { stores = [], allocs = [] } = server?.node.table ?? {};
+function preloadHosts(server: AllocServer): void {
+  const { stores = [], allocs = [] } = server.node.table ?? {};
   void processHosts.preload([...stores, ...allocs].map(({ address }) => address));
 }

@@ -5,10 +5,19 @@ import { KnownStoresFile } from '../alloc/known-stores.js';
 import { sleep } from '../base/clock.js';
 import type { AllocConfig } from '../config/config.js';
 import { bareHostOf, isWildcard } from '../model/address.js';
+import { ChannelPool } from '../rpc/client/channel-pool.js';
+import { tableFromWire } from '../rpc/codec/model.js';
+import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../rpc/gen/grpc/health/v1/health.js';
+import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
+import type { Transport } from '../rpc/transport.js';
 import type { ProcessContext } from './process.js';
 
 /** The DNS of Kubernetes keeps an answer for 30 s, and takes a moment to learn the address of a new pod. */
 export const DNS_CACHE_MS = 33_000;
+const CHECK_EVERY_MS = 1_000;
+const CHECK_CALL = { timeoutMs: 2_000 };
+/** How long the others may serve no or only some sections. One check may fail by chance, and a takeover needs time. */
+const OUTAGE_LIMIT_MS = { none: CHECK_EVERY_MS / 2, some: 6_000 };
 
 /** What an AllocSvr can tell about where it runs. */
 interface Machine {
@@ -18,24 +27,57 @@ interface Machine {
 
 /**
  * Delays the start of an AllocSvr whose name has moved to a new IP address, because sections that moved to it would be
- * out of reach while DNS caches have the old one. Returns the addresses to remember for the next start.
+ * out of reach while DNS caches have the old one. The wait ends early unless other AllocSvrs serve all sections.
+ * Returns the addresses to remember for the next start.
  */
 export async function outlastDnsCaches(
-  { listen, advertise = listen, dataDir }: Pick<AllocConfig, 'listen' | 'advertise' | 'dataDir'>,
-  { clock, log }: Pick<ProcessContext, 'clock' | 'log'>,
+  config: Pick<AllocConfig, 'name' | 'cluster' | 'stores' | 'listen' | 'advertise' | 'dataDir'>,
+  { clock, log, wire }: Pick<ProcessContext, 'clock' | 'log'> & { readonly wire: Transport },
   machine: Machine = thisMachine(),
 ): Promise<readonly string[] | undefined> {
+  const { listen, advertise = listen, dataDir, cluster } = config;
   const name = bareHostOf(advertise);
   if (isIP(name) !== 0 || name === 'localhost') return undefined;
   const addresses = isWildcard(listen) || isIP(bareHostOf(listen)) === 0 ? machine.addresses : [bareHostOf(listen)];
-  const former = dataDir === undefined ? undefined : (await new KnownStoresFile(dataDir).read())?.hostAddresses;
+  const known = dataDir === undefined ? undefined : await new KnownStoresFile(dataDir).read();
   // Every new pod has a new address.
-  const hasMoved = former?.some((address) => !addresses.includes(address)) ?? machine.isPod;
+  const hasMoved = known?.hostAddresses?.some((address) => !addresses.includes(address)) ?? machine.isPod;
   // Sections wait only briefly for the AllocSvr that has saved their counters, and nobody serves them meanwhile.
   if (!hasMoved || (dataDir !== undefined && (await hasSavedCounters(dataDir)))) return addresses;
   log.write('info', 'awaitingDns', { name, waitMs: DNS_CACHE_MS });
-  await sleep(clock, DNS_CACHE_MS);
+  const pool = new ChannelPool({ clock, wire, targetAt: () => ({ cluster }) });
+  const stores = [...new Set([...(known?.stores ?? []), ...config.stores])];
+  const endMs = clock.nowMs() + DNS_CACHE_MS;
+  for (let outageSinceMs: number | undefined; clock.nowMs() < endMs; ) {
+    const served = await servedByOthers(pool, stores, config.name);
+    if (served === 'all' || served === 'unknown') outageSinceMs = undefined;
+    else if (outageSinceMs === undefined) outageSinceMs = clock.nowMs();
+    else if (clock.nowMs() - outageSinceMs >= OUTAGE_LIMIT_MS[served]) break;
+    await sleep(clock, CHECK_EVERY_MS);
+  }
+  pool.close();
   return addresses;
+}
+
+/** 'some' includes a live AllocSvr that has yet to take over. 'unknown' means that no store replied. */
+async function servedByOthers(
+  pool: ChannelPool,
+  stores: readonly string[],
+  ownName: string,
+): Promise<'all' | 'some' | 'none' | 'unknown'> {
+  const routes = stores.map((store) =>
+    pool.to(store).call(RouteServiceService.getRoute, { setsVersion: 0n }, CHECK_CALL),
+  );
+  const route = await Promise.any(routes).catch(() => undefined);
+  if (route?.routing === undefined) return 'unknown';
+  const { allocs, runs } = tableFromWire(route.routing);
+  const checks = allocs.map(async ({ id, address }) =>
+    id === ownName ? undefined : pool.to(address).call(HealthService.check, { service: '' }, CHECK_CALL),
+  );
+  const replies = await Promise.allSettled(checks);
+  const isServing = replies.map((reply) => reply.status === 'fulfilled' && reply.value?.status === Health.SERVING);
+  if (!isServing.includes(true)) return 'none';
+  return runs.every(({ alloc }) => isServing[alloc ?? -1]) ? 'all' : 'some';
 }
 
 /** IPv6 addresses are left out, because a machine that stays in place changes its temporary ones. */

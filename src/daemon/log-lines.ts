@@ -93,9 +93,14 @@ export const LINE_DOCS = {
         'the result of an already completed call (`earlier`). Investigate immediately.',
       fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
     },
+    processNoteFailed: {
+      level: 'warn',
+      when: 'The note in SEQSVR_RUNTIME_DIR could not be updated. After a crash, the arbiter waits out the lease.',
+      fields: ['error'],
+    },
     awaitingDns: {
       level: 'info',
-      when: 'An AllocSvr has a new IP address, and joins only when DNS caches have dropped the old one.',
+      when: 'An AllocSvr has a new IP address, and waits for DNS caches to drop the old one while others serve.',
       fields: ['name', 'waitMs'],
     },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { parseDurationMs } from '../../src/base/duration.js';
 import { EXIT } from '../../src/daemon/exit.js';
 import { parseStopLimitMs, STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.js';
 import { environmentOfUnit } from '../harness/cluster/unit-environment.js';
@@ -50,8 +51,18 @@ describe('the systemd units', () => {
     for (const unit of UNITS) {
       const settings = settingsOf(unit);
       expect([settings.get('Restart'), settings.get('StartLimitIntervalSec')], unit).to.deep.equal(['always', '0']);
-      expect(Number.parseInt(settings.get('RestartSec') ?? '', 10), unit).to.be.at.least(2);
+      const pauseMs = readFileSync(join(projectRoot, unit), 'utf8').includes('|| sleep 2') ? 2_000 : 0;
+      expect(parseDurationMs(settings.get('RestartSec') ?? '') + pauseMs, unit).to.be.at.least(2_000);
       expect(settings.get('RestartPreventExitStatus')?.split(' ').map(Number), unit).to.deep.equal([EXIT.unsafe]);
+    }
+  });
+
+  it('give each AllocSvr a runtime directory of its own, which outlasts a restart', () => {
+    for (const name of ['seqsvr', 'seqsvr-alloc', 'seqsvr-serve']) {
+      const unit = `deploy/systemd/${name}.service`;
+      const settings = Object.fromEntries(settingsOf(unit));
+      expect(settings).to.include({ RuntimeDirectory: name, RuntimeDirectoryPreserve: 'restart' });
+      expect(environmentOfUnit(unit)).to.include({ SEQSVR_RUNTIME_DIR: `/run/${name}` });
     }
   });
 
@@ -72,8 +83,8 @@ describe('the systemd units', () => {
 
   it('refer only to files under /opt/seqsvr that exist in the project', () => {
     for (const unit of UNITS) {
-      for (const [, path = ''] of readFileSync(join(projectRoot, unit), 'utf8').matchAll(/\/opt\/seqsvr\/(\S+)/g)) {
-        const source = path.replace(/^dist\/(.+)\.js$/, '$1.ts');
+      for (const [, path = ''] of readFileSync(join(projectRoot, unit), 'utf8').matchAll(/\/opt\/seqsvr\/([^\s']+)/g)) {
+        const source = path.replace('dist/bundle/', 'dist/src/cli/').replace(/^dist\/(.+)\.js$/, '$1.ts');
         expect(() => readFileSync(join(projectRoot, source)), `${unit}: ${path}`).not.to.throw();
       }
     }

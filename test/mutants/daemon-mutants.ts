@@ -74,9 +74,30 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
   mutant('moved-alloc-joins-at-once', {
     rule: 'an AllocSvr at a new address outlasts the DNS caches',
     file: 'daemon/dns-caches.ts',
-    from: 'await sleep(clock, DNS_CACHE_MS);',
-    to: '',
+    from: 'clock.nowMs() + DNS_CACHE_MS;',
+    to: 'clock.nowMs();',
     test: ['daemon/dns-caches.test.ts', 'at a new address'],
+  }),
+  mutant('note-of-any-machine', {
+    rule: 'a pid proves a death only in its own boot and namespace',
+    file: 'daemon/process-note.ts',
+    from: 'note.pidScope !== ownPidScope()',
+    to: 'false',
+    test: ['daemon/process-note.test.ts', 'another boot'],
+  }),
+  mutant('note-of-live-process', {
+    rule: 'a death is reported only if the process is gone',
+    file: 'daemon/process-note.ts',
+    from: '!isGone(note.pid)',
+    to: 'false',
+    test: ['daemon/process-note.test.ts', 'a live process'],
+  }),
+  mutant('any-signal-error-proves-death', {
+    rule: 'only ESRCH proves that a process is gone',
+    file: 'daemon/process-note.ts',
+    from: "hasCode(error, 'ESRCH')",
+    to: 'true',
+    test: ['daemon/process-note.test.ts', 'may not be signalled'],
   }),
   mutant('status-ignores-pause', {
     rule: 'a paused arbiter makes the cluster degraded',

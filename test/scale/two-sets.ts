@@ -160,7 +160,7 @@ async function startSet(set: SetName): Promise<Roll> {
     storeConfig,
     placeOf: (name) => ({
       host: '127.0.0.1',
-      env: environmentOfUnit(`deploy/systemd/seqsvr-${name.split('-')[0]}.service`),
+      env: { ...environmentOfUnit(`deploy/systemd/seqsvr-${name.split('-')[0]}.service`), SEQSVR_RUNTIME_DIR: '' },
     }),
   });
   clusters.push(cluster);

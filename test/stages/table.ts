@@ -117,8 +117,8 @@ const USAGE: Stage = {
 const DEPLOY: Stage = {
   name: 'deploy',
   serial: [
-    ...['backup', 'compose-live', 'hosts-live', 'procedures', 'runbooks-live', 'systemd-live'].map((name) =>
-      files(`deploy/${name}`),
+    ...['backup', 'compose-live', 'crash-live', 'hosts-live', 'procedures', 'runbooks-live', 'systemd-live'].map(
+      (name) => files(`deploy/${name}`),
     ),
     script('check:image', { needs: 'buildah' }),
   ],

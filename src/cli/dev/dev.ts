@@ -10,7 +10,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
-import { ExitReporter } from '../../daemon/workers.js';
+import { ExitReporter } from '../../daemon/exit-reporter.js';
 import { Backend, sharedCore } from '../../gateway/backend.js';
 import { RedisGateway } from '../../gateway/redis/server.js';
 import { KEYS_LEVEL } from '../../model/cluster-level.js';

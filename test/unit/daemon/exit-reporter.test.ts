@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { ExitReporter, type ReportEvent } from '../../../src/daemon/workers.js';
+import { ExitReporter, type ReportEvent } from '../../../src/daemon/exit-reporter.js';
 import type { StoreClient } from '../../../src/store/client/client.js';
 import { run } from '../../harness/fixtures/store.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';

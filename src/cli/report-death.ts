@@ -1,0 +1,33 @@
+// The units run this program after a crash. Calls wait for it, so it has a bundle of its own, without the command line.
+import { readdirSync } from 'node:fs';
+import { basename } from 'node:path';
+import { systemClock as clock } from '../base/clock.js';
+import { systemRandom as random } from '../base/random.js';
+import { ExitReporter, type ReportEvent } from '../daemon/exit-reporter.js';
+import { NOTE_SUFFIX, ProcessNote, RUNTIME_DIR_ENV } from '../daemon/process-note.js';
+import { readTls } from '../daemon/tls-files.js';
+import { TlsIdentity } from '../rpc/auth/tls.js';
+import { clientTransport } from '../rpc/transport.js';
+import { StoreClient } from '../store/client/client.js';
+
+/** Outlasts an election. It is short because the restart waits, and the quorum may need this machine's store. */
+const LIMIT_MS = 2_000;
+
+const folder = process.env[RUNTIME_DIR_ENV] ?? '';
+const files = folder === '' ? [] : readdirSync(folder).filter((file) => file.endsWith(NOTE_SUFFIX));
+await Promise.all(files.map((file) => report(new ProcessNote({ folder, name: basename(file, NOTE_SUFFIX) }))));
+process.exit();
+
+async function report(note: ProcessNote): Promise<void> {
+  const dead = note.provenDead();
+  if (dead === undefined) return;
+  const wire = clientTransport({ security: dead.tls && { identity: new TlsIdentity(readTls(dead.tls)) } });
+  const store = new StoreClient({ endpoints: dead.stores, clusterId: dead.clusterId, clock, random, wire });
+  const observe = (event: ReportEvent): void => {
+    if (event.type === 'deathNotReported')
+      return console.error(`the next start will report the death of ${dead.allocId}: ${event.error.message}`);
+    console.error(`reported the death of ${dead.allocId}`);
+    note.remove();
+  };
+  await new ExitReporter({ store, clock, observe }).reportProven(dead, LIMIT_MS);
+}
