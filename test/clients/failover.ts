@@ -11,20 +11,29 @@ import { makeScratch } from '../harness/scratch.js';
 import { Network } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
 import { HOSTS, type Site, startSentinel, startSeqsvr, type System } from './failover-systems.js';
+import { compareWithEtcd, ROWS } from './failover-table.js';
 import { run } from '../harness/processes/run.js';
 
 const CUT_MS = 10_000;
-const USAGE = `npm run failover -- [--runs N] [--only TEXT] [--release VERSION]
+const TABLE_RELEASE = '0.5.0';
+const USAGE = `npm run failover -- [--runs N] [--only TEXT] [--rows LIST] [--trials N] [--release VERSION]
 
-Puts ioredis through the same failover of Redis with Sentinel and of seqsvr, on three hosts in network namespaces.
+Part 1 puts ioredis through the same failover of Redis with Sentinel and of seqsvr, on three hosts in network namespaces.
 One caller runs on the primary's host and one on another; each sends an INCR of the same key about every 10 ms.
 The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s later. It needs root, iproute2,
   nftables and redis-server.
   --runs     how often each system is tried, in turns. Default 1, which takes about three minutes
-  --only     the systems whose names contain this text
-  --release  also measure this release of seqsvr, such as 0.4.0
+  --only     the systems whose names contain this text. Without --rows, it skips part 2
+
+Part 2 times crashes and freezes with the Node client, and measures idle CPU, beside ${TABLE_RELEASE} and etcd.
+The nodes run on loopback, with the commands and pauses of their systemd units. etcd always has its default settings
+and no TLS, and loses its leader.
+  --rows     all, or some of ${Object.keys(ROWS).join()}. Without --only, it skips part 1
+  --trials   how often each system is tried, in turns. Default 7
+
+  --release  also measure this release of seqsvr, such as 0.4.0. In part 2, it replaces ${TABLE_RELEASE}
   --help     this
-The exit code is 0 if every system was measured and seqsvr repeated no number.`;
+The exit code is 0 if every system was measured and seqsvr repeated no number, nor broke their order in part 2.`;
 const WARM_UP_COUNT = 200;
 const SERVICE_LIMIT_MS = 120_000;
 /** A number that arrives this soon after the cut may have been on its way. */
@@ -61,7 +70,9 @@ const stops: (() => unknown)[] = [];
 async function main(args: readonly string[]): Promise<number> {
   const options = {
     runs: { type: 'string', default: '1' },
-    only: { type: 'string', default: '' },
+    only: { type: 'string' },
+    rows: { type: 'string' },
+    trials: { type: 'string', default: '7' },
     release: { type: 'string' },
     help: { type: 'boolean' },
   } as const;
@@ -70,27 +81,49 @@ async function main(args: readonly string[]): Promise<number> {
     console.log(USAGE);
     return 0;
   }
-  if (!/^[1-9]\d?$/.test(values.runs)) throw new Error(`--runs must be a whole number in [1, 99], got ${values.runs}`);
-  const systems = Object.entries(SYSTEMS).filter(([name]) => name.includes(values.only));
+  for (const flag of ['runs', 'trials'] as const)
+    if (!/^[1-9]\d?$/.test(values[flag]))
+      throw new Error(`--${flag} must be a whole number in [1, 99], got ${values[flag]}`);
+  const rows = values.rows === undefined || values.rows === 'all' ? Object.keys(ROWS) : values.rows.split(',');
+  if (!rows.every((row) => Object.hasOwn(ROWS, row)))
+    throw new Error(`--rows must be all, or some of ${Object.keys(ROWS).join()}, got ${values.rows}`);
+
+  const scratch = makeScratch('failover');
+  process.once('exit', () => scratch.dispose());
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+    process.on(signal, () => void stopAll().then(() => process.exit(130)));
+  const { folder } = scratch;
+  const verdicts: boolean[] = [];
+  if (values.only !== undefined || values.rows === undefined) verdicts.push(await compareWithSentinel(values, folder));
+  if (values.rows !== undefined || values.only === undefined) {
+    const version = values.release ?? TABLE_RELEASE;
+    const release = { version, program: await programOf(version) };
+    const table = { rows, trialCount: Number(values.trials), release, folder, onStop, stopAll };
+    verdicts.push(await compareWithEtcd(table).finally(stopAll));
+  }
+  return verdicts.includes(false) ? 1 : 0;
+}
+
+/** Returns whether seqsvr repeated no number. */
+async function compareWithSentinel(
+  values: { readonly runs: string; readonly only?: string; readonly release?: string },
+  folder: string,
+): Promise<boolean> {
+  const systems = Object.entries(SYSTEMS).filter(([name]) => name.includes(values.only ?? ''));
   if (systems.length === 0) throw new Error(`--only must match one of: ${Object.keys(SYSTEMS).join('; ')}`);
   const whyNot = Network.whyNot();
   if (whyNot !== undefined) throw new Error(whyNot);
   if (values.release !== undefined) {
     const program = await programOf(values.release);
+    if (program === undefined) throw new Error(`this clone lacks the commit of release ${values.release}`);
     systems.push([`seqsvr ${values.release}, defaults`, (site) => startSeqsvr(site, program)]);
   }
   console.log(
     `${(await run(['redis-server', '--version'])).trim()}\ntuned: ${[...TUNED.redis, ...TUNED.sentinel].join(', ')}`,
   );
 
-  const scratch = makeScratch('failover');
   const network = Network.create(HOSTS);
-  process.once('exit', () => {
-    network.dispose();
-    scratch.dispose();
-  });
-  for (const signal of ['SIGINT', 'SIGTERM'] as const)
-    process.on(signal, () => void stopAll().then(() => process.exit(130)));
+  process.once('exit', () => network.dispose());
   const rows: string[][] = [];
   let isSafe = true;
   const outagesMs = new Map<string, number>();
@@ -98,11 +131,7 @@ async function main(args: readonly string[]): Promise<number> {
   for (let count = 1; count <= Number(values.runs); count += 1) {
     for (const [name, start] of systems) {
       console.log(`${name}: run ${count}`);
-      const site: Site = {
-        network,
-        folder: mkdtempSync(join(scratch.folder, 'run-')),
-        onStop: (stop) => void stops.push(stop),
-      };
+      const site: Site = { network, folder: mkdtempSync(join(folder, 'run-')), onStop };
       const outcome = await measure(start, site);
       const counts = [outcome.count, outcome.repeatedCount, outcome.majorityRepeatedCount].map((value) =>
         showFixed(value, 0),
@@ -115,17 +144,15 @@ async function main(args: readonly string[]): Promise<number> {
   console.log(`\n${markdownTable(COLUMNS, rows)}\n`);
   for (const [name, sumMs] of outagesMs)
     console.log(`${name}: ${showFixed(sumMs / Number(values.runs) / 1_000, 2)} s without service on average`);
-  return isSafe ? 0 : 1;
+  return isSafe;
 }
 
-/** Builds a release unless it is cached, and returns its main.js. */
-async function programOf(version: string): Promise<string> {
+/** Builds a release unless it is cached, and returns its main.js, or `undefined` if this clone lacks it. */
+async function programOf(version: string): Promise<string | undefined> {
   const release = RELEASES.find((each) => each.version === version);
   if (release === undefined)
     throw new Error(`--release must be one of ${RELEASES.map((each) => each.version).join(', ')}, got ${version}`);
-  const released = await releasedProgram(sourceOf(release));
-  if (released === undefined) throw new Error(`this clone lacks the commit of release ${version}`);
-  return released.main;
+  return (await releasedProgram(sourceOf(release)))?.main;
 }
 
 async function measure(start: (site: Site) => Promise<System>, site: Site): Promise<Outcome> {
@@ -186,8 +213,12 @@ function startCaller(system: System, network: Network, host: string): readonly A
   return answers;
 }
 
+function onStop(stop: () => unknown): void {
+  stops.push(stop);
+}
+
 async function stopAll(): Promise<void> {
-  for (const stop of stops.splice(0).toReversed()) await stop();
+  while (stops.length > 0) await stops.pop()?.();
 }
 
 main(process.argv.slice(2)).then(

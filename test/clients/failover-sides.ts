@@ -1,0 +1,149 @@
+import { appendFileSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { systemClock } from '../../src/base/clock.js';
+import type { SeqClient } from '../../src/client/client.js';
+import { readTls } from '../../src/daemon/tls-files.js';
+import { TlsIdentity } from '../../src/rpc/auth/tls.js';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
+import { AdminServiceService } from '../../src/rpc/gen/seqsvr/v1/admin.js';
+import { clientTransport } from '../../src/rpc/transport.js';
+import { freeServePort, SERVE_OFFSETS } from '../harness/cluster/served-node.js';
+import { freeBasePort, freePorts } from '../harness/ports.js';
+import { run } from '../harness/processes/run.js';
+import { until } from '../harness/until.js';
+import { UnitService } from './failover-service.js';
+import type { Site } from './failover-systems.js';
+
+/** The time limit of one attempt, as in the Node client. */
+const ATTEMPT_MS = 1_000;
+const PUT_LIMIT_MS = 30_000;
+const ALLOC_OFFSET = 20;
+/** The ports that `init --hosts` uses above the port of a host. */
+const HOST_OFFSETS = [7, 9, 10, ALLOC_OFFSET, 100, 120];
+/** As in docs/operations/setup.md. */
+const FAST_PROFILE = { store: 'lease: 900ms\nelection: 200ms\nheartbeat: 60ms\n', alloc: 'renewEvery: 200ms\n' };
+
+export type Layout = 'plain' | 'tls' | 'fast' | 'single';
+export type LocalSite = Omit<Site, 'network'>;
+
+/** One of the compared systems, on loopback. */
+export interface Side {
+  readonly services: readonly UnitService[];
+  /**
+   * Returns the index of the serving node if all nodes are healthy and that one leads Raft, or not, as asked. Otherwise
+   * it moves the leader if that helps, and returns `undefined` or throws.
+   */
+  arrange(isLeader: boolean | undefined): Promise<number | undefined>;
+  connect(victim: number): { next(): Promise<bigint>; close?(): Promise<void> };
+}
+
+/** Starts a build under its own units, to be called by its own Node client. `program` is its main.js. */
+export async function seqsvrSide(program: string, layout: Layout, site: LocalSite): Promise<Side> {
+  const { folder } = site;
+  const root = resolve(program, '../../../..');
+  const library: { SeqClient: typeof SeqClient } = await import(
+    pathToFileURL(join(root, 'dist/src/client/client.js')).href
+  );
+  const unitOf = (name: string): string =>
+    readFileSync(join(root, `deploy/systemd/${name}.service`), 'utf8').replaceAll('/opt/seqsvr', root);
+  const connectWith = (options: Parameters<typeof SeqClient.lazy>[0]) => () => {
+    const client = library.SeqClient.lazy(options);
+    return { next: () => client.next(42n), close: () => client.close() };
+  };
+  if (layout === 'single') {
+    const port = await freeServePort();
+    const unit = unitOf('seqsvr-serve').replace('--data /var/lib/seqsvr', `--data ${folder}/data --port ${port}`);
+    return {
+      services: await startServices([unit], site),
+      arrange: () => request(port + SERVE_OFFSETS.admin, '/primary').then(() => 0),
+      connect: connectWith({ endpoints: [at(port)] }),
+    };
+  }
+
+  const seqctl = (...args: string[]) => run([process.execPath, join(root, 'bin/seqctl'), ...args]);
+  const ports: number[] = [];
+  while (ports.length < 3) ports.push(await freeBasePort(HOST_OFFSETS));
+  const endpoints = ports.map(at);
+  await seqctl('init', '--hosts', endpoints.join(), '--out', folder, '--data', folder, `--tls=${layout === 'tls'}`);
+  const units = ports.map((_, index) => {
+    for (const [role, lines] of layout === 'fast' ? Object.entries(FAST_PROFILE) : [])
+      appendFileSync(join(folder, `${role}-${index + 1}.yaml`), lines);
+    return unitOf('seqsvr').replace(/\/etc\/seqsvr\/(\w+)\.yaml/g, `${folder}/$1-${index + 1}.yaml`);
+  });
+  const admin = join(folder, 'tls/admin');
+  const files = { ca: `${admin}/ca.crt`, cert: `${admin}/admin.crt`, key: `${admin}/admin.key` };
+  const tls = layout === 'tls' ? readTls(files) : undefined;
+  const flags = tls === undefined ? [] : Object.entries(files).map(([flag, file]) => `--${flag}=${file}`);
+  const wire = clientTransport({ security: tls && { identity: new TlsIdentity(tls) } });
+  const pool = new ChannelPool({ clock: systemClock, wire });
+  site.onStop(async () => pool.close());
+  const statusAt = async (port: number) =>
+    (await pool.to(at(port)).call(AdminServiceService.getStatus, {}, { timeoutMs: ATTEMPT_MS })).role;
+  return {
+    services: await startServices(units, site),
+    async arrange(isLeader) {
+      const allocs = await Promise.all(ports.map((port) => statusAt(port + ALLOC_OFFSET)));
+      if (!allocs.every((role) => role?.$case === 'alloc' && role.value.isServing)) return undefined;
+      const stores = await Promise.all(ports.map(statusAt));
+      const active = soleIndex(allocs.map((role) => role?.$case === 'alloc' && role.value.sectionCount > 0));
+      const leader = soleIndex(stores.map((role) => role?.$case === 'store' && role.value.raftRole === 'leader'));
+      if (active === undefined || leader === undefined) return undefined;
+      if (isLeader === undefined || isLeader === (active === leader)) return active;
+      const to = isLeader ? active : (active + 1) % ports.length;
+      await seqctl('leader', 'transfer', `store-${to + 1}`, '--endpoints', endpoints.join(), ...flags);
+      return undefined;
+    },
+    connect: connectWith({ endpoints, ...(tls && { tls: { ca: tls.ca, cert: tls.cert!, key: tls.key! } }) }),
+  };
+}
+
+/** Starts etcd with default settings and without TLS. Its victim is always the leader, and its numbers are revisions. */
+export async function etcdSide(layout: Layout, site: LocalSite): Promise<Side> {
+  const ports = await freePorts(layout === 'single' ? 1 : 3);
+  const peers = (await freePorts(ports.length)).map((port) => `http://${at(port)}`);
+  const units = ports.map(
+    (port, index) =>
+      `ExecStart=etcd --name ${index} --data-dir ${site.folder}/data-${index} ` +
+      `--listen-client-urls http://${at(port)} --advertise-client-urls http://${at(port)} ` +
+      `--listen-peer-urls ${peers[index]} --initial-advertise-peer-urls ${peers[index]} ` +
+      `--initial-cluster ${peers.map((url, name) => `${name}=${url}`).join()}`,
+  );
+  const put = async (port: number): Promise<bigint> =>
+    BigInt(JSON.parse(await request(port, '/v3/kv/put', { key: btoa('orders') })).header.revision);
+  const leads = async (port: number): Promise<boolean> => {
+    await put(port);
+    const { header, leader } = JSON.parse(await request(port, '/v3/maintenance/status', {}));
+    return header.member_id === leader;
+  };
+  return {
+    services: await startServices(units, site),
+    arrange: async () => soleIndex(await Promise.all(ports.map(leads))),
+    connect: (victim) => ({
+      next: () => until('etcd commits', PUT_LIMIT_MS, () => put(ports[(victim + 1) % ports.length]!)),
+    }),
+  };
+}
+
+async function startServices(units: readonly string[], { folder, onStop }: LocalSite): Promise<UnitService[]> {
+  const services = units.map((unit, index) => new UnitService({ unit, folder: join(folder, `run-${index}`) }));
+  for (const service of services) onStop(() => service.stop());
+  await Promise.all(services.map((service) => service.start()));
+  return services;
+}
+
+async function request(port: number, path: string, body?: object): Promise<string> {
+  const post = body && { method: 'POST', body: JSON.stringify(body) };
+  const response = await fetch(`http://${at(port)}${path}`, { ...post, signal: AbortSignal.timeout(ATTEMPT_MS) });
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${path}: ${text}`);
+  return text;
+}
+
+function soleIndex(facts: readonly boolean[]): number | undefined {
+  return facts.filter(Boolean).length === 1 ? facts.indexOf(true) : undefined;
+}
+
+function at(port: number): string {
+  return `127.0.0.1:${port}`;
+}
