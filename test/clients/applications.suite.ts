@@ -10,6 +10,7 @@ import { freePort, portOf } from '../harness/ports.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { GuardedProcess } from '../harness/processes/guarded-process.js';
 import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
+import type { Env } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
 import { until } from '../harness/until.js';
 import { Database } from './applications/database.js';
@@ -51,7 +52,7 @@ describe('the example applications on PostgreSQL, behind HAProxy and two gateway
   const failures = new Map<Application, string>();
   let cluster: TestCluster;
   let postgres: PostgresServer;
-  let redisPort: number;
+  let seqsvrEnv: Env;
 
   const survivors = (): Subject[] => subjects.filter(({ application }) => !failures.has(application));
 
@@ -123,14 +124,15 @@ describe('the example applications on PostgreSQL, behind HAProxy and two gateway
     stops.push(() => cluster.dispose());
     const balancer = await startBalancerOfAllPorts(programs.haproxy, cluster);
     stops.push(() => balancer.stop());
-    redisPort = portOf(balancer.addresses.redis);
+    const { redis, grpc } = balancer.addresses;
+    seqsvrEnv = { SEQSVR_HOST: '127.0.0.1', SEQSVR_PORT: String(portOf(redis)), SEQSVR_ENDPOINTS: grpc };
   }
 
   async function launch(application: Application, index: number): Promise<void> {
     const database = await Database.create(postgres, `application_${index}`);
     stops.push(() => database.close());
     const port = await freePort();
-    const env = { ...database.env, PORT: String(port), SEQSVR_HOST: '127.0.0.1', SEQSVR_PORT: String(redisPort) };
+    const env = { ...database.env, ...seqsvrEnv, PORT: String(port) };
     const [program, ...args] = await application.launch(env);
     const logFile = cluster.path(`application-${index}.log`);
     const server = new GuardedProcess({ program, args, env, logFile, signal: 'TERM' });

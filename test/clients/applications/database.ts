@@ -60,3 +60,8 @@ export class Database {
     return this.#client.end();
   }
 }
+
+/** Turns PostgreSQL's `PG*` variables into a connection string. */
+export function urlOf({ PGUSER, PGHOST, PGPORT, PGDATABASE }: Env): string {
+  return `postgresql://${PGUSER}@${PGHOST}:${PGPORT}/${PGDATABASE}`;
+}

@@ -1,11 +1,9 @@
 import type { EventEmitter } from 'node:events';
-import { cpSync } from 'node:fs';
 import { get } from 'node:http';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { run } from '../../harness/processes/run.js';
-import { type Application, FETCH_LIMIT_MS, HERE, installOnce, WORK } from '../languages/language.js';
+import { type Application, HERE, installNodePackages, WORK } from '../languages/language.js';
 
 const FOLDER = join(WORK, 'websocket');
 
@@ -20,13 +18,7 @@ export function openStream(stream: { kind: Application['stream']; url: string },
 }
 
 export function fetchWebsocketClient(): Promise<void> {
-  const pins = join(HERE, 'applications', 'package.json');
-  return installOnce(FOLDER, [pins], async () => {
-    cpSync(pins, join(FOLDER, 'package.json'));
-    await run(['npm', 'install', '--prefix', FOLDER, '--no-package-lock', '--no-audit', '--ignore-scripts'], {
-      limitMs: FETCH_LIMIT_MS,
-    });
-  });
+  return installNodePackages(FOLDER, join(HERE, 'applications', 'package.json'));
 }
 
 function openWebsocket(url: string, { onText, onEnd }: Listener): () => void {

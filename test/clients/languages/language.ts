@@ -1,6 +1,6 @@
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Command, Env } from '../../harness/processes/run.js';
+import { type Command, type Env, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 
 export const FETCH_LIMIT_MS = 180_000;
@@ -56,4 +56,13 @@ export async function installOnce(
   mkdirSync(folder, { recursive: true });
   await install();
   writeFileSync(stamp, pins);
+}
+
+/** Installs the dependencies of a package.json, without their install scripts. */
+export function installNodePackages(folder: string, pinFile: string, limitMs = FETCH_LIMIT_MS): Promise<void> {
+  return installOnce(folder, [pinFile], async () => {
+    cpSync(pinFile, join(folder, 'package.json'));
+    const flags = ['--no-package-lock', '--no-audit', '--no-fund', '--ignore-scripts'];
+    await run(['npm', 'install', '--prefix', folder, ...flags], { limitMs });
+  });
 }

@@ -1,8 +1,9 @@
-import { cpSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Command, run } from '../../harness/processes/run.js';
+import type { Command } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
-import { FETCH_LIMIT_MS, HERE, installOnce, type Language, WORK } from './language.js';
+import { urlOf } from '../applications/database.js';
+import { buildRecipes, commandOf, fetchStacks } from '../stacks/recipes.js';
+import { HERE, installNodePackages, type Language, WORK } from './language.js';
 
 /** Where the packages of test/clients/node/package.json are installed. */
 export const NODE_FOLDER = join(WORK, 'node');
@@ -18,16 +19,18 @@ export function node(): Language {
   ];
   return {
     name: 'Node',
-    fetch: () =>
-      installOnce(folder, [pins], async () => {
-        cpSync(pins, join(folder, 'package.json'));
-        await run(
-          ['npm', 'install', '--prefix', folder, '--no-package-lock', '--no-audit', '--no-fund', '--ignore-scripts'],
-          {
-            limitMs: FETCH_LIMIT_MS,
-          },
-        );
-      }),
+    fetch: () => installNodePackages(folder, pins),
     drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
+    applications: (['NestJS', 'Drizzle'] as const).map((stack) => ({
+      name: `the ${stack} application`,
+      stream: 'events',
+      build: () => fetchStacks().then(buildRecipes),
+      launch: async (env) => [
+        'env',
+        'NODE_ENV=production',
+        `DATABASE_URL=${urlOf(env)}`,
+        ...commandOf(stack, 'server'),
+      ],
+    })),
   };
 }

@@ -1,0 +1,37 @@
+// Serves a recipe to applications.suite.ts. The transaction begins before the write, and goes on after it.
+import { json } from 'node:stream/consumers';
+import type { StableRange } from '../../../src/client/client.js';
+import { loadStack, type Message } from './stack.js';
+
+const { client, transaction, save, read, express } = await loadStack(process.argv[2]!);
+const application = express();
+const SEQ_MAX = 2n ** 63n - 1n;
+
+const pageOf = async (inbox: string, range: StableRange): Promise<string> =>
+  JSON.stringify({ upTo: String(range.upTo), messages: await read(inbox, range) });
+
+application.post('/inboxes/:user/messages', async (request, response) => {
+  const message = { ...((await json(request)) as Message), inbox: `inbox/${request.params['user']}` };
+  const written = await transaction(async (tx) => {
+    const seq = await save(tx, message);
+    if (message.body.includes('spam')) throw Object.assign(new Error('spam'), { status: 422, stack: 'spam' });
+    return seq;
+  });
+  // After a late commit, the record has a higher number than the one returned.
+  const rows = await read(message.inbox, { after: written - 1n, upTo: SEQ_MAX });
+  response.end(JSON.stringify(rows.find(({ id }) => id === message.id)));
+});
+
+application.get('/inboxes/:user/messages', async ({ params, query }, response) => {
+  const [inbox, after] = [`inbox/${params['user']}`, BigInt(query['after']!)];
+  response.end(await pageOf(inbox, { after, upTo: await client.key(inbox).stable({ after }) }));
+});
+
+application.get('/inboxes/:user/stream', async ({ params, query }, response) => {
+  const [inbox, closed] = [`inbox/${params['user']}`, new AbortController()];
+  response.writeHead(200, { 'content-type': 'text/event-stream' }).on('close', () => closed.abort());
+  for await (const range of client.key(inbox).follow(query['after']!, { signal: closed.signal }))
+    response.write(`data: ${await pageOf(inbox, range)}\n\n`);
+});
+
+application.listen(Number(process.env['PORT']), '127.0.0.1');
