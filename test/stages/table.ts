@@ -157,6 +157,7 @@ const RELEASE: readonly Stage[] = [
       'clients/java/README.md',
       'clients/python/README.md',
       'docs/grpc.md',
+      'docs/transactions.md',
       ...CLUSTER_PAGES,
     ],
     serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 60 })],
