@@ -1,12 +1,11 @@
 import type { Page } from './inbox.js';
 import type { Message } from './store.js';
 
-/** One device of a user. Each device has a cursor of its own, which is all that it needs for the next sync. */
+/** One device of a user, in Node or in a browser tab. It needs only its own cursor for the next sync. */
 export class Device {
   readonly name: string;
-  /** By id, because a message comes again after a resend, and while it is above the cursor. */
+  /** By id, because a message comes again after a resend or a change, and while it is above the cursor. */
   readonly #messages = new Map<string, Message>();
-  readonly #readIds = new Set<string>();
   #cursor = 0n;
 
   constructor(name: string) {
@@ -15,16 +14,22 @@ export class Device {
 
   /** The conversation, in the same order on all devices of the user. */
   get messages(): readonly Message[] {
-    return [...this.#messages.values()].sort((one, other) => Number(one.place - other.place));
+    return this.#ofType('text').sort((one, other) => Number(one.place - other.place));
   }
 
   /** Count these. Numbers have gaps, so the difference of two is no count. */
   get unread(): readonly Message[] {
-    return this.messages.filter(({ id }) => !this.#readIds.has(id));
+    const readIds = new Set(this.#ofType('receipt').flatMap(({ text }) => text.split(',')));
+    return this.messages.filter(({ id }) => !readIds.has(id));
   }
 
   get cursor(): bigint {
     return this.#cursor;
+  }
+
+  /** What the device must save, in one step. receive() restores it. */
+  get state(): Page {
+    return { messages: [...this.#messages.values()], cursor: this.#cursor };
   }
 
   /** Fetches one page by a long poll. */
@@ -45,23 +50,36 @@ export class Device {
   }
 
   receive({ messages, cursor }: Page): void {
-    for (const message of messages) {
-      if (message.type === 'text') this.#messages.set(message.id, message);
-      else for (const id of message.text.split(',')) this.#readIds.add(id);
-    }
+    // Replace even if `seq` is the same: the later of two concurrent edits may have had the lower number.
+    for (const message of messages) this.#messages.set(message.id, message);
     this.#cursor = cursor;
+  }
+
+  /** Forgets the messages as well as the cursor, because the server may have no tombstones for them. */
+  reset(): void {
+    this.#messages.clear();
+    this.#cursor = 0n;
+  }
+
+  #ofType(wanted: Message['type']): Message[] {
+    return [...this.#messages.values()].filter(({ type }) => type === wanted);
   }
 
   async #get(url: string, signal: AbortSignal): Promise<Response> {
     const response = await fetch(`${url}?after=${this.#cursor}`, { signal });
     // The cursor is above the counter, so it is not from this inbox. The next attempt syncs everything.
-    if (response.status === 410) this.#cursor = 0n;
+    if (response.status === 410) this.reset();
     if (!response.ok) throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
     return response;
   }
 }
 
-function parsePage(json: string): Page {
+/** Numbers travel as strings, because a JSON number loses digits above 2^53. */
+export function toJson(body: object): string {
+  return JSON.stringify(body, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
+}
+
+export function parsePage(json: string): Page {
   return JSON.parse(json, (name, value: string) =>
     ['seq', 'place', 'cursor'].includes(name) ? BigInt(value) : value,
   ) as Page;

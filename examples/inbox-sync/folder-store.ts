@@ -2,12 +2,14 @@ import { randomUUID } from 'node:crypto';
 import { existsSync, linkSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RolledBack } from 'seqsvr/client';
-import { type Draft, IdConflict, type Message, type Store } from './store.js';
+import { type Draft, IdConflict, type Message, type Store, UnknownMessage } from './store.js';
 
 /** One transaction. `seqs` has the number for each uid. */
 interface Commit extends Draft {
   readonly seqs: Readonly<Record<string, string>>;
 }
+
+type Content = Pick<Message, 'type' | 'text'>;
 
 /**
  * Lets the demo run without a database. A transaction is one file, which a rename commits. A hard link for each
@@ -24,8 +26,8 @@ export function openFolder(root: string): Store {
     put(draft, { uids, seqs }) {
       const firsts = uids.map((uid) => `${uid}.${draft.id}.first`);
       const stored = firsts.filter((name) => existsSync(join(root, name))).map(load);
-      if (stored.some(({ type, text }) => type !== draft.type || text !== draft.text))
-        return Promise.reject(new RolledBack(new IdConflict(`another message has the id ${draft.id}`)));
+      const refusal = refusalOf(draft, stored, uids.length);
+      if (refusal !== undefined) return Promise.reject(new RolledBack(refusal));
       const path = join(root, randomUUID());
       writeFileSync(
         path,
@@ -35,18 +37,40 @@ export function openFolder(root: string): Store {
       renameSync(path, `${path}.commit`);
       return Promise.resolve();
     },
-    read(uid, { after, upTo, limit }) {
+    read(uid, { after, limit }) {
       const seqIn = ({ seqs }: Commit): bigint => BigInt(seqs[String(uid)] ?? 0);
-      const all = readdirSync(root).filter((name) => name.endsWith('.commit'));
-      const found = all.map(load).filter((commit) => seqIn(commit) > after && seqIn(commit) <= upTo);
-      const messages = found.map((commit): Message => {
-        const first = load(`${uid}.${commit.id}.first`);
-        return { id: first.id, type: first.type, text: first.text, seq: seqIn(commit), place: seqIn(first) };
-      });
-      return Promise.resolve(messages.sort((one, other) => Number(one.seq - other.seq)).slice(0, limit));
+      const all = readdirSync(root)
+        .filter((name) => name.endsWith('.commit'))
+        .map(load);
+      const changedIds = new Set(all.filter((commit) => seqIn(commit) > after).map(({ id }) => id));
+      const history = all.filter((commit) => changedIds.has(commit.id) && seqIn(commit) > 0n);
+      const messages = new Map<string, Message>();
+      for (const commit of history.sort((one, other) => Number(seqIn(one) - seqIn(other)))) {
+        const { id } = commit;
+        const first = load(`${uid}.${id}.first`);
+        const content = contentAfter(commit, messages.get(id) ?? (first as Content));
+        messages.set(id, { id, ...content, seq: seqIn(commit), place: seqIn(first) });
+      }
+      return Promise.resolve([...messages.values()].sort((one, other) => Number(one.seq - other.seq)).slice(0, limit));
     },
     close: () => Promise.resolve(),
   };
+}
+
+/** `stored` has the first attempt of each recipient that knows the draft's id. */
+function refusalOf({ id, type, text }: Draft, stored: readonly Draft[], recipientCount: number): Error | undefined {
+  if (type === 'edit' || type === 'tombstone') {
+    const isKnown = stored.filter((first) => first.type === 'text').length === recipientCount;
+    return isKnown ? undefined : new UnknownMessage(`no message has the id ${id}`);
+  }
+  const isSame = stored.every((first) => first.type === type && first.text === text);
+  return isSame ? undefined : new IdConflict(`another message has the id ${id}`);
+}
+
+/** A resend keeps an edit, and a deletion is final. */
+function contentAfter(change: Draft, { type, text }: Content): Content {
+  if (type === 'tombstone' || change.type === 'tombstone') return { type: 'tombstone', text: '' };
+  return { type, text: change.type === 'edit' ? change.text : text };
 }
 
 function linkUnlessExists(path: string, link: string): void {

@@ -1,11 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { RolledBack, type SeqClient } from 'seqsvr/client';
-import type { Draft, Message, Range, Store } from './store.js';
+import { RolledBack, type SeqClient, type StableRange } from 'seqsvr/client';
+import type { Draft, Message, Store } from './store.js';
 
 const PAGE_SIZE = 100;
+/** A read ends after this many pages above the stable number. Later reads deliver the rest. */
+const EARLY_PAGES_MAX = 100;
 const LONG_POLL_MS = 20_000;
 const PLAIN_POLL_EVERY_MS = 5;
-const SEQ_MAX = 2n ** 63n - 1n;
 
 /** What a device receives. It saves the messages and the cursor together. Messages above the cursor will come again. */
 export interface Page {
@@ -28,10 +29,18 @@ export interface Inboxes {
 
 /** Inboxes that miss nothing. */
 export function inboxesOf(client: SeqClient, store: Store): Inboxes {
-  async function read(uid: bigint, range: Range): Promise<Page> {
-    const messages = await store.read(uid, { ...range, limit: PAGE_SIZE });
-    // A full page may have left messages out, so its cursor stops at its last one.
-    return { messages, cursor: messages[PAGE_SIZE - 1]?.seq ?? range.upTo };
+  /** Reads without an upper bound, because a message that is edited often may always be above `upTo`. */
+  async function* read(uid: bigint, { after, upTo }: StableRange): AsyncIterable<Page> {
+    let position = after;
+    for (let earlyCount = 0; earlyCount < EARLY_PAGES_MAX; ) {
+      const messages = await store.read(uid, { after: position, limit: PAGE_SIZE });
+      // A full page may have left messages out, so its cursor stops at its last one. No cursor passes `upTo`.
+      const last = messages[PAGE_SIZE - 1]?.seq;
+      yield { messages, cursor: last !== undefined && last < upTo ? last : upTo };
+      if (last === undefined) return;
+      if (last > upTo) earlyCount++;
+      position = last;
+    }
   }
 
   return {
@@ -42,17 +51,16 @@ export function inboxesOf(client: SeqClient, store: Store): Inboxes {
     async sync(uid, after, signal) {
       // Ask BEFORE reading.
       const upTo = await client.uid(uid).stable({ after, waitMs: LONG_POLL_MS, signal });
-      return read(uid, { after, upTo });
+      const messages: Message[] = [];
+      for await (const page of read(uid, { after, upTo })) {
+        if (page.cursor < upTo) return page;
+        // No cursor leads to the pages above `upTo`, so they go into the same response.
+        messages.push(...page.messages);
+      }
+      return { messages, cursor: upTo };
     },
     async *push(uid, cursor, signal) {
-      for await (const { after, upTo, showUpTo } of client.uid(uid).follow(cursor, { early: true, signal })) {
-        for (let shown = after; shown < showUpTo; ) {
-          const page = await read(uid, { after: shown, upTo: showUpTo });
-          shown = page.cursor;
-          // The device shows everything, but its cursor never passes `upTo`.
-          yield { messages: page.messages, cursor: shown < upTo ? shown : upTo };
-        }
-      }
+      for await (const range of client.uid(uid).follow(cursor, { early: true, signal })) yield* read(uid, range);
     },
   };
 }
@@ -61,7 +69,7 @@ export function inboxesOf(client: SeqClient, store: Store): Inboxes {
 export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
   async function sync(uid: bigint, after: bigint): Promise<Page> {
     await sleep(PLAIN_POLL_EVERY_MS);
-    const messages = await store.read(uid, { after, upTo: SEQ_MAX, limit: PAGE_SIZE });
+    const messages = await store.read(uid, { after, limit: PAGE_SIZE });
     return { messages, cursor: messages.at(-1)?.seq ?? after };
   }
 

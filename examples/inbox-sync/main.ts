@@ -1,16 +1,13 @@
-import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { SeqClient } from 'seqsvr/client';
+import { runBalancer } from './balancer.js';
 import { findProblems, type Sent } from './check.js';
 import { Device } from './device.js';
 import { pidOfOwner } from './kill.js';
-import type { ServerSettings } from './server.js';
+import { Servers } from './servers.js';
 
 const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
 
@@ -22,15 +19,14 @@ const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
   --plain             use next() and the highest number as the cursor, to see what that loses
   --kill auto         half way, beside one server, kill -9 the AllocSvr that serves the uid (this machine only)
   --kill-pid PID      half way, kill -9 this process instead
+  --browser PORT      send and kill nothing, but serve the inbox as a web page on this port until Ctrl-C
 `;
 
-const SERVER_COUNT = 2;
 /** How many messages are on their way to the inbox at once. */
 const SENDING_MAX = 8;
 const MESSAGES_MAX = 10_000;
 const READ_COUNT = 10;
-const ATTEMPTS_MAX = 10;
-const RETRY_AFTER_MS = 50;
+const CHECK_EVERY_MS = 50;
 /** How long the devices may take after the last message. A dead writer holds them for one write timeout. */
 const CATCH_UP_LIMIT_MS = 120_000;
 
@@ -41,46 +37,7 @@ interface Settings {
   readonly postgres: string | undefined;
   readonly isPlain: boolean;
   readonly kill: 'auto' | number | undefined;
-}
-
-/** The server processes, behind what a load balancer would do. */
-class Servers {
-  readonly #settings: ServerSettings;
-  readonly #processes: ChildProcess[] = [];
-  readonly #urls: string[] = [];
-  #callCount = 0;
-
-  constructor(settings: ServerSettings) {
-    this.#settings = settings;
-  }
-
-  async start(index: number): Promise<void> {
-    const child = fork(new URL('server.js', import.meta.url));
-    this.#processes[index] = child;
-    child.send(this.#settings);
-    this.#urls[index] = await new Promise<string>((resolve, reject) => {
-      child.once('message', resolve).once('exit', () => reject(new Error(`server ${index + 1} did not start`)));
-    });
-    console.log(`server ${index + 1} listens on ${this.#urls[index]}`);
-  }
-
-  async stop(index: number, signal: NodeJS.Signals): Promise<void> {
-    const child = this.#processes[index];
-    if (child?.kill(signal) === true) await once(child, 'exit');
-  }
-
-  /** Calls the servers in turn until one succeeds. */
-  async call<Value>(act: (url: string) => Promise<Value>, signal: AbortSignal): Promise<Value> {
-    const first = this.#callCount++;
-    for (let attempt = 1; ; attempt++) {
-      try {
-        return await act(this.#urls[(first + attempt) % SERVER_COUNT] ?? '');
-      } catch (error) {
-        if (attempt === ATTEMPTS_MAX) throw error;
-        await sleep(RETRY_AFTER_MS, undefined, { signal });
-      }
-    }
-  }
+  readonly browserPort: number | undefined;
 }
 
 interface Demo extends Settings {
@@ -107,10 +64,14 @@ interface Answer {
 
 /** Sends, kills, syncs and checks. Returns the exit code. */
 async function run(settings: Settings): Promise<number> {
-  const { endpoints, uid, postgres, isPlain } = settings;
+  const { endpoints, uid, browserPort } = settings;
   await using client = await SeqClient.connect({ endpoints });
-  const location = postgres === undefined ? { folder: mkdtempSync(join(tmpdir(), 'inbox-sync-')) } : { postgres };
-  const servers = new Servers({ endpoints, location, isPlain });
+  await using servers = new Servers(settings);
+  await servers.startAll();
+  if (browserPort !== undefined) {
+    await runBalancer(servers, { port: browserPort, uid });
+    return 0;
+  }
   const done = new AbortController();
   const devices = {
     phone: new Device('phone (push)'),
@@ -119,8 +80,6 @@ async function run(settings: Settings): Promise<number> {
   };
   const demo = { ...settings, ...devices, friend: uid ^ 1n, client, servers, signal: done.signal };
   try {
-    // One after the other, so that they do not race to create the table.
-    for (let index = 0; index < SERVER_COUNT; index++) await servers.start(index);
     console.log(
       `inbox of uid ${uid}: sending ${settings.texts.length} messages, ` +
         `every third one to a group with uid ${demo.friend}`,
@@ -133,8 +92,6 @@ async function run(settings: Settings): Promise<number> {
     return report(demo, await Promise.race([converse(demo), ...online]));
   } finally {
     done.abort();
-    for (let index = 0; index < SERVER_COUNT; index++) await servers.stop(index, 'SIGKILL');
-    if (location.folder !== undefined) rmSync(location.folder, { recursive: true });
   }
 }
 
@@ -176,7 +133,7 @@ async function converse(demo: Demo): Promise<Planned[]> {
   const sentAtMs = performance.now();
   const waitFor = async (what: string, isDone: () => boolean): Promise<void> => {
     while (!isDone() && performance.now() < sentAtMs + CATCH_UP_LIMIT_MS)
-      await sleep(RETRY_AFTER_MS, undefined, { signal });
+      await sleep(CHECK_EVERY_MS, undefined, { signal });
     console.log(`after ${((performance.now() - sentAtMs) / 1000).toFixed(1)} s: ${what}`);
   };
   await waitFor('the phone shows the last record', () => demo.phone.unread.every(({ id }) => id !== first.id));
@@ -250,6 +207,7 @@ function parseSettings(args: string[]): Settings {
       plain: { type: 'boolean', default: false },
       kill: { type: 'string' },
       'kill-pid': { type: 'string' },
+      browser: { type: 'string' },
     },
   });
   const count = parseWhole(values.messages, '--messages', MESSAGES_MAX);
@@ -258,11 +216,14 @@ function parseSettings(args: string[]): Settings {
     throw new Error(`--kill must be auto, got '${values.kill}'; for a pid use --kill-pid`);
   if (values.kill !== undefined && values['kill-pid'] !== undefined)
     throw new Error('--kill and --kill-pid exclude each other');
+  if (values.browser !== undefined && (values.kill ?? values['kill-pid'] ?? values.input) !== undefined)
+    throw new Error('--browser cannot be combined with --kill, --kill-pid or --input');
   if (values.postgres !== undefined && !/^postgres(ql)?:\/\//.test(values.postgres))
     throw new Error('--postgres must be a URL that begins with postgresql://');
   return {
     postgres: values.postgres,
     isPlain: values.plain,
+    browserPort: values.browser === undefined ? undefined : parseWhole(values.browser, '--browser', 65_535),
     endpoints: values.endpoints.split(','),
     uid: parseUid(values.uid),
     texts: Array.from({ length: count }, (_, index) => lines?.[index % lines.length] ?? `message ${index + 1}`),

@@ -1,20 +1,37 @@
 import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text as readText } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient, SeqError } from 'seqsvr/client';
+import { toJson } from './device.js';
+import { serveEventSource } from './event-source.js';
 import { openFolder } from './folder-store.js';
 import { type Inboxes, inboxesOf, plainInboxesOf } from './inbox.js';
-import { IdConflict, openPostgres, type Store } from './store.js';
+import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './store.js';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
 const CALL_TIMEOUT_MS = 10_000;
 const TEXT_BYTES_MAX = 65_536;
 /** Each insert is delayed by up to this long, as in a busy database, so that writers overtake each other. */
 const INSERT_DELAY_MAX_MS = 30;
-const SEND = /^PUT \/inboxes\/(\d{1,20}(?:,\d{1,20})*)\/(messages|receipts)\/([\w-]{1,64})$/;
+const SEND = /^(\w+) \/inboxes\/(\d{1,20}(?:,\d{1,20})*)\/(messages|receipts)\/([\w-]{1,64})$/;
 const READ = /^GET \/inboxes\/(\d{1,20})\/(messages|events)(?:\?after=(\d{1,19}))?$/;
+const DRAFT_TYPES: Readonly<Record<string, Draft['type']>> = {
+  'PUT messages': 'text',
+  'PUT receipts': 'receipt',
+  'PATCH messages': 'edit',
+  'DELETE messages': 'tombstone',
+};
+/** The compiler does not copy the page, so it is served from the sources. */
+const PAGE = new URL('examples/inbox-sync/page/', import.meta.resolve('seqsvr/package.json'));
+const FILES: Readonly<Record<string, { readonly url: URL; readonly type: string }>> = {
+  'GET /': { url: new URL('index.html', PAGE), type: 'text/html' },
+  'GET /page.mjs': { url: new URL('page.mjs', PAGE), type: 'text/javascript' },
+  'GET /sync.mjs': { url: new URL('sync.mjs', PAGE), type: 'text/javascript' },
+  'GET /device.js': { url: new URL('device.js', import.meta.url), type: 'text/javascript' },
+};
 
 /** The first message from the parent process. The server answers with its URL. */
 export interface ServerSettings {
@@ -47,17 +64,17 @@ async function serve({ endpoints, location, isPlain }: ServerSettings): Promise<
 
 async function handle(request: IncomingMessage, response: ServerResponse, inboxes: Inboxes): Promise<void> {
   const line = `${request.method} ${request.url}`;
-  const [, recipients, collection, id = ''] = SEND.exec(line) ?? [];
-  if (recipients !== undefined) {
-    const sizeBytes = Number(request.headers['content-length'] ?? Number.POSITIVE_INFINITY);
+  const file = FILES[line.replace(/\?.*/, '')];
+  if (file !== undefined) return void response.setHeader('content-type', file.type).end(await readFile(file.url));
+  const [, method, recipients = '', collection, id = ''] = SEND.exec(line) ?? [];
+  const type = DRAFT_TYPES[`${method} ${collection}`];
+  if (type !== undefined) {
+    const hasText = type !== 'tombstone';
+    const sizeBytes = hasText ? Number(request.headers['content-length'] ?? Number.POSITIVE_INFINITY) : 0;
     if (sizeBytes > TEXT_BYTES_MAX)
       return reply(response, 413, { error: `Content-Length must be at most ${TEXT_BYTES_MAX}` });
     const uids = [...new Set(recipients.split(',').map(BigInt))];
-    const [seq] = await inboxes.send(uids, {
-      id,
-      type: collection === 'receipts' ? 'receipt' : 'text',
-      text: await readText(request),
-    });
+    const [seq] = await inboxes.send(uids, { id, type, text: hasText ? await readText(request) : '' });
     return reply(response, 200, { seq });
   }
   const [, uid, resource, after = '0'] = READ.exec(line) ?? [];
@@ -66,7 +83,12 @@ async function handle(request: IncomingMessage, response: ServerResponse, inboxe
   const { signal } = closed;
   response.on('close', () => closed.abort());
   if (resource === 'messages') return reply(response, 200, await inboxes.sync(BigInt(uid), BigInt(after), signal));
-  // The headers leave with the first page, so that a wrong cursor still gets its status.
+  if (request.headers.accept?.includes('text/event-stream') === true) {
+    // EventSource reconnects to its original URL, so the header is newer than `after`.
+    const lastId = String(request.headers['last-event-id'] ?? after);
+    return serveEventSource(response, { lastId, signal, push: (cursor) => inboxes.push(BigInt(uid), cursor, signal) });
+  }
+  // Other clients can read a status. The headers leave with the first page, so that a wrong cursor still gets one.
   response.setHeader('content-type', 'text/event-stream');
   for await (const page of inboxes.push(BigInt(uid), BigInt(after), signal)) {
     if (!response.write(`data: ${toJson(page)}\n\n`)) await once(response, 'drain', { signal });
@@ -76,17 +98,13 @@ async function handle(request: IncomingMessage, response: ServerResponse, inboxe
 
 function statusOf(error: unknown): number {
   if (error instanceof IdConflict) return 409;
+  if (error instanceof UnknownMessage) return 404;
   if (error instanceof SeqError && error.code === 'OUT_OF_RANGE') return 410;
   return error instanceof SeqError && error.code === 'INVALID_ARGUMENT' ? 400 : 503;
 }
 
 function reply(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': 'application/json' }).end(toJson(body));
-}
-
-/** Numbers travel as strings, because a JSON number loses digits above 2^53. */
-function toJson(body: object): string {
-  return JSON.stringify(body, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
 }
 
 function delayed(store: Store): Store {

@@ -1,3 +1,4 @@
+import type { PoolClient } from 'pg';
 import { RolledBack } from 'seqsvr/client';
 
 export interface Draft {
@@ -5,23 +6,24 @@ export interface Draft {
   readonly id: string;
   /**
    * A receipt goes to the user's own inbox. Its text lists the ids of messages that the user has read, with commas
-   * between them.
+   * between them. The types 'edit' and 'tombstone' change the message that has this id.
    */
-  readonly type: 'text' | 'receipt';
+  readonly type: 'text' | 'receipt' | 'edit' | 'tombstone';
   readonly text: string;
 }
 
+/** The current state of a message. A deleted one remains as a tombstone, so that offline devices learn of it. */
 export interface Message extends Draft {
-  /** Its number for syncing. A resend raises it, because devices may have passed the first one. */
+  readonly type: 'text' | 'receipt' | 'tombstone';
+  /** Its number for syncing. A resend, an edit or a deletion raises it, because devices may have passed the old one. */
   readonly seq: bigint;
   /** The number under which it was first stored. Devices sort by it, so a resend does not reorder the conversation. */
   readonly place: bigint;
 }
 
-/** The numbers in (after, upTo]. */
-export interface Range {
-  readonly after: bigint;
-  readonly upTo: bigint;
+interface Recipients {
+  readonly uids: readonly bigint[];
+  readonly seqs: readonly bigint[];
 }
 
 /** The messages of all users, shared by all servers. */
@@ -30,18 +32,23 @@ export interface Store {
    * Stores the message in one transaction, under `seqs[i]` for `uids[i]`. Throws RolledBack only if it certainly stored
    * nothing.
    */
-  put(draft: Draft, to: { readonly uids: readonly bigint[]; readonly seqs: readonly bigint[] }): Promise<void>;
-  /** Returns the first `limit` messages of the range, in the order of `seq`. */
-  read(uid: bigint, range: Range & { readonly limit: number }): Promise<Message[]>;
+  put(draft: Draft, to: Recipients): Promise<void>;
+  /** Returns the first `limit` messages above `after`, in the order of `seq`. */
+  read(uid: bigint, page: { readonly after: bigint; readonly limit: number }): Promise<Message[]>;
   close(): Promise<void>;
 }
 
 /** A recipient has another message with this id. */
 export class IdConflict extends Error {}
 
+/** A recipient has no message with the id of an edit or a deletion. */
+export class UnknownMessage extends Error {}
+
+/** An edit has its own column, because a resend is compared with the original text. Older tables lack that column. */
 const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
   uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
-  PRIMARY KEY (uid, id), UNIQUE (uid, seq))`;
+  PRIMARY KEY (uid, id), UNIQUE (uid, seq));
+  ALTER TABLE inbox_entries ADD COLUMN IF NOT EXISTS edited_text text`;
 /**
  * GREATEST keeps a delayed attempt from moving the message back behind a cursor. ORDER BY keeps two resends from
  * deadlocking.
@@ -49,10 +56,18 @@ const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
 const UPSERT = `INSERT INTO inbox_entries AS old
   SELECT uid, $3, seq, seq, $4, $5 FROM unnest($1::numeric[], $2::bigint[]) AS taken (uid, seq) ORDER BY uid
   ON CONFLICT (uid, id) DO UPDATE SET seq = GREATEST(old.seq, excluded.seq)
-    WHERE (old.type, old.text) = (excluded.type, excluded.text)`;
-const SELECT =
-  'SELECT id, type, text, seq, place FROM inbox_entries WHERE ' +
-  'uid = $1 AND seq > $2 AND seq <= $3 ORDER BY seq LIMIT $4';
+    WHERE old.type = 'tombstone' OR (old.type, old.text) = (excluded.type, excluded.text)`;
+const LOCK = `SELECT FROM inbox_entries WHERE uid = ANY($1) AND id = $2 AND type <> 'receipt' ORDER BY uid FOR UPDATE`;
+/** A condition on `seq` instead of GREATEST would drop a change that commits after one with a higher number. */
+const updateOf = (changes: string): string => `UPDATE inbox_entries AS old
+  SET seq = GREATEST(old.seq, taken.seq), ${changes}
+  FROM unnest($1::numeric[], $2::bigint[]) AS taken (uid, seq) WHERE old.uid = taken.uid AND id = $3`;
+const EDIT = updateOf(`edited_text = CASE WHEN type = 'text' THEN $4 END`);
+const DELETE = updateOf(`type = 'tombstone', text = '', edited_text = NULL`);
+const SELECT = `SELECT id, type, COALESCE(edited_text, text) AS text, seq, place FROM inbox_entries
+  WHERE uid = $1 AND seq > $2 ORDER BY seq LIMIT $3`;
+
+type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', string>;
 
 export async function openPostgres(connectionString: string): Promise<Store> {
   const { Pool } = await import('pg');
@@ -61,13 +76,12 @@ export async function openPostgres(connectionString: string): Promise<Store> {
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
   return {
-    async put({ id, type, text }, { uids, seqs }) {
+    async put(draft, to) {
       const db = await pool.connect();
       try {
         try {
           await db.query('BEGIN');
-          const { rowCount } = await db.query(UPSERT, [uids, seqs, id, type, text]);
-          if (rowCount !== uids.length) throw new IdConflict(`another message has the id ${id}`);
+          await apply(db, draft, to);
         } catch (cause) {
           // Only a ROLLBACK that has succeeded frees the numbers.
           await db.query('ROLLBACK');
@@ -79,10 +93,22 @@ export async function openPostgres(connectionString: string): Promise<Store> {
         db.release();
       }
     },
-    async read(uid, { after, upTo, limit }) {
-      const { rows } = await pool.query<Draft & { seq: string; place: string }>(SELECT, [uid, after, upTo, limit]);
+    async read(uid, { after, limit }) {
+      const { rows } = await pool.query<Row>(SELECT, [uid, after, limit]);
       return rows.map((row) => ({ ...row, seq: BigInt(row.seq), place: BigInt(row.place) }));
     },
     close: () => pool.end(),
   };
+}
+
+async function apply(db: PoolClient, { id, type, text }: Draft, { uids, seqs }: Recipients): Promise<void> {
+  if (type === 'text' || type === 'receipt') {
+    const { rowCount } = await db.query(UPSERT, [uids, seqs, id, type, text]);
+    if (rowCount !== uids.length) throw new IdConflict(`another message has the id ${id}`);
+    return;
+  }
+  const { rowCount } = await db.query(LOCK, [uids, id]);
+  if (rowCount !== uids.length) throw new UnknownMessage(`no message has the id ${id}`);
+  if (type === 'edit') await db.query(EDIT, [uids, seqs, id, text]);
+  else await db.query(DELETE, [uids, seqs, id]);
 }

@@ -1,7 +1,10 @@
 import { expect } from 'chai';
+import type { SeqClient } from 'seqsvr/client';
 import { findProblems } from '../../../examples/inbox-sync/check.js';
-import { Device } from '../../../examples/inbox-sync/device.js';
-import type { Message } from '../../../examples/inbox-sync/store.js';
+import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.js';
+import { inboxesOf } from '../../../examples/inbox-sync/inbox.js';
+import type { Message, Store } from '../../../examples/inbox-sync/store.js';
+import { violation } from '../../harness/violation.js';
 
 const message = (id: string, seq: bigint): Message => ({ id, type: 'text', seq, place: seq, text: id });
 
@@ -26,6 +29,18 @@ describe('a device of examples/inbox-sync', () => {
     ]);
   });
 
+  it('replaces an edited message even if its number is unchanged, and hides a deleted one', () => {
+    const edited = { ...a, text: 'edited' };
+    expect(holding(a, b, edited, { ...b, type: 'tombstone' }).messages).to.deep.equal([edited]);
+  });
+
+  it('restores its messages, receipts and cursor from JSON, without rounding', () => {
+    const large = message('c', 2n ** 63n - 1n);
+    const device = new Device('tab');
+    device.receive(parsePage(toJson(holding(a, large, receipt).state)));
+    expect([device.messages, device.unread, device.cursor]).to.deep.equal([[a, large], [large], 9n]);
+  });
+
   it('counts the messages without a receipt as unread, whichever arrives first', () => {
     expect([holding(a, b, receipt).unread, holding(receipt, b, a).unread]).to.deep.equal([[b], [b]]);
   });
@@ -46,4 +61,21 @@ describe('a device of examples/inbox-sync', () => {
       "phone counts 'a' wrongly",
     ]);
   });
+});
+
+describe('a long poll of examples/inbox-sync', () => {
+  const rows = Array.from({ length: 20_000 }, (_, at) => message(`m${at}`, BigInt(at + 1)));
+  const client = { uid: () => ({ stable: async () => 150n }) } as unknown as SeqClient;
+
+  for (const [title, rowCount, start, expected] of [
+    ['stops the cursor at the end of a full page', 350, 0n, [100, 100n]],
+    ['returns the rows above the stable number, but no cursor above it', 350, 100n, [250, 150n]],
+    ['returns at most 100 pages above the stable number', 20_000, 150n, [10_000, 150n]],
+  ] as const) {
+    it(title, async () => {
+      const read: Store['read'] = async (_uid, { after, limit }) => rows.slice(Number(after), rowCount).slice(0, limit);
+      const page = await inboxesOf(client, { read } as Store).sync(1n, start, new AbortController().signal);
+      expect([page.messages.length, page.cursor], violation('paging skips rows')).to.deep.equal(expected);
+    });
+  }
 });

@@ -1,0 +1,242 @@
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import pg from 'pg';
+import type { Browser, BrowserContext, Page } from 'playwright-core';
+import { parsePage, toJson } from '../../examples/inbox-sync/device.js';
+import { SeqClient } from '../../src/client/client.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { freePorts } from '../harness/ports.js';
+import { launchChromium } from '../harness/processes/chromium.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { GuardedProcess } from '../harness/processes/guarded-process.js';
+import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
+import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+import { eventually } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+
+const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
+const MARKUP = '<img src=x> 你好';
+const WRITER_COUNT = 8;
+/** The table as release 0.5.0 created it. */
+const RELEASED_SCHEMA = `CREATE TABLE inbox_entries (
+  uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
+  PRIMARY KEY (uid, id), UNIQUE (uid, seq))`;
+
+for (const store of ['PostgreSQL', 'a folder']) {
+  describe(`examples/inbox-sync in Chromium, with messages in ${store}`, function () {
+    this.timeout(180_000);
+    const cleanUps: (() => unknown)[] = [];
+    let browser: Browser;
+    let context: BrowserContext;
+    let cluster: TestCluster;
+    let client: SeqClient;
+    let origin: string;
+    let logFile: string;
+    let pageErrors: Error[];
+    /** Each test has its own inbox. */
+    let uid = 0;
+    /** The highest number that was acknowledged for it. */
+    let lastSeq: bigint;
+
+    before(async function () {
+      browser = (await launchChromium()) ?? skip(this, 'chromium is not installed');
+      cleanUps.push(() => browser.close());
+      const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
+      cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
+      const args = [EXAMPLE];
+      if (store === 'PostgreSQL') {
+        const program = findProgram('postgres') ?? skip(this, 'postgres is not installed');
+        const postgres = await startPostgresServer(program, folder);
+        cleanUps.push(postgres.stop);
+        args.push('--postgres', await createReleasedTable(postgres));
+      }
+      const geometry = { firstUid: 0, lastUid: 599, uidsPerSection: 100 };
+      cluster = await TestCluster.start({
+        stores: 1,
+        allocs: 2,
+        storeConfig: { geometry, keySlots: 0, writeTimeout: '2s' },
+      });
+      cleanUps.push(() => cluster.dispose());
+      client = await SeqClient.connect({ endpoints: cluster.endpoints });
+      cleanUps.push(() => client.close());
+      const [port] = await freePorts(1);
+      [origin, logFile] = [`http://127.0.0.1:${port}`, join(folder, 'example.log')];
+      args.push('--endpoints', cluster.endpoints.join(), '--browser', String(port));
+      const example = new GuardedProcess({ program: process.execPath, args, logFile, signal: 'TERM' });
+      cleanUps.push(() => example.stop());
+      await eventually('the example is serving', () => expect(example.lastWords()).to.include(`open ${origin}`));
+    });
+
+    beforeEach(async () => {
+      [uid, lastSeq, pageErrors] = [uid + 1, 0n, []];
+      context = await browser.newContext();
+      context.on('weberror', (error) => pageErrors.push(error.error()));
+    });
+
+    afterEach(async () => {
+      await context.close();
+      expect(pageErrors).to.deep.equal([]);
+    });
+
+    after(async () => {
+      for (const cleanUp of cleanUps.reverse()) await cleanUp();
+    });
+
+    it('shows in one tab what the other sends, edits and deletes, and continues after the other closes', async () => {
+      const [one, other] = [await openTab(), await openTab()];
+      const untilShown = (texts: string[]) =>
+        eventually('the other tab is updated', async () => expect(await textsOf(other)).to.deep.equal(texts));
+      await one.getByRole('textbox').fill('hello');
+      await one.keyboard.press('Enter');
+      await untilShown(['hello']);
+      one.once('dialog', (dialog) => void dialog.accept(MARKUP));
+      await one.getByRole('button', { name: 'Edit' }).click();
+      await untilShown([MARKUP]);
+      await one.getByRole('button', { name: 'Delete' }).click();
+      await untilShown([]);
+      await one.close();
+      await change('PUT', 'a', 'still here');
+      await expectTexts(other, ['still here']);
+    });
+
+    it('resumes from its saved cursor, with the edits and deletions that it was away for', async () => {
+      const tab = await openTab();
+      for (const id of ['a', 'b', 'c']) await change('PUT', id, id);
+      await expectTexts(tab, ['a', 'b', 'c']);
+      const savedCursor = lastSeq;
+      await tab.goto('about:blank');
+      await change('PATCH', 'a', 'edited');
+      await change('DELETE', 'b');
+      // Neither a resend nor an edit of a tombstone may undo those changes.
+      for (const id of ['a', 'b']) await change('PUT', id, id);
+      await change('PATCH', 'b', 'revived');
+      const [request] = await Promise.all([tab.waitForRequest(/events/), tab.goto(`${origin}/?uid=${uid}`)]);
+      expect(new URL(request.url()).search).to.equal(`?after=${savedCursor}`);
+      expect(await expectTexts(tab, ['edited', 'c'])).to.deep.equal(['edited', 'c']);
+    });
+
+    for (const cursor of [10n ** 12n, 2n ** 63n]) {
+      it(`discards its messages and starts over from the wrong cursor ${cursor}`, async () => {
+        await change('PUT', 'a', 'real');
+        const state = toJson({ cursor, messages: [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }] });
+        await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
+        const tab = await openTab();
+        await tab.getByText('real').waitFor();
+        await expectTexts(tab, ['real']);
+        expect(await tab.locator('#cursor').textContent()).to.equal(String(lastSeq));
+      });
+    }
+
+    it('opens a new EventSource after a 502', async () => {
+      await context.route(/events/, (route) => route.fulfill({ status: 502 }), { times: 1 });
+      await change('PUT', 'a', 'a');
+      await expectTexts(await openTab(), ['a']);
+    });
+
+    it('shows why an inbox cannot be followed', async () => {
+      const tab = await context.newPage();
+      await tab.goto(`${origin}/?uid=600`);
+      await tab.getByRole('status').filter({ hasText: '600' }).waitFor();
+    });
+
+    it('changes a group message for all recipients or for none', async () => {
+      const statusOf = async (method: string, uids: string, body: string) =>
+        (await fetch(`${origin}/inboxes/${uids}/messages/a`, { method, body })).status;
+      expect(await statusOf('PUT', '500,501', 'first')).to.equal(200);
+      expect(await statusOf('PATCH', '501,500', 'second')).to.equal(200);
+      for (const method of ['PATCH', 'DELETE']) expect(await statusOf(method, '500,502', 'third')).to.equal(404);
+      for (const recipient of [500, 501]) {
+        const { messages } = parsePage(await (await fetch(`${origin}/inboxes/${recipient}/messages`)).text());
+        expect(messages.map(({ text }) => text)).to.deep.equal(['second']);
+      }
+    });
+
+    it('prefers Last-Event-ID to the cursor in the URL', async () => {
+      await change('PUT', 'a', 'a');
+      const headers = { accept: 'text/event-stream', 'last-event-id': String(lastSeq) };
+      await change('PUT', 'b', 'b');
+      const { body } = await fetch(`${origin}/inboxes/${uid}/events?after=0`, { headers });
+      let events = '';
+      for await (const text of body!.pipeThrough(new TextDecoderStream())) {
+        events += text;
+        if (events.includes('"id":"b"')) break;
+      }
+      expect(events).to.include('"id":"b"').and.not.include('"id":"a"');
+    });
+
+    it('keeps two tabs complete through kill -9 of both servers and the AllocSvr, and pages a new tab', async () => {
+      const tabs = [await openTab(), await openTab()];
+      const resumedIds: Promise<string | null>[] = [];
+      context.on('response', (response) => resumedIds.push(response.request().headerValue('last-event-id')));
+      const faults = new Map([
+        [60, () => killServer(1)],
+        [140, () => killServer(2)],
+        [200, () => cluster.kill(client.owner(uid)!.id)],
+      ]);
+      const expected: string[] = [];
+      const unsent = Array.from({ length: 270 }).keys();
+      const writeInTurn = async (): Promise<void> => {
+        for (const at of unsent) {
+          await faults.get(at)?.();
+          await change('PUT', `m${at}`, `sent ${at}`);
+          if (at % 3 === 0) await change('PATCH', `m${at}`, `edited ${at}`);
+          if (at % 5 === 0) await change('DELETE', `m${at}`);
+          else expected.push(at % 3 === 0 ? `edited ${at}` : `sent ${at}`);
+        }
+      };
+      await Promise.all(Array.from({ length: WRITER_COUNT }, writeInTurn));
+      const order = await expectTexts(await openTab(), expected);
+      for (const tab of tabs)
+        expect(await expectTexts(tab, expected), violation('tabs differ in order')).to.deep.equal(order);
+      expect((await Promise.all(resumedIds)).filter((id) => id !== null)).to.have.length.of.at.least(2);
+    });
+
+    async function openTab(): Promise<Page> {
+      const tab = await context.newPage();
+      await tab.goto(`${origin}/?uid=${uid}`);
+      await tab.getByText('Connected', { exact: true }).waitFor();
+      return tab;
+    }
+
+    function change(method: string, id: string, body = ''): Promise<void> {
+      return eventually(`${method} of ${id} succeeds`, async () => {
+        const response = await fetch(`${origin}/inboxes/${uid}/messages/${id}`, { method, body });
+        const text = await response.text();
+        expect(response.status, text).to.equal(200);
+        const seq = BigInt((JSON.parse(text) as { seq: string }).seq);
+        if (seq > lastSeq) lastSeq = seq;
+      });
+    }
+
+    /** Waits until the tab's cursor has passed every change, checks its texts, and returns them in its order. */
+    async function expectTexts(tab: Page, expected: readonly string[]): Promise<string[]> {
+      await tab.waitForFunction(`BigInt(document.querySelector('#cursor').textContent) >= ${lastSeq}n`);
+      const texts = await textsOf(tab);
+      expect(texts, violation('a tab missed a change')).to.have.members(expected);
+      return texts;
+    }
+
+    /** Resolves when the example has restarted the server. */
+    async function killServer(number: number): Promise<void> {
+      const pattern = new RegExp(`(?<=to crash server ${number}: kill -9 )\\d+`, 'g');
+      const pids = () => readFileSync(logFile, 'utf8').match(pattern)!;
+      process.kill(Number(pids()[0]), 'SIGKILL');
+      await eventually(`server ${number} has restarted`, () => expect(pids()).to.have.length(2));
+    }
+  });
+}
+
+function textsOf(tab: Page): Promise<string[]> {
+  return tab.locator('li span').allTextContents();
+}
+
+/** Returns the database's URL. */
+async function createReleasedTable({ user, port }: PostgresServer): Promise<string> {
+  const connectionString = `postgresql://${user}@127.0.0.1:${port}/postgres`;
+  const pool = new pg.Pool({ connectionString });
+  await pool.query(RELEASED_SCHEMA).finally(() => pool.end());
+  return connectionString;
+}
