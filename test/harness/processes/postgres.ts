@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { chmodSync, chownSync, mkdtempSync, readFileSync } from 'node:fs';
+import { chmodSync, chownSync, mkdtempSync, readFileSync, realpathSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -43,7 +43,11 @@ export async function startPostgresServer(
     primary === undefined
       ? ['initdb', ['--auth=trust', '-E', 'UTF8', '--locale=C']]
       : ['pg_basebackup', ['-h', '127.0.0.1', '-p', String(primary.port), '--write-recovery-conf', '-c', 'fast']];
-  await promisify(execFile)(join(dirname(program), tool), ['-D', dataDir, '-U', USER, '--no-sync', ...flags], options);
+  await promisify(execFile)(
+    join(dirname(realpathSync(program)), tool),
+    ['-D', dataDir, '-U', USER, '--no-sync', ...flags],
+    options,
+  );
   const [port = 0] = await freePorts(1);
   const settings = {
     port,

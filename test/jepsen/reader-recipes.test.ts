@@ -1,0 +1,233 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { expect } from 'chai';
+import type { Pool, PoolClient } from 'pg';
+import type { SeqClient, StableRange } from '../../src/client/client.js';
+import { MemorySeqServer } from '../../src/client/testing.js';
+import { blocksOf } from '../harness/blocks.js';
+import { runProgram } from '../harness/cluster/cluster.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { startPostgresServer } from '../harness/processes/postgres.js';
+import { projectRoot } from '../harness/project-root.js';
+import { makeScratch } from '../harness/scratch.js';
+import { skip } from '../harness/skip.js';
+import { eventually, untilTrue } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+
+const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs', 'readers.md'), 'utf8'));
+/** No reservation expires during a test, so only a recipe can release readers. */
+const WRITE_TIMEOUT_MS = 3_600_000;
+
+type Database = Pick<Pool, 'query'>;
+type Write = (db: Database, inbox: string, id: string, body: string | null) => Promise<bigint>;
+
+interface Page {
+  readonly rows: readonly object[];
+  readonly cursor: bigint;
+}
+
+/** What the page's blocks export. */
+interface Recipes {
+  readonly client: SeqClient;
+  readonly primary: Pool;
+  readonly replica: Pool;
+  readonly caughtUpReplica: Database;
+  readonly insert: Write;
+  readonly edit: Write;
+  transaction<Result>(work: (db: PoolClient) => Promise<Result>): Promise<Result>;
+  applyOnDevice(messages: Map<string, string>, rows: Page['rows']): void;
+  pages(db: Database, inbox: string, range: StableRange): AsyncIterable<Page>;
+  sync(inbox: string, after: bigint, send: (page: Page) => void): Promise<void>;
+}
+
+describe('the recipes of docs/readers.md on PostgreSQL', function () {
+  this.timeout(120_000);
+  const cleanUps: (() => unknown)[] = [];
+  let recipes: Recipes;
+  let inbox: string;
+  /** One device's messages, and every cursor that it has saved. */
+  let messages: Map<string, string>;
+  let cursors: bigint[];
+
+  before(async function () {
+    const postgres = findProgram('postgres') ?? skip(this, 'postgres is not installed');
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-recipes-'));
+    cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
+    const primary = await startPostgresServer(postgres, folder);
+    cleanUps.push(primary.stop);
+    const replica = await startPostgresServer(postgres, folder, primary);
+    cleanUps.push(replica.stop);
+    const server = await MemorySeqServer.start({ writeTimeoutMs: WRITE_TIMEOUT_MS });
+    cleanUps.push(() => server.close());
+    recipes = await compileRecipes({
+      '127.0.0.1:7070': server.address,
+      'process.env.DATABASE_URL': `'postgresql://${primary.user}@127.0.0.1:${primary.port}/postgres'`,
+      'process.env.REPLICA_URL': `'postgresql://${replica.user}@127.0.0.1:${replica.port}/postgres'`,
+    });
+    cleanUps.push(() => Promise.all([recipes.client.close(), recipes.primary.end(), recipes.replica.end()]));
+    await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
+  });
+
+  beforeEach(function () {
+    [inbox, messages, cursors] = [this.currentTest!.title, new Map(), []];
+  });
+
+  after(async () => {
+    for (const cleanUp of cleanUps.reverse()) await cleanUp();
+  });
+
+  const insert = (id: string) => recipes.transaction((db) => recipes.insert(db, inbox, id, 'first'));
+  const edit = (id: string, body: string | null) => recipes.transaction((db) => recipes.edit(db, inbox, id, body));
+  const stable = () => recipes.client.key(inbox).stable({ after: 0n, waitMs: 0 });
+  const errorOf = (call: Promise<unknown>) => call.catch((error: unknown) => error);
+
+  function receive({ rows, cursor }: Page): void {
+    recipes.applyOnDevice(messages, rows);
+    cursors.push(cursor);
+  }
+
+  async function read(db: Database = recipes.primary): Promise<void> {
+    for await (const page of recipes.pages(db, inbox, { after: cursors.at(-1) ?? 0n, upTo: await stable() }))
+      receive(page);
+  }
+
+  function expectMessages(expected: Record<string, string>): void {
+    expect(Object.fromEntries(messages), violation('the device missed a change')).to.deep.equal(expected);
+  }
+
+  it('releases readers after a duplicate key or an edit of a missing row, and throws the original error', async () => {
+    await insert('a');
+    expect(await errorOf(insert('a'))).to.include({ code: '23505' });
+    expect(await errorOf(edit('x', 'second'))).to.include({ message: 'no message has the id x' });
+    const last = await insert('b');
+    await eventually('the last record is stable', async () => expect(await stable()).to.equal(last));
+  });
+
+  it('holds readers until the commit, and after a COMMIT that failed', async () => {
+    const failed = recipes.transaction(async (db) => {
+      await recipes.insert(db, inbox, 'a', 'first');
+      await db.query('CREATE TABLE twins (id int UNIQUE INITIALLY DEFERRED); INSERT INTO twins VALUES (1), (1)');
+    });
+    expect(await errorOf(failed)).to.include({ code: '23505' });
+    await insert('b');
+    expect(await stable(), violation('readers passed a write of unknown outcome')).to.equal(0n);
+  });
+
+  it('rejects a write in a transaction that has no scope', async () => {
+    const db = await recipes.primary.connect();
+    await db.query('BEGIN');
+    const error = await errorOf(recipes.insert(db, inbox, 'a', 'first'));
+    db.release(true);
+    expect(String(error)).to.include('is not visible');
+  });
+
+  it('delivers an edit that commits after one with a higher number, and keeps the higher number', async () => {
+    await insert('a');
+    await recipes.transaction((db) => {
+      const query = async (sql: string, values: unknown[]) => {
+        await edit('a', 'higher');
+        await read();
+        expectMessages({ a: 'higher' });
+        return db.query(sql, values);
+      };
+      return recipes.edit({ query } as Database, inbox, 'a', 'later');
+    });
+    await read();
+    expectMessages({ a: 'later' });
+    const { rows } = await recipes.primary.query('SELECT seq FROM messages WHERE inbox = $1', [inbox]);
+    expect(rows).to.deep.equal([{ seq: '3' }]);
+  });
+
+  it('delivers a deletion, which a later edit does not undo', async () => {
+    await Promise.all([insert('a'), insert('b')]);
+    await read();
+    await edit('a', null);
+    await edit('a', 'second');
+    await read();
+    expectMessages({ b: 'first' });
+  });
+
+  it('pages through rows above the stable number without moving the cursor past it', async () => {
+    const fill = (prefix: string) =>
+      recipes.transaction(async (db) => {
+        for (let at = 0; at < 510; at++) await recipes.insert(db, inbox, `${prefix}${at}`, 'first');
+      });
+    await fill('a');
+    await recipes.client.key(inbox).reserve();
+    await fill('b');
+    await edit('a509', 'moved');
+    await read();
+    expect([messages.size, messages.get('a509'), cursors], violation('paging skips rows')).to.deep.equal([
+      1_020,
+      'moved',
+      [500n, 510n, 510n],
+    ]);
+  });
+
+  it('delivers a record that commits while a sync under REPEATABLE READ is waiting', async () => {
+    const synced = recipes.sync(inbox, 0n, receive);
+    await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
+    expect(recipes.primary.idleCount, 'no transaction is open').to.equal(recipes.primary.totalCount);
+    await insert('a');
+    await synced;
+    expectMessages({ a: 'first' });
+  });
+
+  describe('with a replica that is behind', () => {
+    const resume = () => recipes.replica.query('SELECT pg_wal_replay_resume()');
+
+    beforeEach(async () => {
+      await eventually('the replica has the table', () => recipes.replica.query('SELECT FROM messages'));
+      await recipes.replica.query('SELECT pg_wal_replay_pause()');
+      await eventually('the replica has paused', async () => {
+        const { rows } = await recipes.replica.query('SELECT pg_get_wal_replay_pause_state() AS state');
+        expect(rows).to.deep.equal([{ state: 'paused' }]);
+      });
+      await insert('a');
+    });
+
+    afterEach(resume);
+
+    it('passes a record without the recipe', async () => {
+      await read(recipes.replica);
+      expect([messages.size, cursors]).to.deep.equal([0, [1n]]);
+    });
+
+    it('reads from the primary if the replica stays behind', async () => {
+      await read(recipes.caughtUpReplica);
+      expectMessages({ a: 'first' });
+    });
+
+    it('reads from the replica once it has caught up', async () => {
+      const sql = 'SELECT id, pg_is_in_recovery() AS on_replica FROM messages WHERE inbox = $1';
+      const reading = recipes.caughtUpReplica.query(sql, [inbox]);
+      await untilTrue(() => recipes.replica.idleCount < recipes.replica.totalCount);
+      await resume();
+      expect((await reading).rows).to.deep.equal([{ id: 'a', on_replica: true }]);
+    });
+  });
+});
+
+/** Type-checks and imports the text that users copy, with only the addresses replaced. */
+async function compileRecipes(addresses: Record<string, string>): Promise<Recipes> {
+  const blocks = BLOCKS.filter(({ reason }) => reason?.includes('reader-recipes.test.ts'));
+  let source = blocks.map(({ text }) => text).join('\n');
+  for (const [from, to] of Object.entries(addresses)) {
+    expect(source).to.include(from);
+    source = source.replace(from, to);
+  }
+  const scratch = makeScratch('reader-recipes');
+  try {
+    const compilerOptions = { strict: true, skipLibCheck: true, module: 'nodenext', target: 'es2023', types: ['node'] };
+    writeFileSync(join(scratch.folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }));
+    writeFileSync(join(scratch.folder, 'recipes.ts'), source);
+    const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
+    const { code, stdout } = await runProgram(tsc, ['--project', scratch.folder]);
+    expect(code, stdout).to.equal(0);
+    return (await import(pathToFileURL(join(scratch.folder, 'recipes.js')).href)) as Recipes;
+  } finally {
+    scratch.dispose();
+  }
+}
