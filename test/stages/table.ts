@@ -74,7 +74,7 @@ const GUARANTEES: Stage = {
 
 const LIVE: Stage = {
   name: 'live',
-  reads: [...JEPSEN_FILES, 'deploy/docker/', 'docs/operations/one-node.md'],
+  reads: [...JEPSEN_FILES, 'deploy/docker/', 'docs/readers.md', 'docs/operations/one-node.md'],
   serial: [
     'backup',
     'combined',
@@ -89,6 +89,7 @@ const LIVE: Stage = {
     'histories',
     'identity',
     'import',
+    'inbox-browser',
     'inbox-sync',
     'key-slots',
     'live',
@@ -98,6 +99,7 @@ const LIVE: Stage = {
     'outages',
     'primary',
     'planned-stop',
+    'reader-recipes',
     'replaced-stores',
     'serve',
     'set-life-cycle',
