@@ -92,7 +92,8 @@ class Ticket:
         match = _LASTS_MS.match(self._text)
         self.lasts_s = int(match[1]) / 1000 if match else float("inf")
         if self.has_expired():
-            await self.cancel(min(ABANDON_MAX_S, left_s))
+            if (left_s := end - time.monotonic()) > 0:
+                await self.cancel(min(ABANDON_MAX_S, left_s))
             self._begin()
             raise DeadlineError(f"the reservation of {self.names} expired before it arrived")
 

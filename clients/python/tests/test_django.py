@@ -5,6 +5,7 @@ import pytest
 import redis.asyncio
 from asgiref.sync import async_to_sync
 from django.conf import settings
+from django.core.handlers.base import BaseHandler
 from django.db import connection, transaction
 from django.db.transaction import atomic
 from django.test import TestCase
@@ -38,6 +39,12 @@ def test_asyncio_write_under_async_to_sync_settles_after_the_commit(gateway, set
         async_to_sync(client.write)("a", str)
         assert settles == []
     assert len(settles) == 1
+
+
+def test_write_under_atomic_requests_settles_after_the_view(client, settles, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
+    view = BaseHandler().make_view_atomic(lambda: client.write("a", str) and len(settles))
+    assert (view(), len(settles)) == (0, 1)
 
 
 def test_scope_inside_a_transaction_waits_for_its_commit(gateway, client):
