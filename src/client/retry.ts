@@ -156,6 +156,8 @@ class CallRecovery {
     const { version } = deps.cache;
     const dueMs = scope.clock.nowMs() + waitMs;
     const group = this.#joinGroup(error);
+    // The table has changed during the attempt, which has waited long enough.
+    if (group === undefined && error.code === 'TIMEOUT') return;
     if (group !== undefined && group.probe !== scope) {
       const attemptMs = error.code === 'TIMEOUT' ? ATTEMPT_MAX_MS : Math.max(ROUTE_POLL_MS, error.retryAfterMs ?? 0);
       const limitMs = waitMs + this.#policy.remainingMs(attemptMs);

@@ -256,6 +256,11 @@ export class RoutingCache {
     const { table } = this;
     return table === undefined ? [] : [...table.allocs, ...table.stores].map(({ address }) => address);
   }
+
+  hasSectionsAt(address: string): boolean {
+    const { allocs = [], runs = [] } = this.table ?? {};
+    return runs.some(({ alloc }) => alloc !== undefined && allocs[alloc]?.address === address);
+  }
 }
 
 /** Names a counter in a message. */

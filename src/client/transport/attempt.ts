@@ -332,7 +332,7 @@ export class Attempts {
   #redirectQueued(): void {
     for (const [address, lanes] of this.#streams) {
       for (const stream of lanes) {
-        stream?.onTable();
+        if (stream?.isSilent) stream.onTable({ isOwner: this.#cache.hasSectionsAt(address) });
         if (stream?.isWaiting)
           stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
       }

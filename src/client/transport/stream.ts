@@ -173,11 +173,15 @@ export class OperationStream {
     });
   }
 
-  /** Withdraws the additional time of a silent server, because a newer routing table may name its successor. */
-  onTable(): void {
-    if (!this.#isSilent) return;
+  /**
+   * Call for a silent server when a newer routing table arrives. Its frames fail immediately if it owns nothing any
+   * more. Otherwise they lose their additional time, because the table may name a successor for some of them.
+   */
+  onTable({ isOwner }: { readonly isOwner: boolean }): void {
     this.#timeout.reset();
-    if (this.#frames.size > 0) this.#armTimer(this.#options.clock.nowMs());
+    if (this.#frames.size === 0) return;
+    if (isOwner) this.#armTimer(this.#options.clock.nowMs());
+    else this.#fail(new SeqError('TIMEOUT', 'no answer before the server lost its sections', { definite: false }));
   }
 
   /** Closes the stream once its remaining operations are answered. No further operations may be sent. */

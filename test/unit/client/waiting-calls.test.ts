@@ -181,6 +181,19 @@ describe('SeqClient with an unavailable owner', () => {
     expect(codes).to.deep.equal(['TIMEOUT', 'TIMEOUT', 'TIMEOUT', undefined, undefined]);
   });
 
+  it('leaves a silent former owner within one poll, without waiting for its attempt to time out', async () => {
+    for (let hungMs = 2_500; hungMs < 4_000; hungMs += 250) {
+      const { cluster, client, clock } = await start('lost');
+      const call = client.next(1, { timeoutMs: 60_000 });
+      await clock.elapse(hungMs);
+      cluster.table = tableOf(2, ['b:1', 'b:1']);
+      let seq: bigint | undefined;
+      void call.then((value) => (seq = value));
+      await clock.elapse(ROUTE_POLL_MS + 10);
+      expect(seq, `after ${hungMs} ms`).to.be.a('bigint');
+    }
+  });
+
   it('fails over from a hung owner soon after the takeover, despite a grown attempt timeout', async () => {
     for (const hungMs of [10_000, 12_000]) {
       const { cluster, client, clock } = await start('lost');
