@@ -20,6 +20,11 @@ export class GrowingTimeout {
     return Math.min(maxMs, firstMs * 2 ** Math.max(0, this.#expiredCount + 1 - shortAttempts));
   }
 
+  /** The number of expiries since the last reset. */
+  get expiredCount(): number {
+    return this.#expiredCount;
+  }
+
   onExpired(): void {
     this.#expiredCount += 1;
   }

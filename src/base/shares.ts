@@ -1,3 +1,5 @@
+import type { Room } from './room-claim.js';
+
 /** Who holds a part of something that callers share. */
 export interface Holder {
   /** The name in the caller's certificate or token, or else its address. */
@@ -46,6 +48,10 @@ export class Shares {
     this.#total += amount;
     this.#addTo(name, amount);
     if (connection !== undefined) this.#addTo(connection, amount);
+  }
+
+  roomOf(holder: Holder): Room {
+    return { allows: (amount) => this.allows(holder, amount), add: (amount) => this.add(holder, amount) };
   }
 
   #addTo(key: string, amount: number): void {

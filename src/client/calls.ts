@@ -1,4 +1,5 @@
 import { refusalOf, SeqError } from '../base/errors.js';
+import { RoomClaim } from '../base/room-claim.js';
 import { parseUid, toSeq } from '../model/ids.js';
 import { type Current, isFloorRefusal } from '../model/operation.js';
 import { asOneSentence, busyError, closedError } from './errors.js';
@@ -384,14 +385,12 @@ export class Calls {
   ): Promise<Value> {
     if (!calls.tryAcquire())
       throw busyError(`${SET_CALLS_IN_FLIGHT_MAX} calls of this client to one set are in flight already`);
-    let counter = calls;
+    const claim = new RoomClaim({ active: calls, aside: waitingCalls }, 1);
     let endWait: (() => void) | undefined;
     const onWait = (): SeqError | undefined => {
-      if (counter === waitingCalls) return undefined;
-      if (!waitingCalls.tryAcquire())
+      if (claim.isAside) return undefined;
+      if (!claim.setAside())
         return busyError(`${SET_CALLS_WAITING_MAX} calls of this client to one set are waiting for an owner already`);
-      calls.release();
-      counter = waitingCalls;
       this.#waitingCount += 1;
       endWait = terms.onWait?.();
       return undefined;
@@ -399,8 +398,8 @@ export class Calls {
     try {
       return await run({ ...deps, onWait });
     } finally {
-      counter.release();
-      if (counter === waitingCalls) this.#waitingCount -= 1;
+      if (claim.isAside) this.#waitingCount -= 1;
+      claim.add(-1);
       endWait?.();
     }
   }

@@ -122,6 +122,14 @@ export class InFlightCounter {
     return this.#count;
   }
 
+  allows(amount: number): boolean {
+    return this.#count + amount <= this.#limit;
+  }
+
+  add(amount: number): void {
+    this.#count += amount;
+  }
+
   /** Counts a call, or returns false if the limit is reached. */
   tryAcquire(): boolean {
     if (this.#count >= this.#limit) return false;

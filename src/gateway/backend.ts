@@ -360,15 +360,11 @@ export class Backend {
 
   async #advanceWithRoom(operation: OperationOf<'advance', Target>, call: GatewayCall): Promise<Result> {
     const budget = this.#advancesOf(operation.counter);
-    // Queued advances have made no attempt, so only their age shows that the owner is unavailable.
-    let endWait: (() => void) | undefined;
-    const cancelTimer = this.#host.clock.after(ATTEMPT_MAX_MS, () => {
-      endWait = call.onWait?.();
-    });
+    // The budget of its owner limits an advance, so it need not hold room that calls to other owners use.
+    const endWait = call.onWait?.();
     try {
       return await this.#withRoom(budget, 1, call, (timed) => this.#advance(operation, timed, budget));
     } finally {
-      cancelTimer();
       endWait?.();
     }
   }
@@ -397,9 +393,9 @@ function yielding(call: GatewayCall, set: SetConnection | undefined, budgets: re
     call.onOutage?.();
     // No other owner needs the room, and further operations wait more cheaply before they have started.
     if (set?.isUnreachable === true) return undefined;
-    const restores = budgets.map((budget) => budget.setAside(holder, 1));
+    const claims = budgets.map((budget) => budget.setAside(holder, 1));
     return () => {
-      for (const restore of restores) restore?.();
+      for (const claim of claims) claim?.restore();
     };
   };
   return { holder, timeoutMs, signal, strict, requestedBy, onWait };

@@ -1,6 +1,7 @@
 import { type CancelSignal, onAbort } from '../base/cancellation.js';
 import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
+import { RoomClaim } from '../base/room-claim.js';
 import { type Holder, Shares } from '../base/shares.js';
 import { callerLeftError } from './errors.js';
 
@@ -36,7 +37,7 @@ interface BudgetLimits {
 }
 
 /** How long a caller waits for room. */
-interface Patience {
+interface WaitLimit {
   readonly timeoutMs: number;
   readonly signal?: CancelSignal | undefined;
 }
@@ -81,10 +82,10 @@ export class Budget {
    * Does take(), and returns a promise if it must wait. That rejects with RESOURCE_EXHAUSTED when the time is up or
    * too much is waiting, and with ABORTED. The room is held only if it resolves.
    */
-  acquire(holder: Holder, amount: number, patience: Patience): Promise<void> | undefined {
+  acquire(holder: Holder, amount: number, limit: WaitLimit): Promise<void> | undefined {
     const key = holder.connection ?? holder.name;
     if (!this.#queues.has(key) && this.#tryTake(holder, amount)) return undefined;
-    if (patience.signal?.aborted) return Promise.reject(callerLeftError());
+    if (limit.signal?.aborted) return Promise.reject(callerLeftError());
     if (!this.#waiting.allows(holder, amount)) return Promise.reject(this.#refusal(holder));
     const queue = this.#queues.get(key) ?? new Set<BudgetWaiter>();
     this.#queues.set(key, queue);
@@ -102,8 +103,8 @@ export class Budget {
         reject(error);
       };
       const waiter = { holder, amount, finish };
-      const cancelTimer = this.#host.clock.after(patience.timeoutMs, () => finish(this.#refusal(holder)));
-      const detach = onAbort([patience.signal], () => finish(callerLeftError()));
+      const cancelTimer = this.#host.clock.after(limit.timeoutMs, () => finish(this.#refusal(holder)));
+      const detach = onAbort([limit.signal], () => finish(callerLeftError()));
       queue.add(waiter);
     });
   }
@@ -113,18 +114,12 @@ export class Budget {
     this.#wakeSoon();
   }
 
-  /**
-   * Frees the room of a call that waits for an unavailable owner, and returns a function to call BEFORE its release().
-   * Returns `undefined`, and frees nothing, if the holder has set aside its share already.
-   */
-  setAside(holder: Holder, amount: number): (() => void) | undefined {
-    if (!this.#aside.allows(holder, amount)) return undefined;
-    this.#aside.add(holder, amount);
-    this.release(holder, amount);
-    return () => {
-      this.#aside.add(holder, -amount);
-      this.#held.add(holder, amount);
-    };
+  /** Frees the room of a call that waits for an unavailable owner. Restore the claim BEFORE the call's release(). */
+  setAside(holder: Holder, amount: number): RoomClaim | undefined {
+    const claim = new RoomClaim({ active: this.#held.roomOf(holder), aside: this.#aside.roomOf(holder) }, amount);
+    if (!claim.setAside()) return undefined;
+    this.#wakeSoon();
+    return claim;
   }
 
   #tryTake(holder: Holder, amount: number): boolean {

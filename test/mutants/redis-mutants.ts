@@ -205,7 +205,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-follower-left-in-silence', {
     rule: 'a gateway that cannot tell news closes its subscribers',
     file: 'gateway/redis/connection.ts',
-    from: 'isSubscribed && !this.#canTellNews()',
+    from: 'isSubscribed && !this.#canServeSubscriptions()',
     to: 'false',
     test: ['gateway/redis/channels.test.ts', 'closes only subscriber connections when the gateway'],
   }),

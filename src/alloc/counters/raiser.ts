@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { type Span, Tracing } from '../../base/tracing.js';
@@ -62,7 +63,7 @@ export class Raiser implements RaiseScheduler {
   /** The span of the first traced call that made a queued raise due. */
   #cause: Span | undefined;
   #requestCount = 0;
-  #failureCount = 0;
+  readonly #timeout = new GrowingTimeout({ firstMs: REQUEST_TIMEOUT_MS, maxMs: REQUEST_TIMEOUT_MAX_MS });
 
   constructor(options: RaiserOptions) {
     this.#options = options;
@@ -146,9 +147,9 @@ export class Raiser implements RaiseScheduler {
     this.#requestCount += 1;
     try {
       const raises = batch.map(({ item }) => item);
-      const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MS * 2 ** this.#failureCount);
+      const timeoutMs = this.#timeout.ms;
       const outcomes = await this.#traced(batch, () => this.#options.raise(raises, { timeoutMs, signal }));
-      this.#failureCount = 0;
+      this.#timeout.reset();
       this.#failures.reset();
       this.#settle(batch, outcomes, this.#clock.nowMs() - sentAtMs);
     } catch (error) {
@@ -204,11 +205,11 @@ export class Raiser implements RaiseScheduler {
     const allocators = batch.map(({ allocator }) => allocator);
     for (const allocator of allocators) allocator.raiseFailed();
     const delayMs = backoffMs(this.#options.random, {
-      attempt: this.#failureCount,
+      attempt: this.#timeout.expiredCount,
       baseMs: RETRY_BASE_MS,
       maxMs: RETRY_MAX_MS,
     });
-    this.#failureCount += 1;
+    this.#timeout.onExpired();
     this.#resumeAfter(delayMs, allocators);
     this.#failures.emit((leftOutCount) =>
       this.#options.observe({ type: 'raiseFailed', sectionCount: batch.length, error, leftOutCount }),

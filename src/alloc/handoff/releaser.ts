@@ -2,6 +2,7 @@ import { assert } from '../../base/assert.js';
 import { Canceller } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { appendRange } from '../../model/window.js';
@@ -15,7 +16,7 @@ import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.js';
 const REQUEST_TIMEOUT_MS = 1_000;
 const REQUEST_TIMEOUT_MAX_MS = 8_000;
 /** A request is not sent again before this many times the duration of the last, because a batch is costly to resend. */
-const PATIENCE_FACTOR = 3;
+const RESEND_FACTOR = 3;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 500;
 /** A further batch is sent after this time without an answer, so that slow disks commit several with one sync. */
@@ -180,10 +181,11 @@ export class Releaser {
   ): Promise<Answer | undefined> {
     const { clock, random, observe, onError } = this.#options;
     const { signal } = this.#abort;
+    const timeout = new GrowingTimeout({ firstMs: REQUEST_TIMEOUT_MS, maxMs: REQUEST_TIMEOUT_MAX_MS });
     for (let attempt = 0; !signal.aborted && !isOver(); attempt++) {
       try {
-        const attemptMinMs = PATIENCE_FACTOR * this.#tookMs;
-        const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, attemptMinMs + REQUEST_TIMEOUT_MS * 2 ** attempt);
+        const attemptMinMs = RESEND_FACTOR * this.#tookMs;
+        const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, attemptMinMs + timeout.ms);
         const answer = await request({ timeoutMs, attemptMinMs, signal });
         this.#failures.reset();
         return answer;
@@ -191,6 +193,7 @@ export class Releaser {
         if (!SeqError.is(error)) throw error;
         if (signal.aborted) break;
         this.#failures.emit((leftOutCount) => observe({ type: 'releaseFailed', error, leftOutCount }));
+        timeout.onExpired();
         onError(error);
       }
       await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), signal);

@@ -1,6 +1,7 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { Canceller } from '../../base/cancellation.js';
+import type { RoomClaim } from '../../base/room-claim.js';
 import type { Holder } from '../../base/shares.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { type Listener, type PeerAddress, peerOf } from '../../rpc/server/listener.js';
@@ -20,7 +21,7 @@ const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 interface BudgetClaim {
   readonly budget: Budget;
   /** Set while the claim is set aside. See Budget.setAside(). */
-  restore?: (() => void) | undefined;
+  aside?: RoomClaim | undefined;
   readonly holder: Holder;
   readonly amount: number;
 }
@@ -129,7 +130,7 @@ export class Connections {
 
   /** Frees the room of a request that waits for an unavailable owner. Idempotent. */
   setAside({ claims }: HttpRequest): void {
-    for (const claim of claims) claim.restore ??= claim.budget.setAside(claim.holder, claim.amount);
+    for (const claim of claims) claim.aside ??= claim.budget.setAside(claim.holder, claim.amount);
   }
 
   /** Accounts for a request that Node parsed from data that it had read before the connection was closed. */
@@ -173,8 +174,8 @@ export class Connections {
   /** Releases the oldest `claimCount` claims of a request. */
   #leaveInFlight(httpRequest: HttpRequest, claimCount = httpRequest.claims.length): void {
     this.#inFlight.delete(httpRequest);
-    for (const { budget, holder, amount, restore } of httpRequest.claims.splice(0, claimCount)) {
-      restore?.();
+    for (const { budget, holder, amount, aside } of httpRequest.claims.splice(0, claimCount)) {
+      aside?.restore();
       budget.release(holder, amount);
     }
   }

@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net';
 import type { Instant } from '../../base/clock.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
+import { RoomClaim } from '../../base/room-claim.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { Holder, Shares } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
@@ -93,9 +94,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #chargedBytes = 0;
   /** Whose shares the connection uses. It changes only while the connection holds nothing. */
   #holder: Holder;
-  #operationCount = 0;
-  /** Where those operations are counted. */
-  #operations: Shares;
+  /** Replies keep their order, so one unavailable owner sets the whole pipeline aside. */
+  #operations: RoomClaim;
   /** Whether the client has sent nothing but PING and AUTH, as the health checks of some balancers do. */
   #isProbe = true;
   #lateCheckCount = 0;
@@ -114,7 +114,6 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.#socket = socket;
     this.#host = host;
     this.#onRequest = onRequest;
-    this.#operations = host.usage.operations;
     this.#session = new Session(
       host,
       {
@@ -122,11 +121,12 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
         pipeline: this.#pipeline,
         certificate: certificateOf(socket),
         peer: peerOf(socket),
-        onOutage: () => this.#onOutage(),
+        onOutage: () => this.#operations.setAside(),
       },
       this,
     );
     this.#holder = this.#session.call.holder;
+    this.#operations = this.#emptyClaim();
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     // A script may close its side after its last command, and still read the replies.
     socket.allowHalfOpen = true;
@@ -161,8 +161,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     const { isSubscribed } = this.#session.channels;
     // ioredis miscounts the confirmations of a SUBSCRIBE that it resends after a partial reply.
     if (!this.#isMidReply) {
-      if (isSubscribed && !this.#canTellNews()) this.drain();
-      this.#checkDetour();
+      if (isSubscribed && !this.#canServeSubscriptions()) this.drain();
+      this.#moveToActiveNode();
     }
     // A slow subscriber only gets fewer messages.
     const isUnread = this.#socket.writableLength > 0 && !(isSubscribed && this.#state === 'open');
@@ -190,18 +190,12 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   }
 
   onInFlight(count: number): void {
-    this.#operations.add(this.#holder, count);
-    this.#operationCount += count;
-    if (this.#operationCount === 0) this.#operations = this.#host.usage.operations;
+    this.#operations.add(count);
   }
 
-  /** Replies keep their order, so an unavailable owner holds up the whole pipeline. Other connections get its room. */
-  #onOutage(): void {
-    const { stalledOperations } = this.#host.usage;
-    if (this.#operationCount === 0 || !stalledOperations.allows(this.#holder, this.#operationCount)) return;
-    this.#operations.add(this.#holder, -this.#operationCount);
-    this.#operations = stalledOperations;
-    this.#operations.add(this.#holder, this.#operationCount);
+  #emptyClaim(): RoomClaim {
+    const { operations, stalledOperations } = this.#host.usage;
+    return new RoomClaim({ active: operations.roomOf(this.#holder), aside: stalledOperations.roomOf(this.#holder) }, 0);
   }
 
   onChannels(count: number): void {
@@ -286,7 +280,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
    * Sends a client back to its balancer, which will connect it to the active AllocSvr. Redis' protocol cannot announce
    * a close, so clients that would report it as an error stay, and their calls are forwarded.
    */
-  #checkDetour(): void {
+  #moveToActiveNode(): void {
     const { backend, limits } = this.#host;
     const { resendsCommands, callCount, channels } = this.#session;
     const isDetour = backend?.balancers?.prefersAnother(this.#socket.remoteAddress) === true;
@@ -296,7 +290,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   }
 
   /** A follower must never be left in silence, so its connection closes otherwise. */
-  #canTellNews(): boolean {
+  #canServeSubscriptions(): boolean {
     try {
       this.#session.authorize('stable');
     } catch (error) {
@@ -337,8 +331,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     const { depth, heldBytes, isBlocked } = this.#pipeline;
     if (this.#state === 'closing') return false;
     if (depth === 0 && this.#unsentBytes === 0) return true;
-    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || !this.#operations.allows(this.#holder, 1)))
-      return false;
+    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || !this.#operations.allows(1))) return false;
     return this.#hasRoomFor(this.#unsentBytes + heldBytes);
   }
 
@@ -367,7 +360,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     if (this.#batch !== undefined) return this.#enqueue(this.#batch);
     try {
       const outcome = command?.run(words, this.#session, now) ?? '';
-      if (this.#pipeline.depth === 0 && this.#chargedBytes === 0) this.#holder = this.#session.call.holder;
+      const { holder } = this.#session.call;
+      if (holder !== this.#holder && this.#pipeline.depth === 0 && this.#chargedBytes === 0) {
+        this.#holder = holder;
+        this.#operations = this.#emptyClaim();
+      }
       if (typeof outcome === 'string') this.#pipeline.addReply(outcome);
       else this.#pipeline.addCall(outcome);
     } catch (error) {

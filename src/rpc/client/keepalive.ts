@@ -1,4 +1,5 @@
 import type { Clock } from '../../base/clock.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 
 /** A connection is replaced when its calls get no reply for this long. This is less than one attempt's timeout. */
 export const SILENT_MS = 900;
@@ -60,14 +61,14 @@ export class SilenceDetector {
   #lastReplyMs = Number.NEGATIVE_INFINITY;
   /** The start of the first call that timed out since the last reply. */
   #silentSinceMs: number | undefined;
-  /** The number of consecutive connections that were replaced for silence. */
-  #replacedCount = 0;
+  /** Expires whenever a connection is replaced for silence. The first connection has its caller's timeout instead. */
+  readonly #backoff = new GrowingTimeout({ firstMs: BACKOFF_MS, maxMs: BACKOFF_MAX_MS, shortAttempts: 2 });
 
   /** Records a reply from the server. */
   onReply(nowMs: number): void {
     this.#lastReplyMs = nowMs;
     this.#silentSinceMs = undefined;
-    this.#replacedCount = 0;
+    this.#backoff.reset();
   }
 
   /** Records that a call started at `beganMs` timed out at `dueMs`. Returns whether to replace the connection. */
@@ -79,13 +80,13 @@ export class SilenceDetector {
 
   /** How long the current connection may stay silent: `firstMs`, or the backoff if its predecessors were silent too. */
   timeoutMs(firstMs: number): number {
-    return this.#replacedCount === 0 ? firstMs : Math.min(BACKOFF_MAX_MS, BACKOFF_MS * 2 ** (this.#replacedCount - 1));
+    return this.#backoff.expiredCount === 0 ? firstMs : this.#backoff.ms;
   }
 
   /** Records that the connection was replaced. Timeouts of earlier calls no longer count. */
   onReplaced(nowMs: number): void {
     this.#lastReplyMs = nowMs;
     this.#silentSinceMs = undefined;
-    this.#replacedCount += 1;
+    this.#backoff.onExpired();
   }
 }

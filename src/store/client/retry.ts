@@ -1,6 +1,7 @@
 import { assert, unreachable } from '../../base/assert.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { messageOf, optional, SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { isDialable } from '../../model/address.js';
 import type { ChannelCallOptions, Channel } from '../../rpc/client/channel.js';
@@ -86,12 +87,11 @@ export class CallBudget {
   readonly #what: string;
   readonly #random: Random;
   readonly #call: StoreCall;
-  readonly #attemptTimeoutMs: number;
+  readonly #attemptTimeout: GrowingTimeout;
   /** Attempts made in quick succession before the call pauses. */
   readonly #triesPerRound: number;
   readonly #deadlineMs: number;
   #attempts = 0;
-  #timeouts = 0;
   #rounds = 0;
   #mayHaveHappened = false;
   #last: SeqError | undefined;
@@ -109,7 +109,8 @@ export class CallBudget {
     this.clock = options.clock;
     this.#random = options.random;
     this.#call = options.call;
-    this.#attemptTimeoutMs = Math.max(options.attemptTimeoutMs, options.call.attemptMinMs ?? 0);
+    const firstMs = Math.max(options.attemptTimeoutMs, options.call.attemptMinMs ?? 0);
+    this.#attemptTimeout = new GrowingTimeout({ firstMs, maxMs: ATTEMPT_TIMEOUT_MAX_MS });
     this.#triesPerRound = options.triesPerRound;
     this.#deadlineMs = options.clock.nowMs() + options.call.timeoutMs;
   }
@@ -120,8 +121,7 @@ export class CallBudget {
    */
   get attemptMs(): number {
     if (this.#attempts > 0 && this.#leftMs < RETRY_MIN_MS) return 0;
-    const timeoutMs = Math.min(ATTEMPT_TIMEOUT_MAX_MS, this.#attemptTimeoutMs * 2 ** Math.min(this.#timeouts, 10));
-    return Math.max(0, Math.min(timeoutMs, this.#leftMs));
+    return Math.max(0, Math.min(this.#attemptTimeout.ms, this.#leftMs));
   }
 
   get signal(): AbortSignal | undefined {
@@ -138,7 +138,7 @@ export class CallBudget {
 
   failed(error: SeqError): void {
     this.#attempts += 1;
-    if (error.code === 'TIMEOUT') this.#timeouts += 1;
+    if (error.code === 'TIMEOUT') this.#attemptTimeout.onExpired();
     if (!error.definite) this.#mayHaveHappened = true;
     this.#last = error;
   }

@@ -132,11 +132,11 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
-    it('releases the budget of pending advances after ATTEMPT_MAX_MS, so other calls are sent', async () => {
+    it('releases the shared budget of pending advances, so other calls are sent', async () => {
       const backend = start({ callsMax: 160 });
       const send = (operation: Operation<string>) => backend.performAll(Array(60).fill(operation), callOf('ada'));
       const batches = [send(advance('hung')), send(advance('hung')), send(next('healthy'))];
-      await clock.elapse(ATTEMPT_MAX_MS + 1);
+      await clock.elapse(1);
       expect(countOf('healthy')).to.equal(60);
       while (sent.length > 0) {
         for (const { answer } of sent.splice(0)) answer();
