@@ -86,12 +86,13 @@ function withoutMethods(text: string): string {
   for (const [at, { 0: head, 1: name = '', 2: bracket = '', index }] of methods.entries()) {
     const next = methods[at + 1];
     const isOverload = next?.[1] === name && !/^\}/m.test(text.slice(index, next.index));
+    const earlierCount = methods.slice(0, at).filter((method) => method[1] === name).length;
     const parameters = index + head.length;
     const end = endOfParameters(text, parameters);
     if (index < done || !text.startsWith('): ', end)) continue;
     pieces.push(
       text.slice(done, index),
-      isOverload ? `${name}Overload${at}?` : name,
+      isOverload ? `${name}Overload${earlierCount}?` : name,
       ': ',
       bracket,
       text.slice(parameters, end),
