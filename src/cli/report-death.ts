@@ -12,6 +12,8 @@ import { StoreClient } from '../store/client/client.js';
 
 /** Outlasts an election. It is short because the restart waits, and the quorum may need this machine's store. */
 const LIMIT_MS = 2_000;
+/** An attempt includes a first connection and its handshake, which are slow in a new process. */
+const ATTEMPT_MS = 1_000;
 
 const folder = process.env[RUNTIME_DIR_ENV] ?? '';
 const files = folder === '' ? [] : readdirSync(folder).filter((file) => file.endsWith(NOTE_SUFFIX));
@@ -22,7 +24,8 @@ async function report(note: ProcessNote): Promise<void> {
   const dead = note.provenDead();
   if (dead === undefined) return;
   const wire = clientTransport({ security: dead.tls && { identity: new TlsIdentity(readTls(dead.tls)) } });
-  const store = new StoreClient({ endpoints: dead.stores, clusterId: dead.clusterId, clock, random, wire });
+  const { stores: endpoints, clusterId } = dead;
+  const store = new StoreClient({ endpoints, clusterId, attemptTimeoutMs: ATTEMPT_MS, clock, random, wire });
   const observe = (event: ReportEvent): void => {
     if (event.type === 'deathNotReported')
       return console.error(`the next start will report the death of ${dead.allocId}: ${event.error.message}`);

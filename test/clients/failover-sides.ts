@@ -98,7 +98,7 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
   };
 }
 
-/** Starts etcd with default settings and without TLS. Its victim is always the leader, and its numbers are revisions. */
+/** Starts etcd with default settings and without TLS. Its victim is the leader, and its numbers are revisions. */
 export async function etcdSide(layout: Layout, site: LocalSite): Promise<Side> {
   const ports = await freePorts(layout === 'single' ? 1 : 3);
   const peers = (await freePorts(ports.length)).map((port) => `http://${at(port)}`);

@@ -18,7 +18,7 @@ const CUT_MS = 10_000;
 const TABLE_RELEASE = '0.5.0';
 const USAGE = `npm run failover -- [--runs N] [--only TEXT] [--rows LIST] [--trials N] [--release VERSION]
 
-Part 1 puts ioredis through the same failover of Redis with Sentinel and of seqsvr, on three hosts in network namespaces.
+Part 1 puts ioredis through the same failover of Redis with Sentinel and of seqsvr, on three hosts in namespaces.
 One caller runs on the primary's host and one on another; each sends an INCR of the same key about every 10 ms.
 The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s later. It needs root, iproute2,
   nftables and redis-server.

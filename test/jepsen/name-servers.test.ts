@@ -1,7 +1,9 @@
 import { renameSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
+import { KnownStoresFile } from '../../src/alloc/known-stores.js';
 import { SeqClient } from '../../src/client/client.js';
+import { DNS_CACHE_MS } from '../../src/daemon/dns-caches.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { type DnsState, fakeDns } from '../harness/network/fake-dns.js';
@@ -49,6 +51,17 @@ describe('a cluster whose nodes address each other by host name', function () {
     await client?.close();
     await cluster?.dispose();
     restoreDns();
+  });
+
+  it('serves without waiting for DNS caches after all nodes crash and return with new addresses', async () => {
+    await cluster.killAll();
+    const file = new KnownStoresFile(cluster.dataDirOf('alloc-1'));
+    await file.write({ ...(await file.read())!, hostAddresses: ['a former address'] });
+    const startMs = performance.now();
+    await cluster.startAll();
+    await untilServing();
+    expect(cluster.logHas('alloc-1', 'awaitingDns')).to.equal(true);
+    expect(performance.now() - startMs).to.be.below(DNS_CACHE_MS);
   });
 
   it('transfers leadership to each store and serves a new client while every DNS lookup fails', async () => {
