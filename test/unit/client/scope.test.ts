@@ -59,6 +59,7 @@ describe('client/scope', () => {
 
   it('covers a transaction that begins only when it is awaited', async () => {
     const lazy: PromiseLike<string> = {
+      // oxlint-disable-next-line unicorn/no-thenable -- It stands for a query builder.
       then: (...ends) =>
         cluster
           .write()
