@@ -99,7 +99,11 @@ async function main(args: readonly string[]): Promise<number> {
     const version = values.release ?? TABLE_RELEASE;
     const release = { version, program: await programOf(version) };
     const table = { rows, trialCount: Number(values.trials), release, folder, onStop, stopAll };
-    verdicts.push(await compareWithEtcd(table).finally(stopAll));
+    try {
+      verdicts.push(await compareWithEtcd(table));
+    } finally {
+      await stopAll();
+    }
   }
   return verdicts.includes(false) ? 1 : 0;
 }
