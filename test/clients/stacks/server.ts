@@ -10,6 +10,7 @@ const SEQ_MAX = 2n ** 63n - 1n;
 const pageOf = async (inbox: string, range: StableRange): Promise<string> =>
   JSON.stringify({ upTo: String(range.upTo), messages: await read(inbox, range) });
 
+// oxlint-disable-next-line no-async-endpoint-handlers -- Express 5 handles rejected promises.
 application.post('/inboxes/:user/messages', async (request, response) => {
   const message = { ...((await json(request)) as Message), inbox: `inbox/${request.params['user']}` };
   const written = await transaction(async (tx) => {
