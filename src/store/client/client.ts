@@ -318,7 +318,7 @@ export class StoreClient {
   }
 
   /**
-   * Skips the incarnation's lease wait, so only a parent that saw its child exit may call it. Resolves after the
+   * Skips the incarnation's lease wait, so the caller must have proof that its process has exited. Resolves after the
    * commit.
    */
   async reportDeath(
