@@ -237,6 +237,7 @@ function textsOf(tab: Page): Promise<string[]> {
 async function createReleasedTable({ user, port }: PostgresServer): Promise<string> {
   const connectionString = `postgresql://${user}@127.0.0.1:${port}/postgres`;
   const pool = new pg.Pool({ connectionString });
-  await pool.query(RELEASED_SCHEMA).finally(() => pool.end());
+  await pool.query(RELEASED_SCHEMA);
+  await pool.end();
   return connectionString;
 }
