@@ -474,8 +474,13 @@ export class TestCluster {
     for (const name of [...this.storeNames, ...this.allocNames]) {
       const config = parseYaml(readFileSync(this.configOf(name), 'utf8'));
       const isStore = config.role === 'store';
-      this.#add(name, config.listen, { ...config, cluster: this.clusterId, ...(isStore ? storeConfig : allocConfig) });
-      for (const port of EXTRA_PORTS) this.#extraAddresses.set(`${name} ${port}`, config[port]);
+      const dialed = (listen: string): string => listen.replace('0.0.0.0', this.#placeOf(name).host);
+      this.#add(name, dialed(config.listen), {
+        ...config,
+        cluster: this.clusterId,
+        ...(isStore ? storeConfig : allocConfig),
+      });
+      for (const port of EXTRA_PORTS) this.#extraAddresses.set(`${name} ${port}`, config[port] && dialed(config[port]));
       if (isStore) this.#founders = config.members;
       else this.combine(this.machineOf(name), name);
     }
