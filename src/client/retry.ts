@@ -11,7 +11,7 @@ import type { RetryOptions } from './options.js';
 import { CallFailures, RetryPolicy } from './retry-policy.js';
 import type { RouteRefresh } from './routing/route-refresh.js';
 import { type RoutingCache, showTarget, type Target } from './routing/table.js';
-import { ROUTE_POLL_MS, type WaitingCalls, type WaitingGroup } from './waiting-calls.js';
+import { ROUTE_POLL_MS, type FailedCall, type WaitingCalls } from './waiting-calls.js';
 
 /** The timeout of a single attempt, so that a hung server leaves time to try another. */
 export const ATTEMPT_MAX_MS = 1_000;
@@ -98,12 +98,13 @@ class CallRecovery {
   readonly #errorsOf: Required<RetryTerms>['errorsOf'];
   readonly #policy: RetryPolicy;
   readonly #failures = new CallFailures();
+  readonly #call: FailedCall;
   #attemptAtMs: number;
-  #group: WaitingGroup | undefined;
 
   constructor(deps: CallDependencies, scope: CallScope, errorsOf: Required<RetryTerms>['errorsOf']) {
     this.#deps = deps;
     this.#scope = scope;
+    this.#call = { scope, resume: undefined };
     this.#errorsOf = errorsOf;
     this.#policy = new RetryPolicy(deps);
     this.#attemptAtMs = scope.startedMs;
@@ -128,7 +129,7 @@ class CallRecovery {
         return decision.address;
       case 'giveUp':
         // A refusal of this call alone, such as of a wrong floor, shows that the owner serves again.
-        this.leaveGroup(!error.retryable || !this.#isGroupFailure(error));
+        this.leaveGroup(!error.retryable || !this.#deps.waiting.isGroupFailure(this.#call, this.#errorsOf(error)));
         throw this.#failures.exhausted(error);
       case 'wait':
         if (decision.refresh) await this.#waitForOwner(error, decision.waitMs);
@@ -144,8 +145,7 @@ class CallRecovery {
 
   /** See WaitingCalls.leave(). */
   leaveGroup(isCauseOver: boolean): void {
-    if (this.#group !== undefined) this.#deps.waiting.leave(this.#group, this.#scope, isCauseOver);
-    this.#group = undefined;
+    this.#deps.waiting.leave(this.#call, isCauseOver);
   }
 
   /** Waits for at least `waitMs`, unless the routing table changes. */
@@ -155,13 +155,16 @@ class CallRecovery {
     if (refusal !== undefined) throw this.#failures.exhausted(refusal);
     const { version } = deps.cache;
     const dueMs = scope.clock.nowMs() + waitMs;
-    const group = this.#joinGroup(error);
+    // Each call must find out by itself whether the whole cluster was replaced, because it then fails at once.
+    const isAlone = error.misdirected === 'cluster';
+    const role = isAlone ? undefined : deps.waiting.join(this.#call, this.#errorsOf(error), this.#attemptAtMs);
+    if (role === undefined) this.leaveGroup(true);
     // The table has changed during the attempt, which has waited long enough.
-    if (group === undefined && error.code === 'TIMEOUT') return;
-    if (group !== undefined && group.probe !== scope) {
+    if (role === undefined && error.code === 'TIMEOUT') return;
+    if (role === 'waiter') {
       const attemptMs = error.code === 'TIMEOUT' ? ATTEMPT_MAX_MS : Math.max(ROUTE_POLL_MS, error.retryAfterMs ?? 0);
       const limitMs = waitMs + this.#policy.remainingMs(attemptMs);
-      if (await deps.waiting.suspend(group, scope, limitMs)) this.#policy.skipToLastAttempt();
+      if (await deps.waiting.suspend(this.#call, limitMs)) this.#policy.skipToLastAttempt();
       if (!isSame(deps.cache.version, version) || scope.clock.nowMs() > dueMs) return;
     }
     const wrongCluster = await waitForRoute(deps, scope, Math.max(0, dueMs - scope.clock.nowMs()));
@@ -170,19 +173,6 @@ class CallRecovery {
     this.#failures.record(wrongCluster, false);
     const context = deps.cache.clusterId === undefined ? '' : 'this is not the cluster that this client began with: ';
     throw this.#failures.exhausted(wrongCluster).with({ message: `${context}${wrongCluster.message}` });
-  }
-
-  #isGroupFailure(error: SeqError): boolean {
-    return this.#group !== undefined && this.#group.cause === this.#deps.waiting.causeOf(this.#errorsOf(error));
-  }
-
-  #joinGroup(error: SeqError): WaitingGroup | undefined {
-    // Each call must find out by itself whether the whole cluster was replaced, because it then fails at once.
-    const isAlone = error.misdirected === 'cluster';
-    const group = isAlone ? undefined : this.#deps.waiting.join(this.#scope, this.#errorsOf(error), this.#attemptAtMs);
-    if (group !== this.#group) this.leaveGroup(true);
-    this.#group = group;
-    return group;
   }
 }
 

@@ -22,22 +22,22 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('every-waiting-call-retries', {
     rule: 'calls for an unavailable owner wait behind one probe',
     file: 'client/retry.ts',
-    from: 'group.probe !== scope',
+    from: "role === 'waiter'",
     to: 'false',
     test: ['client/waiting-calls.test.ts', 'retries only one of many calls'],
   }),
   mutant('probe-is-never-replaced', {
     rule: 'another call becomes the probe when the first one ends',
     file: 'client/waiting-calls.ts',
-    from: 'group.suspended.get(group.probe)?.();',
+    from: 'group.probe.resume?.();',
     to: '',
     test: ['client/waiting-calls.test.ts', 'lets another call probe the owner when the probing call times out'],
   }),
   mutant('every-waiting-subscription-retries', {
     rule: 'subscriptions of an unavailable owner wait behind a few probes',
     file: 'client/transport/watch.ts',
-    from: 'firstOf(backlog.subscribers, PROBES_MAX)',
-    to: '[...backlog.subscribers]',
+    from: 'firstOf(waiters, PROBES_MAX)',
+    to: '[...waiters]',
     test: ['client/transport/watch.test.ts', 'retries only a few subscriptions'],
   }),
   mutant('client-scope-kept-after-an-error', {
@@ -516,14 +516,14 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-read-stays-with-a-silent-owner', {
     rule: 'a watch without heartbeats is given up',
-    file: 'client/transport/watch.ts',
+    file: 'client/transport/owner-feed.ts',
     from: 'afterReading(clock, WATCH_SILENCE_MAX_MS,',
     to: 'afterReading(clock, Infinity,',
     test: ['client/reader.test.ts', 'switches to the new owner after WATCH_SILENCE_MAX_MS without a heartbeat'],
   }),
   mutant('client-read-needs-watch', {
     rule: 'readers work with servers of release 0.1.0',
-    file: 'client/transport/watch.ts',
+    file: 'client/transport/owner-feed.ts',
     from: 'void this.#pollAll();',
     to: 'this.close();',
     test: ['client/reader.test.ts', 'polls a server of 0.1.0'],

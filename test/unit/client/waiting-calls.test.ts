@@ -204,15 +204,19 @@ describe('SeqClient with an unavailable owner', () => {
     }
   });
 
-  it('resumes at most RESUMED_PER_TURN calls per turn', () => {
+  it('resumes at most RESUMED_PER_TURN calls per turn', async () => {
     const clock = new VirtualClock();
     const waiting = new WaitingCalls({ clock, refresh: () => undefined, isFailing: () => true });
-    const scope = () => new CallScope({ clock, timeoutMs: 5_000, signal: undefined });
-    const group = waiting.join(scope(), [new SeqError('TIMEOUT', '', { endpoint: 'a:1' })], 0)!;
-    for (let count = 0; count < RESUMED_PER_TURN + 5; count++) void waiting.suspend(group, scope(), Infinity);
+    const scope = new CallScope({ clock, timeoutMs: 5_000, signal: undefined });
+    // The parts of a nextMany share one scope, as these calls do.
+    const calls = Array.from({ length: 1 + 2 * RESUMED_PER_TURN + 5 }, () => ({ scope, resume: undefined }));
+    const errors = [new SeqError('TIMEOUT', '', { endpoint: 'a:1' })];
+    for (const call of calls) if (waiting.join(call, errors, 0) === 'waiter') void waiting.suspend(call, Infinity);
+    const suspendedCount = () => calls.filter(({ resume }) => resume !== undefined).length;
     waiting.onRecovered('a:1');
-    expect(group.suspended.size).to.equal(5);
-    clock.flushDeferred();
-    expect(group.suspended.size).to.equal(0);
+    await Promise.resolve();
+    expect(suspendedCount()).to.equal(RESUMED_PER_TURN + 5);
+    await clock.settle();
+    expect(suspendedCount()).to.equal(0);
   });
 });

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
-import type { Subscriber } from '../../../../src/client/transport/watch.js';
+import type { Subscriber } from '../../../../src/client/transport/owner-feed.js';
 import type { BackendOptions } from '../../../../src/gateway/backend.js';
 import type { RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
 import { OUTAGE_MS } from '../../../../src/gateway/watches.js';
