@@ -45,7 +45,7 @@ export { RolledBack } from './errors.js';
 export { LateCommit } from './late-commit.js';
 export type { Scope } from './scope.js';
 export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writer.js';
-export type { EarlyRange, StableRange } from './reader.js';
+export type { EarlyRange, StableRange, Subscription } from './reader.js';
 export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
