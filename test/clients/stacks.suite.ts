@@ -102,6 +102,10 @@ describe('the transaction recipes for Node (long)', function () {
         expectComplete(await play('lateCommit'), 4);
       });
 
+      it('renumbers a late record that has the number of another write', async () => {
+        expectComplete(await play('lateOvertakenCommit'), 4);
+      });
+
       it('rejects only wrong writes if right and wrong ones share an inbox', async () => {
         const rejected = await play('busyInbox');
         console.log(`        ${rejected.length} of 200 wrong writes rejected`);

@@ -32,6 +32,7 @@ interface Page {
 interface Recipes {
   readonly client: SeqClient;
   readonly primary: Pool;
+  readonly checks: Pool;
   readonly replica: Pool;
   readonly caughtUpReplica: Database;
   readonly insert: Write;
@@ -66,7 +67,9 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       'process.env.DATABASE_URL': `'postgresql://${primary.user}@127.0.0.1:${primary.port}/postgres'`,
       'process.env.REPLICA_URL': `'postgresql://${replica.user}@127.0.0.1:${replica.port}/postgres'`,
     });
-    cleanUps.push(() => Promise.all([recipes.client.close(), recipes.primary.end(), recipes.replica.end()]));
+    cleanUps.push(() =>
+      Promise.all([recipes.client.close(), recipes.primary.end(), recipes.checks.end(), recipes.replica.end()]),
+    );
     await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
   });
 

@@ -162,7 +162,7 @@ const RELEASE: readonly Stage[] = [
       'docs/transactions.md',
       ...CLUSTER_PAGES,
     ],
-    serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 60 })],
+    serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 90 })],
   },
   {
     name: 'procedures',

@@ -98,6 +98,20 @@ const SCENARIOS = {
   lateCommit: () =>
     deliver(4, (message, untilRead) => transaction(async (tx) => untilRead(message.inbox, await write(tx, message)))),
 
+  /** The row keeps the higher number of a write that was in time, so no row has the late number. */
+  lateOvertakenCommit: () =>
+    deliver(4, (message, untilRead) =>
+      transaction((tx) =>
+        client
+          .key(message.inbox)
+          .write(async () => {
+            const seq = await unchecked.key(message.inbox).write(() => undefined);
+            await insert(tx, { ...message, seq });
+          })
+          .then((seq) => untilRead(message.inbox, seq + 1n)),
+      ),
+    ),
+
   /** A second row takes the number that the late record would get. */
   failedRenumbering: () =>
     deliver(1, (message, untilRead) =>

@@ -153,6 +153,8 @@ def test_overtaken_edit_and_delete_reach_a_device(page):
     assert sync(page, inbox, 2) == (3, {key: "slow"}), MISSED
     edit(None)
     assert sync(page, inbox, 3) == (4, {key: None}), MISSED
+    edit("after the delete")
+    assert sync(page, inbox, 4) == (5, {key: None})
 
 
 def test_late_record_reaches_a_reader_that_has_passed_it(page):
@@ -162,6 +164,6 @@ def test_late_record_reaches_a_reader_that_has_passed_it(page):
             inbox, lambda seq: session.add(page.Message(id=key, inbox=inbox, seq=seq))
         )
         assert page.client.stable(inbox, 0, wait_s=60) == 1
-    for counter, seq in caught.value.late:
-        page.renumber(counter, seq)
+    for counter, _ in caught.value.late:
+        page.renumber(counter, key)
     assert sync(page, inbox, 1) == (2, {key: None}), MISSED
