@@ -20,7 +20,7 @@ export class LateCommit extends SeqError {
     super(
       'TIMEOUT',
       `the transaction committed, but so late that readers may miss ${late.length} of its records, starting with ` +
-        `${first?.seq} of ${first && showTarget(targetOf(first.counter))}: write those again, not the transaction`,
+        `${first?.seq} of ${first && showTarget(targetOf(first.counter))}: renumber those, and do not repeat it`,
     );
     this.late = late;
     this.result = result;
