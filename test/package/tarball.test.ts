@@ -7,7 +7,7 @@ import { installation, type Installation } from './installation.js';
 import { run, strangerFolder } from './project.js';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
-const PACKED_BYTES_MAX = 2_800_000;
+const PACKED_BYTES_MAX = 2_900_000;
 
 const SCRIPT = `
 import { readFileSync } from 'node:fs';
@@ -72,7 +72,7 @@ describe('the package, as npm pack makes it', function () {
       (path) =>
         !new RegExp(
           String.raw`^(bin\/(seqsvr|seqctl|program\.cjs|package\.json)` +
-            String.raw`|dist\/bundle\/(main\.js|LICENSES\.txt|chunks\/[\w-]+\.js)` +
+            String.raw`|dist\/bundle\/(main\.js|report-death\.js|LICENSES\.txt|chunks\/[\w-]+\.js)` +
             String.raw`|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+` +
             String.raw`|src\/rpc\/proto\/.+\.proto|(clients|deploy|docs|examples)\/.+` +
             String.raw`|[A-Z]+\.md|LICENSE|package\.json)$`,
