@@ -53,17 +53,6 @@ describe('a cluster whose nodes address each other by host name', function () {
     restoreDns();
   });
 
-  it('serves without waiting for DNS caches after all nodes crash and return with new addresses', async () => {
-    await cluster.killAll();
-    const file = new KnownStoresFile(cluster.dataDirOf('alloc-1'));
-    await file.write({ ...(await file.read())!, hostAddresses: ['a former address'] });
-    const startMs = performance.now();
-    await cluster.startAll();
-    await untilServing();
-    expect(cluster.logHas('alloc-1', 'awaitingDns')).to.equal(true);
-    expect(performance.now() - startMs).to.be.below(DNS_CACHE_MS);
-  });
-
   it('transfers leadership to each store and serves a new client while every DNS lookup fails', async () => {
     // The first leader comes last, because a transfer to the current leader is rejected.
     const leader = await cluster.leader();
@@ -78,6 +67,18 @@ describe('a cluster whose nodes address each other by host name', function () {
     }
     await using second = await SeqClient.connect({ endpoints: cluster.endpoints });
     expect(await second.next(8)).to.equal(1n);
+  });
+
+  it('serves without waiting for DNS caches after all nodes crash and return with new addresses', async () => {
+    setDns({});
+    await cluster.killAll();
+    const file = new KnownStoresFile(cluster.dataDirOf('alloc-1'));
+    await file.write({ ...(await file.read())!, hostAddresses: ['a former address'] });
+    const startMs = performance.now();
+    await cluster.startAll();
+    await untilServing();
+    expect(cluster.logHas('alloc-1', 'awaitingDns')).to.equal(true);
+    expect(performance.now() - startMs).to.be.below(DNS_CACHE_MS);
   });
 
   it('serves again after a restart of all stores while each lookup takes 5 s', async () => {

@@ -99,7 +99,10 @@ describe('outages that must end', function () {
       standby = cluster.allocNames.find((name) => name !== owner)!;
       await eventually('the standby leads', async () => {
         const store = cluster.processOf(standby);
-        if ((await cluster.leader()) !== store) await seqctl('leader', 'transfer', store);
+        // The command fails if the leader has just moved there by itself.
+        await eventually(`${store} leads`, async () => {
+          if ((await cluster.leader()) !== store) await seqctl('leader', 'transfer', store);
+        });
       });
       lastSeq = await until('the cluster serves', FAILOVER_LIMIT_MS, increment);
     });

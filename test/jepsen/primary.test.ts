@@ -8,7 +8,7 @@ import { RespClient } from '../harness/interfaces/resp.js';
 import { callDuring, post } from '../harness/load/gateway-callers.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { skip } from '../harness/skip.js';
-import { pause, until } from '../harness/until.js';
+import { eventually, pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
 
@@ -174,8 +174,11 @@ describe('the small cluster behind HAProxy', function () {
     it(`moves callers to the successor after a ${fault}, and fails only the HTTP request in flight`, async () => {
       const former = await cluster.active();
       // An election on top of the takeover may outlast the time for which a command is held.
-      if ((await cluster.leader()) === cluster.machineOf(former))
-        await seqctl(`leader transfer ${cluster.machineOf(othersThan(former)[0]!)}`);
+      // The command fails if the leader has just left by itself.
+      await eventually('the leader is on another machine', async () => {
+        if ((await cluster.leader()) === cluster.machineOf(former))
+          await seqctl(`leader transfer ${cluster.machineOf(othersThan(former)[0]!)}`);
+      });
       const errors = await followThrough(async () =>
         fault === 'crash' ? cluster.kill(former) : cluster.signal(former, 'SIGSTOP'),
       );
