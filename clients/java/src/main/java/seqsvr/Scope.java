@@ -1,6 +1,5 @@
 package seqsvr;
 
-
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletionStage;
