@@ -16,10 +16,7 @@ interface Table {
   readonly rows: readonly (readonly string[])[];
 }
 
-/**
- * Returns the tables of docs/comparison.md and of this folder's README.md, as they stand there. Rows without a figure
- * are left out.
- */
+/** Returns the tables from which docs/performance.md takes its figures. Rows without a figure are left out. */
 export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
     ['Idle cost', restTable(results)],

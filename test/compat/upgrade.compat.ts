@@ -44,7 +44,7 @@ interface Level {
 }
 
 /**
- * One story on one cluster, by the steps of docs/operations/changes.md.
+ * One story on one cluster, by the steps of docs/operations/upgrade.md.
  * Clients of both versions call on the same uids all the time.
  */
 describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {

@@ -2,7 +2,13 @@ import { RELEASES } from '../harness/releases/released.js';
 import { files, script, type Stage } from './stage.js';
 
 /** The harness takes HAProxy's config and the steps of a rolling restart from these pages. */
-const CLUSTER_PAGES = ['docs/gateway.md', 'docs/redis.md', 'docs/operations/changes.md'];
+const CLUSTER_PAGES = [
+  'docs/gateway.md',
+  'docs/redis.md',
+  'docs/operations/changes.md',
+  'docs/operations/scaling.md',
+  'docs/operations/upgrade.md',
+];
 const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/', 'docs/migration.md', ...CLUSTER_PAGES];
 
 const UNIT: Stage = {

@@ -10,6 +10,7 @@ import { projectRoot } from '../project-root.js';
 /** Between two looks at the cluster, in ms. */
 const LOOK_EVERY_MS = 500;
 const HEALTHY_LIMIT_MS = 60_000;
+const PAGES = ['docs/operations/changes.md', 'docs/operations/scaling.md', 'docs/operations/upgrade.md'];
 
 /** A cluster on which the manual's procedures run. */
 export interface Roll {
@@ -64,7 +65,7 @@ export async function follow(
 
 /** The first line of each numbered step below a heading. */
 function stepsOf(procedure: string): string[] {
-  const sections = readFileSync(join(projectRoot, 'docs/operations/changes.md'), 'utf8').split(/^#+ /m);
+  const sections = PAGES.flatMap((page) => readFileSync(join(projectRoot, page), 'utf8').split(/^#+ /m));
   const steps = sections.find((section) => section.startsWith(`${procedure}\n`))?.match(/^\d+\. .+/gm);
   if (!steps) throw new Error(`the manual has no steps in ${procedure}`);
   return steps;
