@@ -28,6 +28,8 @@ export interface BundledNode {
   readonly text: string;
   /** The paths of its TLS files on its machine, or `undefined` without TLS. */
   readonly tls: TlsFiles | undefined;
+  /** Its token file, if the bundle supplies one. */
+  readonly tokens?: readonly NewFile[];
 }
 
 /** Everything that one machine needs. deploy/systemd/install-bundle.sh installs it. */
@@ -44,6 +46,8 @@ interface BundleOptions {
   readonly adopt?: string | undefined;
   /** The stores of the cluster that the nodes join. */
   readonly members?: readonly { readonly address: string }[];
+  /** The installer must be able to place restored data. */
+  readonly isRestored?: boolean;
 }
 
 /**
@@ -55,9 +59,11 @@ export async function hostBundles(
   releaseFile: string,
   nodes: readonly BundledNode[],
   certificates: readonly NewFile[],
-  { isCombined = false, adopt, members = [] }: BundleOptions,
+  { isCombined = false, adopt, members = [], isRestored = false }: BundleOptions,
 ): Promise<HostBundle[]> {
   const { archive, systemdFile } = await readRelease(releaseFile);
+  if (isRestored && !Buffer.from(systemdFile('install-bundle.sh')).includes('restore-'))
+    throw new SeqError('INVALID_ARGUMENT', `--release must be 0.6.0 or newer for a restore, got '${releaseFile}'`);
   const shared = [
     { path: 'install.sh', content: systemdFile('install-bundle.sh'), mode: 0o755 },
     { path: 'release.tgz', content: archive, mode: 0o644 },
@@ -83,6 +89,7 @@ export async function hostBundles(
         ? []
         : [{ path: join('etc', 'environment'), content: backupEnvironment(store, stores), mode: 0o644 }]),
       ...ownCertificates.map((file) => ({ ...file, path: join('etc', 'tls', file.path) })),
+      ...new Map(own.flatMap(({ tokens = [] }) => tokens).map((file) => [file.path, file])).values(),
       ...units.map((unit) => ({ path: join('units', unit), content: systemdFile(unit), mode: 0o644 })),
     ];
     return { name: host, files };

@@ -1,7 +1,8 @@
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { loadConfig } from '../../src/config/config.js';
 import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { RespClient } from '../harness/interfaces/resp.js';
 import { freeBasePort } from '../harness/ports.js';
@@ -64,11 +65,26 @@ export class Machines {
   }
 
   /** Follows "Add a machine", and returns the notices of `host add`. */
-  async add(machine: number): Promise<string> {
+  async add(machine: number, ...flags: string[]): Promise<string> {
     await this.seqctl(`host bundle ${this.addressOf(machine)} ${this.#bundleFlags}`);
     this.install(machine);
     await this.start(machine);
-    return (await this.seqctl(`host add ${this.addressOf(machine)}`)).talk;
+    return (await this.seqctl(['host add', this.addressOf(machine), ...flags].join(' '))).talk;
+  }
+
+  /** Kills all machines, and starts `machines` from restored bundles. `flags` has the snapshot and the bump. */
+  async restore(machines: readonly number[], flags: string): Promise<void> {
+    for (const machine of this.running.keys()) await this.kill(machine);
+    const hosts = machines.map((machine) => this.addressOf(machine)).join();
+    await this.offline(`snapshot restore ${flags} --hosts ${hosts} ${this.#bundleFlags}`);
+    for (const machine of machines) {
+      this.install(machine);
+      const { name, cluster } = loadConfig(this.path(`${machine}/store.yaml`));
+      const dataDir = this.path(`${machine}/data/${name}`);
+      rmSync(dataDir, { recursive: true, force: true });
+      cpSync(this.path(`nodes/hosts/127.0.0.${machine}/restore-${cluster}/data`), dataDir, { recursive: true });
+    }
+    await Promise.all(machines.map((machine) => this.start(machine)));
   }
 
   /** Installs the configs of the kept bundle, over any that the machine has. */

@@ -107,6 +107,7 @@ const LIVE: Stage = {
     'planned-stop',
     'reader-recipes',
     'replaced-stores',
+    'restore',
     'serve',
     'set-life-cycle',
     'sets',

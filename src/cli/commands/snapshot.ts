@@ -2,6 +2,7 @@ import { resolve } from 'node:path';
 import type { Argv } from 'yargs';
 import { systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
+import { invalid } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
@@ -14,10 +15,12 @@ import {
   parseInteger,
 } from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
+import type { RestoreArgs } from '../snapshot/restore.js';
 import { snapshotSummary, snapshotSave, snapshotTable } from '../snapshot/save.js';
 import type { Streams } from '../terminal.js';
 
 const FILE = { type: 'string', demandOption: true, describe: 'Snapshot file' } as const;
+const TEXT = { type: 'string', requiresArg: true } as const;
 /** A snapshot is only a few hundred KB, but finding the leader may take time. */
 const SAVE_TIMEOUT_DEFAULT = '60s';
 
@@ -76,24 +79,21 @@ function addVerify(group: Argv, streams: Streams, choose: Choose): void {
 function addRestore(group: Argv, streams: Streams, choose: Choose): void {
   group.command(
     'restore <file>',
-    'Create the data directories of a new cluster from a snapshot (offline; requires --bump)',
+    'Restore a single node or a cluster from a snapshot (offline; requires --bump)',
     (leaf) =>
       asLeaf(leaf)
         .positional('file', FILE)
-        .option(
-          'config',
-          fromEnv('config', {
-            type: 'string',
-            demandOption: true,
-            describe: 'Config file of an initial member of the new cluster',
-            requiresArg: true,
-          }),
-        )
-        .option('data-dir', {
-          type: 'string',
-          demandOption: true,
-          describe: 'New or empty directory that receives one data directory per initial member',
-          requiresArg: true,
+        .options({
+          data: { ...TEXT, describe: "Directory or volume of a 'serve' node; its old data is kept as replaced-TIME" },
+          hosts: { ...TEXT, describe: 'Comma-separated list of 1, 3 or 5 machines; each gets a bundle with its data' },
+          out: { ...TEXT, describe: "With --hosts: the directory that 'init' wrote; the bundles go to hosts/ in it" },
+          release: { ...TEXT, describe: 'With --hosts: the seqsvr-server-VERSION.tgz to install' },
+          roots: { ...TEXT, describe: 'With --hosts: the two CAs (default: tls/roots in --out)' },
+          config: fromEnv('config', { ...TEXT, describe: 'Config file of an initial member of the new cluster' }),
+          'data-dir': {
+            ...TEXT,
+            describe: 'With --config: new or empty directory that receives the data of each member',
+          },
         })
         .option('bump', {
           type: 'string',
@@ -103,7 +103,7 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
         })
         .option('confirm', {
           type: 'string',
-          describe: 'ID of the new cluster; skips the confirmation prompt',
+          describe: 'Cluster ID of the snapshot, or the new ID with --config; skips the confirmation prompt',
           requiresArg: true,
         })
         .option('rehearsal', {
@@ -119,21 +119,22 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
           requiresArg: true,
         })
         .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 snapshot restore seq.snap --data /var/lib/seqsvr --bump auto', 'Restore a single node')
         .example(
-          '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump auto',
-          'Calculate the bump and restore after confirmation',
+          '$0 snapshot restore seq.snap --hosts a,b,c --out nodes --release release.tgz --bump auto',
+          'Write a bundle for each of three machines',
         )
         .example(
           '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump 50000000',
-          'Restore with an explicit bump',
+          'Restore any layout, with an explicit bump',
         )
         .epilogue(
           'Permanently stop all processes of the old cluster first. ' +
-            'The config must have a new cluster ID and the old geometry.',
+            'A --config must have a new cluster ID and the old geometry.',
         ),
     (args) =>
       choose(async () => {
-        const what = { file: args.file, config: args.config, dataDir: args['data-dir'], bump: args.bump };
+        const what = { file: args.file, to: parseDestination(args), bump: args.bump };
         const how = {
           confirm: args.confirm,
           isRehearsal: args.rehearsal,
@@ -143,6 +144,25 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
         return (await import('../snapshot/restore.js')).snapshotRestore({ ...what, ...how }, streams);
       }),
   );
+}
+
+type DestinationFlags = Readonly<
+  Record<'data' | 'hosts' | 'out' | 'release' | 'roots' | 'config' | 'data-dir', string | undefined>
+>;
+
+/** Throws INVALID_ARGUMENT unless the flags name exactly one destination. */
+function parseDestination(flags: DestinationFlags & { readonly rehearsal: boolean }): RestoreArgs['to'] {
+  const { data, hosts, out, release, roots, config, 'data-dir': dataDir } = flags;
+  if (hosts !== undefined && flags.rehearsal) throw invalid('--rehearsal needs --data or --config, got --hosts');
+  // The variable alone chooses no destination.
+  const typedConfig = config === process.env['SEQSVR_CONFIG'] ? undefined : config;
+  const chosen = [data, hosts ?? out ?? release ?? roots, dataDir ?? typedConfig].filter((one) => one !== undefined);
+  if (chosen.length === 1) {
+    if (data !== undefined) return { type: 'node', data };
+    if (hosts && out && release) return { type: 'hosts', hosts, out, release, roots };
+    if (config !== undefined && dataDir !== undefined) return { type: 'config', config, dataDir };
+  }
+  throw invalid("give either --data for a 'serve' node, or --hosts, --out and --release, or --config and --data-dir");
 }
 
 function addSchedule(group: Argv, streams: Streams, choose: Choose): void {

@@ -1,5 +1,5 @@
-import { existsSync, readdirSync, renameSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync, renameSync, statSync } from 'node:fs';
+import { join, relative } from 'node:path';
 import { systemClock } from '../../base/clock.js';
 import { invalid, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
@@ -10,22 +10,28 @@ import { isLoopback } from '../../model/address.js';
 import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { below, writeNewFiles } from '../commands/init.js';
 import type { ConnectionArgs } from '../connection.js';
-import { hostBundles, hostOf } from '../host-bundle.js';
+import { type HostBundle, hostBundles, hostOf, type NewFile } from '../host-bundle.js';
 import { nodeCertificates, readRoots, ROOTS } from '../init/certificates.js';
-import { allocAddressFor, parseHost } from '../init/configs.js';
-import { joiningAllocConfig, joiningConfig } from '../init/joining-config.js';
+import { allocAddressFor, type NamedAddress, parseHost, TLS_ROOT } from '../init/configs.js';
+import { type JoinedCluster, joiningAllocConfig, joiningConfig } from '../init/joining-config.js';
 import { fetchJoinedCluster } from '../member/config.js';
 import { print } from '../output.js';
 import { fetchArbiter, type StoreSession, withSession } from '../session.js';
 import { printDryRun, type Streams } from '../terminal.js';
 
-interface HostBundleArgs extends ConnectionArgs {
-  readonly host: string;
+/** The directory that `init` wrote, the release, and the two CAs if they were moved. */
+export interface BundleSource {
   readonly out: string;
   readonly release: string;
   readonly roots: string | undefined;
+}
+
+interface HostBundleArgs extends ConnectionArgs, BundleSource {
+  readonly host: string;
   readonly isDryRun: boolean;
 }
+
+type BundledConfig = ReturnType<typeof bundledConfigs>[number];
 
 /**
  * `seqctl host bundle HOST` writes the bundle of a joining machine, with the settings of the first bundle in `out`. An
@@ -33,37 +39,65 @@ interface HostBundleArgs extends ConnectionArgs {
  */
 export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<number> {
   const address = parseHost(args.host);
-  const [hosts, allocAddress] = [join(args.out, 'hosts'), allocAddressFor(address)];
-  const [stores, allocs] = [bundledConfigs(hosts, 'store'), bundledConfigs(hosts, 'alloc')];
+  const configs = bundledConfigs(args.out);
   return withSession(args, streams, async (session) => {
     const { finder } = session;
     await awaitReachableMembers(session, args.endpoints, address);
     const cluster = await fetchJoinedCluster(finder, args);
-    const [store, alloc] = [stores, allocs].map((all) => all.find((one) => one.cluster === cluster.clusterId));
+    const own = configs.filter((config) => config.cluster === cluster.clusterId);
+    const [store, alloc] = ['store', 'alloc'].map((role) => own.find((config) => config.role === role));
     if (store === undefined || alloc === undefined)
       throw invalid(`--out must be where 'init --release' wrote cluster ${cluster.clusterId}, got ${args.out}`);
     const registered = (await fetchArbiter(finder)).allocs.map((one) => ({ ...one, name: one.id }));
     // Bundles that are not installed yet have taken their names too. A known address keeps its name.
-    const known = [...cluster.members, ...registered, ...stores, ...allocs];
+    const known = [...cluster.members, ...registered, ...own];
     const number = 1 + Math.max(...known.map(({ name }) => Number(/-(\d+)$/.exec(name)?.[1] ?? 0)));
-    const nodeOf = (role: 'store' | 'alloc', at: string, template: typeof store) => {
-      const node = { name: known.find((one) => one.address === at)?.name ?? `${role}-${number}`, address: at };
-      const text = (role === 'store' ? joiningConfig : joiningAllocConfig)({ ...node, template }, cluster);
-      return { ...node, role, text, tls: parseConfig(text, `${role}.yaml`).tls };
+    const nodeOf = (at: string, template: BundledConfig) => {
+      const name = known.find((one) => one.address === at)?.name ?? `${template.role}-${number}`;
+      return { name, address: at, template };
     };
-    const nodes = [nodeOf('store', address, store), nodeOf('alloc', allocAddress, alloc)];
-    const roots = cluster.hasTls ? readRoots(args.roots ?? join(args.out, 'tls', ROOTS)) : undefined;
-    const pems =
-      roots && (await nodeCertificates(nodes, { ...roots, random: systemRandom, nowMs: systemClock.wallMs() }));
-    const bundles = await hostBundles(args.release, nodes, pems ?? [], { isCombined: true, members: cluster.members });
-    const [folder, names] = [join(hosts, hostOf({ address })), nodes.map(({ name }) => name)];
+    const nodes = [nodeOf(address, store), nodeOf(allocAddressFor(address), alloc)];
+    const bundles = await joiningBundles(nodes, cluster, args);
+    const [folder, names] = [join(args.out, 'hosts', hostOf({ address })), nodes.map(({ name }) => name)];
     if (args.isDryRun) return printDryRun(streams, args, { command: 'host bundle', change: `this writes ${folder}` });
-    if (existsSync(folder)) renameSync(folder, `${folder}.old-${Math.floor(systemClock.wallMs())}`);
-    writeNewFiles(bundles.flatMap(({ files }) => below(folder, files)));
+    for (const bundle of bundles) writeBundle(args.out, bundle);
     print(streams.output, args.output, { kind: 'HostBundle', body: { bundle: folder, names }, table: `${folder}\n` });
     streams.output.talk(`copy it to its machine, run its install.sh as root, and then: seqctl host add ${args.host}`);
     return EXIT.ok;
   });
+}
+
+/** Builds bundles whose stores never bootstrap, with new certificates. Throws INVALID_ARGUMENT. */
+export async function joiningBundles(
+  wanted: readonly (NamedAddress & { readonly template: BundledConfig })[],
+  cluster: JoinedCluster,
+  source: BundleSource,
+): Promise<HostBundle[]> {
+  const nodes = wanted.map((node) => {
+    const { role } = node.template;
+    const text = (role === 'store' ? joiningConfig : joiningAllocConfig)(node, cluster);
+    const { tls } = parseConfig(text, `${role}.yaml`);
+    return { ...node, role, text, tls, tokens: bundledTokens(node.template, tls?.tokens) };
+  });
+  const roots = cluster.hasTls ? readRoots(source.roots ?? join(source.out, 'tls', ROOTS)) : undefined;
+  const pems =
+    roots && (await nodeCertificates(nodes, { ...roots, random: systemRandom, nowMs: systemClock.wallMs() }));
+  return hostBundles(source.release, nodes, pems ?? [], { ...cluster, isCombined: true });
+}
+
+/** The token file at `installedPath`, if the operator has put it into the template's bundle. */
+function bundledTokens(template: BundledConfig, installedPath: string | undefined): NewFile[] {
+  if (installedPath?.startsWith(`${TLS_ROOT}/`) !== true) return [];
+  const path = join('etc', 'tls', relative(TLS_ROOT, installedPath));
+  const file = join(template.bundle, path);
+  return existsSync(file) ? [{ path, content: readTextFile(file, 'token file'), mode: 0o600 }] : [];
+}
+
+/** Renames an earlier bundle of the same host. */
+export function writeBundle(out: string, { name, files }: HostBundle): void {
+  const folder = join(out, 'hosts', name);
+  if (existsSync(folder)) renameSync(folder, `${folder}.old-${Math.floor(systemClock.wallMs())}`);
+  writeNewFiles(below(folder, files));
 }
 
 /** A single node that begins to grow has just restarted, and commits its new address only once it leads again. */
@@ -77,12 +111,19 @@ async function awaitReachableMembers(session: StoreSession, endpoints: readonly 
   });
 }
 
-/** Reads the configs of one role from all bundles, in the order of the hosts. */
-function bundledConfigs(hosts: string, role: 'store' | 'alloc') {
-  const files = (existsSync(hosts) ? readdirSync(hosts) : []).map((host) => join(hosts, host, 'etc', `${role}.yaml`));
-  return files.filter(existsSync).map((file) => {
-    const text = readTextFile(file, 'config file');
-    const { name, cluster, advertise } = parseConfig(text, file);
-    return { file, text, name, cluster, address: advertise };
-  });
+/** Reads the configs of all bundles, in the order of the hosts. A host's current bundle precedes its earlier ones. */
+export function bundledConfigs(out: string) {
+  const hosts = join(out, 'hosts');
+  const bundles = (statSync(hosts, { throwIfNoEntry: false }) ? readdirSync(hosts) : []).map((host) =>
+    join(hosts, host),
+  );
+  return bundles.flatMap((bundle) =>
+    (['store', 'alloc'] as const).flatMap((role) => {
+      const file = join(bundle, 'etc', `${role}.yaml`);
+      if (!existsSync(file)) return [];
+      const text = readTextFile(file, 'config file');
+      const { name, cluster, advertise = '', tls } = parseConfig(text, file);
+      return [{ bundle, file, text, role, name, cluster, address: advertise, tls }];
+    }),
+  );
 }

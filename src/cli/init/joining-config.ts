@@ -35,6 +35,8 @@ export interface JoinedCluster {
   readonly geometry: Geometry;
   readonly members: readonly Pick<StoreMember, 'id' | 'name' | 'address' | 'peerAddress'>[];
   readonly hasTls: boolean;
+  /** The stores get their data from a restore, so each is among its own `members`. */
+  readonly isRestored?: boolean;
 }
 
 /** Renders the config of a joining store and validates it as the store would. Throws INVALID_ARGUMENT. */
@@ -66,7 +68,7 @@ export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): stri
       uidsPerSection: geometry.uidsPerSection,
     },
     members: cluster.members
-      .filter((member) => member.name !== name)
+      .filter((member) => cluster.isRestored === true || member.name !== name)
       .map((member) => ({
         id: member.id,
         name: member.name,

@@ -15,19 +15,25 @@ import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.j
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
 import { BUMP_MAX, type BumpEstimate, highestTraffic, safeBump } from '../../store/snapshot/restart-state.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
-import type { StoreState } from '../../store/state/state.js';
+import type { Cluster, StoreState } from '../../store/state/state.js';
 import { joinOrWarn } from '../config-join.js';
+import type { BundleSource } from '../host/bundle.js';
 import { liveNodes } from '../inspect.js';
 import { type Format, print } from '../output.js';
 import { confirm, type Streams } from '../terminal.js';
+import { hostsTarget } from './hosts-target.js';
+import { nodeTarget } from './node-target.js';
+import type { RestoreTarget } from './target.js';
 
 export interface RestoreArgs {
   readonly file: string;
-  readonly config: string;
-  readonly dataDir: string;
+  readonly to:
+    | { readonly type: 'node'; readonly data: string }
+    | ({ readonly type: 'hosts'; readonly hosts: string } & BundleSource)
+    | { readonly type: 'config'; readonly config: string; readonly dataDir: string };
   /** `auto`, or the amount to add to every maxSeq. The restore is refused if it is `undefined`. */
   readonly bump: string | undefined;
-  /** The id of the new cluster, given to skip the confirmation prompt. */
+  /** Skips the prompt. It must be the cluster id of the config, or without one, that of the snapshot. */
   readonly confirm: string | undefined;
   /** True for a practice restore, during which the old cluster keeps running. */
   readonly isRehearsal: boolean;
@@ -49,12 +55,12 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     );
   }
   const given = args.bump === 'auto' ? undefined : parseBump(args.bump);
-  const config = loadRestoreConfig(args.config, voices);
   const file = resolve(args.file);
   const snapshot = await readSnapshotFile(file);
   const { header } = snapshot;
   const replica = stateOf(snapshot, file);
-  checkCluster(config, { header, state: replica.state });
+  const target = await targetOf(args, replica.state, voices);
+  const { clusterId, members, successorId } = target;
   if (args.memberOf !== undefined) checkMember(replica.state, parseName(args.memberOf, '--member-of'));
   const estimate = estimateBump(header, replica.state);
   const bump = given ?? requireEstimate(estimate).bump;
@@ -62,7 +68,14 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     throw new RefusedError(
       `nothing was done: the bump would be ${bump}, but the maximum is ${BUMP_MAX}; give --bump N`,
     );
-  if (!args.isRehearsal) await requireOldClusterStopped(replica.state, header.clusterId, config);
+  if (!args.isRehearsal) await requireOldClusterStopped(replica.state, header.clusterId, target);
+  if (successorId !== undefined) {
+    const risk =
+      `cluster ${successorId} was restored after this snapshot was taken; use a snapshot of that cluster, ` +
+      'or a --bump N above its bump plus all numbers that it allocated, and then restart the clients';
+    if (given === undefined) throw new RefusedError(`nothing was done: ${risk}`);
+    voices.output.talk(`warning: ${risk}`);
+  }
   voices.output.talk(explainBump(estimate, bump));
   const importedPercent = given === undefined ? estimate?.importedPercent : undefined;
   const { size } = replica.state.imports;
@@ -71,23 +84,24 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
       'imports do not count as traffic; ' +
         `the sections that they lifted (${size}) also rise by ${importedPercent}% of that lift`,
     );
-  const isConfirmed = args.confirm === config.cluster;
+  // Without a config the new id is random, so a script could not know it.
+  const [source, word] = args.to.type === 'config' ? [args.to.config, clusterId] : [args.file, header.clusterId];
+  const isConfirmed = args.confirm === word;
   if (args.confirm !== undefined && !isConfirmed)
     throw new RefusedError(
-      `nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${config.cluster}'`,
+      `nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${source} is '${word}'`,
     );
-  const consequence = warningOf({ header, config, bump, isRehearsal: args.isRehearsal });
-  await confirm({ consequence, word: config.cluster, isConfirmed, flag: `--confirm ${config.cluster}` }, voices);
-  const report = await restoreStores({
+  const consequence = warningOf({ header, clusterId, bump, isRehearsal: args.isRehearsal });
+  await confirm({ consequence, word, isConfirmed, flag: `--confirm ${word}` }, voices);
+  const report = await target.write({
     replica,
     at: header,
-    clusterId: config.cluster,
-    members: config.members,
+    clusterId,
+    members,
     bump,
     importedPercent,
     isRehearsal: args.isRehearsal,
     isMember: args.memberOf !== undefined,
-    folder: resolve(args.dataDir),
     wallMs: systemClock.wallMs(),
     random: systemRandom,
   });
@@ -100,15 +114,28 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     body: { ...report, oldGeneration, newGeneration, arithmetic: estimate },
     table,
   });
-  // A bootstrap needs every member, so one joining config protects the whole cluster.
-  if (!args.isRehearsal) await joinOrWarn({ name: config.name, file: args.config }, voices.output);
-  voices.output.talk(
-    'move each folder to the dataDir of its store, then start all stores, and any AllocSvrs that run separately',
-  );
-  if (config.members.length === 1 && config.name === 'store-1')
-    voices.output.talk(`for a 'serve' node, move nothing and run: seqsvr serve --data ${args.dataDir}`);
-  for (const notice of noticesOf(replica.state, args)) voices.output.talk(notice);
+  for (const line of [...target.nextSteps, ...noticesOf(replica.state, args)]) voices.output.talk(line);
   return EXIT.ok;
+}
+
+async function targetOf({ to }: RestoreArgs, state: StoreState, voices: Streams): Promise<RestoreTarget> {
+  assert(state.cluster !== undefined, 'a snapshot that was checked has a cluster');
+  if (to.type === 'node') return nodeTarget(to.data, state, state.cluster);
+  if (to.type === 'hosts') return hostsTarget(to, state, state.cluster);
+  const config = loadRestoreConfig(to.config, voices);
+  checkCluster(config, state.cluster);
+  const write: RestoreTarget['write'] = async (options) => {
+    const report = await restoreStores({ ...options, folder: resolve(to.dataDir) });
+    // A bootstrap needs every member, so one joining config protects the whole cluster.
+    if (!options.isRehearsal) await joinOrWarn({ name: config.name, file: to.config }, voices.output);
+    return report;
+  };
+  const nextSteps = [
+    'move each folder to the dataDir of its store, then start all stores, and any AllocSvrs that run separately',
+  ];
+  if (config.members.length === 1 && config.name === 'store-1')
+    nextSteps.push(`for a 'serve' node, move nothing and run: seqsvr serve --data ${to.dataDir}`);
+  return { clusterId: config.cluster, members: config.members, tls: config.tls, write, nextSteps };
 }
 
 /** What the snapshot cannot know, and the operator must check. `state` is the restored state. */
@@ -180,18 +207,14 @@ function loadRestoreConfig(file: string, { output }: Streams): StoreConfig {
   return config;
 }
 
-function checkCluster(
-  config: StoreConfig,
-  { header, state }: { readonly header: SnapshotHeader; readonly state: StoreState },
-): void {
-  if (config.cluster === header.clusterId) {
+function checkCluster(config: StoreConfig, { clusterId, geometry }: Cluster): void {
+  if (config.cluster === clusterId) {
     throw new RefusedError(
-      `nothing was done: the config has the cluster id of the snapshot, ${header.clusterId}; ` +
+      `nothing was done: the config has the cluster id of the snapshot, ${clusterId}; ` +
         'a restored cluster must have a new id, so that no node of the old cluster can join it',
     );
   }
-  const geometry = state.cluster?.geometry;
-  if (geometry !== undefined && !isSameGeometry(geometry, config.geometry))
+  if (!isSameGeometry(geometry, config.geometry))
     throw new SeqError(
       'INVALID_ARGUMENT',
       `the snapshot has ${showGeometry(geometry)}, the config ${showGeometry(config.geometry)}: they must be the same`,
@@ -234,18 +257,18 @@ function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
 
 function warningOf(restore: {
   readonly header: SnapshotHeader;
-  readonly config: StoreConfig;
+  readonly clusterId: string;
   readonly bump: bigint;
   readonly isRehearsal: boolean;
 }): string {
-  const { header, config, bump, isRehearsal } = restore;
+  const { header, clusterId, bump, isRehearsal } = restore;
   if (isRehearsal)
     return (
-      `A REHEARSAL: cluster ${config.cluster} will allocate numbers ` +
+      `A REHEARSAL: cluster ${clusterId} will allocate numbers ` +
       `that cluster ${header.clusterId} allocates too; do not use them`
     );
   return [
-    `RESTORE of cluster ${header.clusterId}, as it was at index ${header.index}, as the new cluster ${config.cluster}.`,
+    `RESTORE of cluster ${header.clusterId}, as it was at index ${header.index}, as the new cluster ${clusterId}.`,
     `  Every section is raised by ${bump}: ` +
       'no section of the old cluster may have grown by that much since the snapshot.',
     '  The estimate excludes imports and advances since the snapshot: add them to the bump (--bump N)',
@@ -258,7 +281,7 @@ function warningOf(restore: {
 async function requireOldClusterStopped(
   { members, allocs }: StoreState,
   oldClusterId: string,
-  { tls }: StoreConfig,
+  { tls }: RestoreTarget,
 ): Promise<void> {
   quietGrpc();
   const addresses = [...new Set([...members, ...allocs].map(({ address }) => address))];

@@ -1,4 +1,4 @@
-import { existsSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { sleep, systemClock } from '../../base/clock.js';
@@ -61,15 +61,16 @@ export async function snapshotSchedule(
       hasGood ||= failure === undefined;
       if (failure !== undefined) failureCount += 1;
       const metricsError = await failureOf(() => writeMetrics(args.metricsFile, folder, failureCount));
-      if (metricsError !== undefined) voices.output.talk(`the metrics file was not written: ${metricsError.message}`);
+      if (metricsError !== undefined)
+        voices.output.talk(`warning: the metrics file was not written: ${metricsError.message}`);
       if (failure !== undefined && (args.isOnce || !hasGood)) {
-        voices.output.talk(`backup failed; ${folder} has ${hasGood ? 'older ones' : 'no good snapshot'}`);
+        voices.output.talk(`error: backup failed; ${folder} has ${hasGood ? 'older ones' : 'no good snapshot'}`);
         throw failure;
       }
       if (args.isOnce) return EXIT.ok;
       dueMs = nextDelayMs(args.everyMs, failure !== undefined);
       if (failure !== undefined)
-        voices.output.talk(`backup failed, next try in ${formatDuration(dueMs)}: ${failure.message}`);
+        voices.output.talk(`error: backup failed, next try in ${formatDuration(dueMs)}: ${failure.message}`);
     }
   } finally {
     signals.dispose();
@@ -161,7 +162,7 @@ function checkArgs({ everyMs, keep }: ScheduleArgs): void {
 /** Throws INVALID_ARGUMENT if the directory is missing. It is not created, because its disk may be unmounted. */
 function requireFolder(given: string): string {
   const folder = resolve(given);
-  if (!existsSync(folder) || !statSync(folder).isDirectory())
+  if (statSync(folder, { throwIfNoEntry: false })?.isDirectory() !== true)
     throw new SeqError('INVALID_ARGUMENT', `there is no folder ${folder}`);
   return folder;
 }
@@ -203,7 +204,7 @@ async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Prom
 async function finalExitCode(folder: string, { everyMs }: ScheduleArgs, output: Output): Promise<number> {
   const ageMs = await newestAgeMs(folder);
   if (ageMs <= STALE_INTERVALS * everyMs) return EXIT.ok;
-  output.talk(staleText(folder, ageMs, STALE_INTERVALS * everyMs));
+  output.talk(`warning: ${staleText(folder, ageMs, STALE_INTERVALS * everyMs)}`);
   return EXIT.unhealthy;
 }
 

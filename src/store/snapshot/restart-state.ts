@@ -1,7 +1,7 @@
 import { optional, SeqError } from '../../base/errors.js';
 import { ceilingOf, slotsOf } from '../../model/ceilings.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Incarnation, type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
+import { type AllocId, type Incarnation, type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
 import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
@@ -124,6 +124,15 @@ export function restoreState(
     version: { generation: options.generation, value: 1 },
   });
   return liftedCount;
+}
+
+/** Forgets the other AllocSvrs of a restored state, which would count as absent. New ones become standbys. */
+export function keepAllocs(state: StoreState, ids: readonly AllocId[]): void {
+  const { cluster, allocs } = state;
+  for (const { id } of allocs) if (!ids.includes(id)) state.removeAlloc(id);
+  if (cluster?.policy.placement !== 'primary-standby') return;
+  const standbys = ids.filter((id) => cluster.policy.standbys.includes(id) || allocs.every((one) => one.id !== id));
+  if (standbys.length > 0) state.setCluster({ ...cluster, policy: { ...cluster.policy, standbys: standbys.sort() } });
 }
 
 /** Gives the set's own entry the new id and the new stores. Seeds that named no node, such as a load balancer, stay. */

@@ -4,14 +4,18 @@ import { dirname, join } from 'node:path';
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
+import type { AllocId } from '../../model/ids.js';
 import { EMPTY_CONF_STATE } from '../../raft/types.js';
 import type { ConfiguredMember } from '../bootstrap.js';
 import type { Replica } from '../state/replica.js';
 import { recordAudit } from '../state/result.js';
-import { type DataDir, openDataDir, syncDirectory } from '../storage/data-dir.js';
+import { type DataDir, isVolumeEntry, openDataDir, syncDirectory } from '../storage/data-dir.js';
 import type { Disk } from '../storage/database.js';
 import { DiskStorage } from '../storage/raft-storage.js';
-import { generationAfter, restoreState } from './restart-state.js';
+import { generationAfter, keepAllocs, restoreState } from './restart-state.js';
+
+/** The prefix of the folder in which the data directories are built. An interrupted restore leaves it behind. */
+const PARTIAL = '.restore-';
 
 export interface RestoreOptions {
   /** The verified state of a snapshot (`stateOf` in file.ts), taken at log position `at`. The restore modifies it. */
@@ -21,6 +25,8 @@ export interface RestoreOptions {
   readonly clusterId: string;
   /** The initial voters of the new cluster. */
   readonly members: readonly ConfiguredMember[];
+  /** The AllocSvrs of the new cluster. Absent: those of the snapshot. */
+  readonly allocs?: readonly AllocId[];
   readonly bump: bigint;
   /** See BumpEstimate. Absent: 0. */
   readonly importedPercent?: number | undefined;
@@ -28,8 +34,10 @@ export interface RestoreOptions {
   readonly isRehearsal: boolean;
   /** The set belongs to another set's map, so its key slots are retired. */
   readonly isMember?: boolean | undefined;
-  /** A missing or empty folder. It receives one data directory per member, named after the member. */
+  /** A missing or empty folder or volume. It receives one data directory per member, named after the member. */
   readonly folder: string;
+  /** The folder may hold other entries, such as backups. */
+  readonly isFolderShared?: boolean;
   readonly wallMs: number;
   readonly random: Random;
 }
@@ -42,10 +50,12 @@ export interface RestoreReport {
   readonly bump: bigint;
   readonly sectionsLifted: number;
   readonly dataDirs: readonly string[];
+  /** Where the data that was replaced is now, if there was any. */
+  readonly oldData?: string;
 }
 
 /**
- * Creates the data directories of a new cluster from a snapshot, atomically by renaming a temporary folder. All members
+ * Creates the data directories of a new cluster from a snapshot. Each appears complete or not at all. All members
  * must use directories from the same call, because they must start with identical state. Throws INVALID_ARGUMENT if the
  * folder is not empty or the cluster id is unchanged, and OUT_OF_RANGE like `restoreState`.
  */
@@ -58,8 +68,10 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
       'INVALID_ARGUMENT',
       `cluster ${clusterId} is the one the snapshot was taken of: a restored cluster must have a new id`,
     );
-  await requireEmptyFolder(folder);
-  const partial = join(dirname(folder), `.restore-${random.id128()}`);
+  if (options.isFolderShared !== true) await requireEmptyFolder(folder);
+  // An existing folder stays, because it may be a mount point, and its parent may be read-only.
+  const isInPlace = existsSync(folder);
+  const partial = join(isInPlace ? folder : dirname(folder), PARTIAL + random.id128());
   await mkdir(partial);
   try {
     // Create all identities first, because every directory's state lists all of them.
@@ -71,8 +83,9 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
       dataDirs.map((dataDir) => ({ dataDir })),
     );
     await syncDirectory(partial);
-    await rename(partial, folder);
-    await syncDirectory(dirname(folder));
+    if (isInPlace) await moveInto(folder, partial);
+    else await rename(partial, folder);
+    await syncDirectory(dirname(partial));
     const created = { dataDirs: members.map(({ name }) => join(folder, name)), sectionsLifted, bump: options.bump };
     return { oldClusterId: old.clusterId, clusterId, oldGeneration: old.version.generation, newGeneration, ...created };
   } catch (error) {
@@ -81,10 +94,17 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
   }
 }
 
+/** Moves the finished directories up, and removes what this restore and interrupted ones have left. */
+async function moveInto(folder: string, partial: string): Promise<void> {
+  for (const name of await readdir(partial)) await rename(join(partial, name), join(folder, name));
+  for (const name of await readdir(folder))
+    if (name.startsWith(PARTIAL)) await rm(join(folder, name), { recursive: true });
+}
+
 type StateOptions = Omit<RestoreOptions, 'folder' | 'random'>;
 
 /** The empty data directory of one member. `disk` replaces the real disk in the simulator. */
-interface RestoreTarget {
+interface EmptyStore {
   readonly dataDir: DataDir;
   readonly disk?: Disk;
 }
@@ -92,7 +112,7 @@ interface RestoreTarget {
 /** Rewrites the snapshot's state for the new cluster, and installs it in the directory of every member. */
 export async function restoreInto(
   options: StateOptions,
-  targets: readonly RestoreTarget[],
+  targets: readonly EmptyStore[],
 ): Promise<Pick<RestoreReport, 'newGeneration' | 'sectionsLifted'>> {
   const result = rewriteState(
     options,
@@ -103,12 +123,10 @@ export async function restoreInto(
 }
 
 async function requireEmptyFolder(folder: string): Promise<void> {
-  if (!existsSync(dirname(folder))) throw new SeqError('INVALID_ARGUMENT', `there is no folder ${dirname(folder)}`);
+  if (statSync(dirname(folder), { throwIfNoEntry: false }) === undefined)
+    throw new SeqError('INVALID_ARGUMENT', `there is no folder ${dirname(folder)}`);
   if (!existsSync(folder)) return;
-  // A rename cannot replace a mount point.
-  if (statSync(folder).dev !== statSync(dirname(folder)).dev)
-    throw new SeqError('INVALID_ARGUMENT', `folder ${folder} is a volume of its own: choose a new folder in it`);
-  const names = await readdir(folder);
+  const names = (await readdir(folder)).filter((name) => !isVolumeEntry(name) && !name.startsWith(PARTIAL));
   if (names.length > 0)
     throw new SeqError(
       'INVALID_ARGUMENT',
@@ -136,6 +154,7 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
       isRehearsal,
       isMember,
     });
+    if (options.allocs !== undefined) keepAllocs(state, options.allocs);
     const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, lifted by ${bump}`;
     recordAudit(state, {
       kind: 'restore',
@@ -150,7 +169,7 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
 }
 
 /** Installs the state as a joining member would, so that an unfinished directory can never bootstrap a cluster. */
-async function installState({ dataDir, disk }: RestoreTarget, options: StateOptions): Promise<void> {
+async function installState({ dataDir, disk }: EmptyStore, options: StateOptions): Promise<void> {
   const { replica, members } = options;
   const state = replica.parseSnapshot(replica.snapshot());
   assert(state !== undefined, 'a snapshot made here can be read here');

@@ -1,4 +1,5 @@
-import { open, rm } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { mkdtemp, open, rm, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { InvariantError } from '../../base/assert.js';
@@ -42,6 +43,25 @@ export async function openDatabase(dataDir: DataDir): Promise<Database> {
       });
     await requireFileSystem(dirname(databasePath));
     throw toCorruption(error, `the database ${databasePath} cannot be opened`);
+  }
+}
+
+/**
+ * Throws INVALID_ARGUMENT if a store runs on the absolute path `dataDir`, even in another container. Opening its
+ * database would rewrite files that may be damaged, so this opens an empty one that shares the lock file.
+ */
+export async function requireUnlocked(dataDir: string): Promise<void> {
+  const lock = join(dataDir, 'db', 'LOCK');
+  if (!existsSync(lock)) return;
+  const probe = await mkdtemp(`${dataDir}.probe-`);
+  try {
+    await symlink(lock, join(probe, 'LOCK'));
+    await (await openLevelDb(probe, true)).close();
+  } catch (cause) {
+    if (!isLocked(cause)) throw cause;
+    throw new SeqError('INVALID_ARGUMENT', `data directory ${dataDir} is in use by another seqsvr process`, { cause });
+  } finally {
+    await rm(probe, { recursive: true });
   }
 }
 

@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { checkMembers } from '../../../../src/store/bootstrap.js';
@@ -9,7 +9,6 @@ import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { GENERATION } from '../../../harness/fixtures/store.js';
 import { errorOf, fail, TestFolder } from '../storage/disk.js';
-import { skip } from '../../../harness/skip.js';
 import { usedCluster } from './fixture.js';
 
 const CLUSTER = 'd'.repeat(32);
@@ -63,12 +62,12 @@ describe('restoreStores', () => {
     expect(await errorOf(restoreStores(options()))).to.match(/is not empty \(it holds x\)/);
   });
 
-  it('rejects a mount point as the target folder, and suggests a subfolder', async function () {
-    // A mount that every Linux has; what is in it is not looked at.
-    if (process.platform !== 'linux') skip(this, 'the test needs Linux');
-    expect(await errorOf(restoreStores(options({ folder: '/proc' })))).to.match(
-      /is a volume of its own: choose a new folder in it/,
-    );
+  it('keeps an existing folder and its lost+found, and clears up after an interrupted restore', async () => {
+    for (const name of ['lost+found', '.restore-1/n1']) mkdirSync(folder.in('new', name), { recursive: true });
+    const { ino } = statSync(folder.in('new'));
+    await restoreStores(options());
+    expect(readdirSync(folder.in('new'))).to.have.members(['lost+found', 'n1', 'n2', 'n3']);
+    expect(statSync(folder.in('new')).ino).to.equal(ino);
   });
 
   it('leaves nothing behind when it fails', async () => {

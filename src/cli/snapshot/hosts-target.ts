@@ -1,0 +1,82 @@
+import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { invalid } from '../../base/errors.js';
+import { systemRandom } from '../../base/random.js';
+import { parseAllocId } from '../../model/ids.js';
+import { restoreStores } from '../../store/snapshot/restore.js';
+import type { Cluster, StoreState } from '../../store/state/state.js';
+import { parseLayout } from '../commands/init.js';
+import { hostOf } from '../host-bundle.js';
+import { bundledConfigs, type BundleSource, joiningBundles, writeBundle } from '../host/bundle.js';
+import { type NamedAddress, peerAddressFor } from '../init/configs.js';
+import type { RestoreTarget } from './target.js';
+
+/** Once the cluster has served, the data in a bundle is an old copy. The installer refuses it after this time. */
+const INSTALL_WITHIN_HOURS = 24;
+
+/**
+ * A joining bundle for each of `hosts`, whose directory `restore-ID` holds the store's `data`, the ids of the clusters
+ * that it `replaces`, and the Unix second at which it `expires`. Throws INVALID_ARGUMENT.
+ */
+export async function hostsTarget(
+  args: BundleSource & { readonly hosts: string },
+  state: StoreState,
+  old: Cluster,
+): Promise<RestoreTarget> {
+  const [clusterId, layout] = [systemRandom.id128(), parseLayout(args)];
+  const earlier = bundledConfigs(args.out);
+  const own = earlier.filter(({ cluster }) => cluster === old.clusterId);
+  const known = [...state.members, ...state.allocs.map(({ id, address }) => ({ name: id, address })), ...own];
+  const nodesOf = (role: 'store' | 'alloc', listed: readonly NamedAddress[]) =>
+    keepNames(listed, known).map((node) => {
+      const sameHost = earlier.filter(({ address }) => address === node.address);
+      const model = [...sameHost, ...own, ...earlier].find((config) => config.role === role);
+      if (model?.cluster === undefined) throw invalid(`--out must be where 'init --release' wrote, got ${args.out}`);
+      return { ...node, template: { ...model, text: model.text.replaceAll(model.cluster, clusterId) } };
+    });
+  const [stores, allocs] = [nodesOf('store', layout.stores), nodesOf('alloc', layout.allocs)];
+  const members = stores.map(({ name, address }, at) => ({
+    id: at + 1,
+    name,
+    address,
+    peerAddress: peerAddressFor(address),
+  }));
+  const hasTls = stores.some(({ template }) => template.tls !== undefined);
+  const cluster = { clusterId, geometry: old.geometry, members, hasTls, isRestored: true };
+  const bundles = await joiningBundles([...stores, ...allocs], cluster, args);
+  const replaces = new Set([old.clusterId, ...state.lineage, ...earlier.flatMap((config) => config.cluster ?? [])]);
+  const folderOf = (store: NamedAddress): string => resolve(args.out, 'hosts', hostOf(store));
+
+  const write: RestoreTarget['write'] = async (options) => {
+    const folder = resolve(args.out, `.restore-${clusterId}`);
+    const report = await restoreStores({ ...options, folder, allocs: allocs.map(({ name }) => parseAllocId(name)) });
+    for (const bundle of bundles) writeBundle(args.out, bundle);
+    const dataDirs = stores.map((store) => {
+      const restore = join(folderOf(store), `restore-${clusterId}`);
+      mkdirSync(`${restore}.part`);
+      writeFileSync(`${restore}.part/replaces`, `${[...replaces].join('\n')}\n`);
+      writeFileSync(`${restore}.part/expires`, `${Math.floor(options.wallMs / 1000) + INSTALL_WITHIN_HOURS * 3600}\n`);
+      renameSync(join(folder, store.name), `${restore}.part/data`);
+      renameSync(`${restore}.part`, restore);
+      return join(restore, 'data');
+    });
+    rmdirSync(folder);
+    return { ...report, dataDirs };
+  };
+  const successor = earlier.find((config) => {
+    const list = join(config.bundle, `restore-${config.cluster}`, 'replaces');
+    return existsSync(list) && readFileSync(list, 'utf8').includes(old.clusterId);
+  });
+  const nextSteps = [
+    `within ${INSTALL_WITHIN_HOURS} hours, copy each bundle to its machine and run its install.sh there as root:`,
+    ...stores.map((store) => `  ${folderOf(store)}`),
+  ];
+  return { clusterId, members, successorId: successor?.cluster, write, nextSteps };
+}
+
+/** A known address keeps its name. Every other takes the first of the listed names that is still free. */
+function keepNames(listed: readonly NamedAddress[], known: readonly NamedAddress[]): NamedAddress[] {
+  const kept = listed.map(({ address }) => known.find((node) => node.address === address));
+  const free = listed.filter(({ name }) => !kept.some((node) => node?.name === name));
+  return listed.map((node, at) => ({ ...node, name: (kept[at] ?? free.shift() ?? node).name }));
+}

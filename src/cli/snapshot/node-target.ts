@@ -1,0 +1,62 @@
+import { existsSync, lchownSync, lstatSync, readdirSync, renameSync, statSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { KnownStoresFile } from '../../alloc/known-stores.js';
+import { invalid, show } from '../../base/errors.js';
+import { systemRandom } from '../../base/random.js';
+import { isLoopback } from '../../model/address.js';
+import { DEFAULT_GEOMETRY, isSameGeometry, showGeometry } from '../../model/geometry.js';
+import { parseAllocId } from '../../model/ids.js';
+import { type RestoreOptions, type RestoreReport, restoreStores } from '../../store/snapshot/restore.js';
+import type { Cluster, StoreState } from '../../store/state/state.js';
+import { requireUnlocked } from '../../store/storage/classic-level.js';
+import { syncDirectory } from '../../store/storage/data-dir.js';
+import { makeFolder, withPathErrors } from '../dev/data-dir.js';
+import { parseHost, peerAddressFor } from '../init/configs.js';
+import type { RestoreTarget } from './target.js';
+
+const [STORE, ALLOC] = ['store-1', 'alloc-1'];
+/** The entries of a store's own directory, a dev cluster, and another machine of a cluster. */
+const FOREIGN = /^(identity\.json|cluster\.json|store-(?!1$)\d+)$/;
+
+/** The directory of `serve --data`. Throws INVALID_ARGUMENT if `serve` could not run there, or on this snapshot. */
+export async function nodeTarget(data: string, state: StoreState, old: Cluster): Promise<RestoreTarget> {
+  const folder = resolve(data);
+  const names = withPathErrors(data, () => (existsSync(folder) ? readdirSync(folder) : []), 'serve');
+  if (data === '' || names.some((name) => FOREIGN.test(name)))
+    throw invalid(`--data must be a new directory or that of 'seqsvr serve', got ${show(data)}`);
+  if (!isSameGeometry(old.geometry, DEFAULT_GEOMETRY))
+    throw invalid(`serve needs the default geometry, but the snapshot has ${showGeometry(old.geometry)}: use --config`);
+  // The node commits its real address when it starts.
+  const address = state.members.map((member) => member.address).find(isLoopback) ?? parseHost('127.0.0.1');
+  const served = await new KnownStoresFile(join(folder, ALLOC)).read();
+  const isLater = ![old.clusterId, ...state.lineage].some((id) => id === served?.clusterId);
+  return {
+    clusterId: systemRandom.id128(),
+    members: [{ id: 1, name: STORE, address, peerAddress: peerAddressFor(address) }],
+    successorId: isLater && served?.foundingId === old.foundingId ? served?.clusterId : undefined,
+    write: (options) => replaceStore({ ...options, folder, isFolderShared: true, allocs: [parseAllocId(ALLOC)] }),
+    nextSteps: [`start the node on ${folder}, with --require-data, and take a new snapshot`],
+  };
+}
+
+async function replaceStore(options: RestoreOptions): Promise<RestoreReport> {
+  const { folder, isRehearsal, wallMs } = options;
+  const [store, alloc] = [join(folder, STORE), join(folder, ALLOC)];
+  if (isRehearsal && [store, alloc].some(existsSync))
+    throw invalid(`a rehearsal needs a new directory, but ${folder} belongs to a node`);
+  await requireUnlocked(store);
+  // This comes FIRST: `serve` refuses an AllocSvr's directory without a store, so an interruption cannot start it at 1.
+  withPathErrors(folder, () => makeFolder(alloc), 'serve');
+  const oldData = existsSync(store) ? join(folder, `replaced-${Math.floor(wallMs)}`) : undefined;
+  if (oldData !== undefined) renameSync(store, oldData);
+  await syncDirectory(folder);
+  const report = await restoreStores(options);
+  if (process.getuid?.() === 0) for (const path of [store, alloc]) chownTree(path, statSync(folder));
+  return { ...report, ...(oldData !== undefined && { oldData }) };
+}
+
+/** Follows no symbolic link. */
+function chownTree(path: string, owner: { readonly uid: number; readonly gid: number }): void {
+  if (lstatSync(path).isDirectory()) for (const name of readdirSync(path)) chownTree(join(path, name), owner);
+  lchownSync(path, owner.uid, owner.gid);
+}

@@ -1,0 +1,204 @@
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import {
+  chownSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  watch,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { readSnapshotFile } from '../../src/store/snapshot/file.js';
+import { findIdentity } from '../../src/store/storage/data-dir.js';
+import { runProgram } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
+import { skip } from '../harness/skip.js';
+import { until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+import { Machines } from './machines.js';
+
+const SERVE_LIMIT_MS = 90_000;
+const IMAGE_USER = 65_532;
+
+describe('snapshot restore', function () {
+  this.timeout(300_000);
+  let machines: Machines;
+  let highest: bigint;
+  let volume: string | undefined;
+
+  beforeEach(async () => {
+    machines = await Machines.prepare();
+    [highest, volume] = [0n, undefined];
+  });
+  afterEach(async () => {
+    if (volume !== undefined) execFileSync('umount', ['--lazy', volume]);
+    await machines.dispose();
+  });
+
+  async function expectHigherNumbers(): Promise<void> {
+    for (const machine of machines.running.keys()) {
+      const seq = await until(`machine ${machine} serves`, SERVE_LIMIT_MS, () => machines.increment(machine));
+      expect(seq > highest, violation(`machine ${machine} returned ${seq} after ${highest}`)).to.equal(true);
+      highest = seq;
+    }
+  }
+
+  /** Returns the arguments that name and confirm the snapshot. */
+  async function save(name: string): Promise<string> {
+    const file = machines.path(name);
+    await machines.seqctl(`snapshot save ${file}`);
+    return `${file} --confirm ${(await readSnapshotFile(file)).header.clusterId}`;
+  }
+
+  describe('of a single node', () => {
+    let data: string;
+    let snapshot: string;
+
+    beforeEach(async () => {
+      data = machines.path('1/data');
+      await serve();
+      snapshot = await save('first.snap');
+      await expectHigherNumbers();
+      await machines.kill(1);
+    });
+
+    function launch(port = machines.port): ServedNode {
+      const node = new ServedNode(['serve', '--data', data, '--port', `${port}`]);
+      machines.running.set(1, node);
+      return node;
+    }
+
+    async function serve(): Promise<void> {
+      await launch().logged('processReady');
+      await expectHigherNumbers();
+    }
+
+    const lineOf = (bump = 'auto'): string => `snapshot restore ${snapshot} --data ${data} --bump ${bump}`;
+
+    async function expectRefusal(line: string, code: number, message: string): Promise<void> {
+      const before = readdirSync(data);
+      const ran = await runProgram(PROGRAM, line.split(' '));
+      expect(ran.stderr).to.include(message);
+      expect([ran.code, readdirSync(data)]).to.deep.equal([code, before]);
+    }
+
+    function mountVolume(test: Mocha.Context): void {
+      if (spawnSync('mount', ['-t', 'tmpfs', 'none', data]).status !== 0) skip(test, 'the test needs to mount a tmpfs');
+      volume = data;
+      mkdirSync(join(data, 'lost+found'));
+    }
+
+    it("fills a new volume with files of the volume's owner", async function () {
+      mountVolume(this);
+      chownSync(data, IMAGE_USER, IMAGE_USER);
+      await machines.offline(lineOf());
+      const names = readdirSync(data, { recursive: true, encoding: 'utf8' });
+      expect(names.filter((name) => statSync(join(data, name)).uid !== IMAGE_USER)).to.deep.equal(['lost+found']);
+      await serve();
+    });
+
+    it('fills a new volume from a config file too', async function () {
+      mountVolume(this);
+      const [config, cluster] = [machines.path('store.yaml'), 'c'.repeat(32)];
+      const [listen, peerListen] = [machines.addressOf(1), `127.0.0.1:${machines.port + SERVE_OFFSETS.peers}`];
+      const members = [{ id: 1, name: 'store-1', address: listen, peerAddress: peerListen }];
+      const store = { role: 'store', name: 'store-1', cluster, nodeId: 1, dataDir: join(data, 'store-1') };
+      writeFileSync(config, JSON.stringify({ ...store, listen, peerListen, members }));
+      const flags = `--config ${config} --data-dir ${data} --bump auto --confirm ${cluster}`;
+      await machines.offline(`snapshot restore ${machines.path('first.snap')} ${flags}`);
+      await serve();
+    });
+
+    it('keeps damaged data and backups, and gives a node that can grow', async () => {
+      writeFileSync(join(data, 'store-1/db/CURRENT'), 'damaged');
+      mkdirSync(join(data, 'backup'));
+      const files = readdirSync(join(data, 'store-1/db'));
+      const oldData = /^oldData: (.*)$/m.exec((await machines.offline(lineOf())).out)![1]!;
+      expect(readdirSync(join(oldData, 'db'))).to.deep.equal(files);
+      expect(readFileSync(join(oldData, 'db/CURRENT'), 'utf8')).to.equal('damaged');
+      expect(readdirSync(data)).to.have.length(4).and.include('backup');
+      await serve();
+      await machines.seqctl('cluster status');
+      await machines.kill(1);
+      await machines.init([1], '--adopt', (await findIdentity(join(data, 'store-1')))!.clusterId);
+      await machines.start(1);
+      await machines.add(2);
+      await expectHigherNumbers();
+    });
+
+    it('replaces a cluster that started on the empty volume, once it has stopped', async () => {
+      rmSync(data, { recursive: true });
+      await launch(0).logged('processReady');
+      await expectRefusal(lineOf(), 2, 'in use by another seqsvr process');
+      await machines.running.get(1)!.stop();
+      await expectRefusal(`${lineOf()} --rehearsal`, 2, 'a rehearsal needs a new directory');
+      await machines.offline(lineOf());
+      await serve();
+    });
+
+    it('leaves a directory that serve refuses when it is killed, and can be repeated', async () => {
+      rmSync(data, { recursive: true });
+      mkdirSync(data);
+      const child = spawn(process.execPath, [PROGRAM, ...lineOf().split(' ')], { stdio: 'ignore' });
+      const watcher = watch(data, () => child.kill('SIGKILL'));
+      await once(child, 'exit');
+      watcher.close();
+      expect(existsSync(join(data, 'store-1')), 'the restore was interrupted').to.equal(false);
+      expect(await launch().ended()).to.equal(5);
+      await machines.offline(lineOf());
+      await serve();
+    });
+
+    it('estimates no bump for a second restore of one snapshot, but does for a newer one', async () => {
+      await machines.offline(lineOf());
+      await serve();
+      await machines.kill(1);
+      await expectRefusal(lineOf(), 5, 'was restored after this snapshot');
+      await machines.offline(lineOf(`${highest}`));
+      await serve();
+      snapshot = await save('second.snap');
+      await machines.kill(1);
+      await machines.offline(lineOf());
+      await serve();
+    });
+
+    it('makes an old copy of the directory safe', async () => {
+      cpSync(data, machines.path('copy'), { recursive: true });
+      await serve();
+      await machines.kill(1);
+      data = machines.path('copy');
+      await launch().logged('processReady');
+      snapshot = await save('copy.snap');
+      await machines.running.get(1)!.stop();
+      await machines.offline(lineOf('1000000000'));
+      await serve();
+    });
+  });
+
+  it('restores three machines from bundles, replaces one, and restores them again at other addresses', async () => {
+    await machines.init([1, 2, 3]);
+    await Promise.all([1, 2, 3].map((machine) => machines.start(machine)));
+    await expectHigherNumbers();
+    await machines.restore([1, 2, 3], `${await save('first.snap')} --bump auto`);
+    await expectHigherNumbers();
+    await machines.kill(1);
+    await machines.add(4, '--replaces', machines.addressOf(1), '--yes');
+    await expectHigherNumbers();
+    await machines.restore([5, 4, 6], `${await save('second.snap')} --bump auto`);
+    await expectHigherNumbers();
+    await machines.seqctl('cluster can-stop store-4 alloc-4 --wait');
+    await machines.seqctl('cluster status');
+    expect((await machines.seqctl('policy show')).out).to.match(/alloc-1, ?alloc-2, ?alloc-4/);
+    // Its former name now belongs to machine 5.
+    rmSync(machines.path('1'), { recursive: true });
+    await machines.add(1);
+    await expectHigherNumbers();
+  });
+});

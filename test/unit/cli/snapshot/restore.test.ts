@@ -1,0 +1,102 @@
+import { X509Certificate } from 'node:crypto';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { expect } from 'chai';
+import { packTar } from 'modern-tar';
+import { loadConfig } from '../../../../src/config/config.js';
+import { findIdentity } from '../../../../src/store/storage/data-dir.js';
+import { CLUSTER_ID, GEOMETRY, TestReplica } from '../../../harness/fixtures/store.js';
+import { writeSnapshot } from '../../store/snapshot/fixture.js';
+
+const BUNDLES = '--out ./nodes --release ./release.tgz';
+const CONFIRMED = `--bump auto --confirm ${CLUSTER_ID}`;
+
+describe('snapshot restore', function () {
+  this.timeout(30_000);
+  let folder: string;
+  const at = (...names: string[]): string => join(folder, ...names);
+  const listFiles = () => readdirSync(folder, { recursive: true });
+
+  beforeEach(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-restore-'));
+    // This snapshot names no node, so nothing is dialled.
+    await writeSnapshot(at('seq.snap'), TestReplica.with());
+    await writeRelease(at('release.tgz'), 'restore-');
+    await writeRelease(at('old.tgz'), 'install');
+    await run(`init --hosts a.example,b.example,c.example --tls ${BUNDLES}`);
+  });
+  afterEach(() => rmSync(folder, { recursive: true }));
+
+  async function run(line: string, expectedCode = 0): Promise<string> {
+    const { runProgram } = await import('../../../../src/cli/program.js');
+    const lines: string[] = [];
+    const output = { out: () => undefined, talk: (text: string) => void lines.push(text) };
+    const code = await runProgram(line.replaceAll('./', `${folder}/`).split(' '), { name: 'seqctl', output });
+    expect(code, lines.join('\n')).to.equal(expectedCode);
+    return lines.join('\n');
+  }
+
+  for (const hosts of [['a.example'], ['a.example', 'd.example', 'e.example']])
+    it(`gives ${hosts.join()} data, joining configs, tokens and certificates of the old root`, async () => {
+      writeFileSync(at('nodes/hosts/a.example/etc/tls/tokens'), '# tokens');
+      for (const file of ['store', 'alloc'].map((role) => at(`nodes/hosts/a.example/etc/${role}.yaml`)))
+        writeFileSync(file, readFileSync(file, 'utf8').replace(/^tls:/m, 'tls:\n  tokens: /etc/seqsvr/tls/tokens'));
+      await run(`snapshot restore ./seq.snap --hosts ${hosts.join()} ${BUNDLES} ${CONFIRMED}`);
+      const root = new X509Certificate(readFileSync(at('nodes/tls/admin/ca.crt')));
+      const { cluster } = loadConfig(at('nodes/hosts/a.example/etc/store.yaml'));
+      for (const [index, host] of hosts.entries()) {
+        const own = (path: string): string => at('nodes/hosts', host, path.replace('/etc/seqsvr', 'etc'));
+        const [store, alloc] = [loadConfig(own('etc/store.yaml')), loadConfig(own('etc/alloc.yaml'))];
+        expect(store).to.deep.include({ cluster, name: `store-${index + 1}`, join: true, geometry: GEOMETRY });
+        expect(alloc).to.deep.include({ cluster, stores: hosts.map((name) => `${name}:7071`) });
+        expect(await findIdentity(own(`restore-${cluster}/data`))).to.include({
+          clusterId: cluster,
+          nodeId: index + 1,
+        });
+        for (const { tls } of [store, alloc]) {
+          const certificate = new X509Certificate(readFileSync(own(tls!.cert)));
+          expect([certificate.verify(root.publicKey), certificate.checkHost(host)]).to.deep.equal([true, host]);
+          expect(readFileSync(own(tls!.tokens!), 'utf8')).to.equal('# tokens');
+        }
+      }
+    });
+
+  it('needs an explicit bump to write bundles from the same snapshot again', async () => {
+    const line = `snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`;
+    await run(line);
+    expect(await run(line, 5)).to.include('was restored after this snapshot');
+    expect(await run(line.replace('auto', '900000000000'))).to.include('warning: cluster');
+  });
+
+  it('writes nothing if the destination, the bump or the confirmation is wrong', async () => {
+    writeFileSync(at('identity.json'), '');
+    const before = listFiles();
+    for (const [flags, code, message] of [
+      [`--data-dir ./data ${CONFIRMED}`, 2, 'give either --data'],
+      [`--data ./data --config ./store.yaml ${CONFIRMED}`, 2, 'give either --data'],
+      [`--data ./ ${CONFIRMED}`, 2, '--data must be'],
+      [`--data ./seq.snap ${CONFIRMED}`, 2, 'not a folder'],
+      [`--data ./data ${CONFIRMED}`, 2, 'default geometry'],
+      [`--hosts a,b ${BUNDLES} ${CONFIRMED}`, 2, '1, 3 or 5'],
+      [`--hosts a,a,b ${BUNDLES} ${CONFIRMED}`, 2, 'must be unique'],
+      [`--hosts a --out ./other --release ./release.tgz ${CONFIRMED}`, 2, '--out must be'],
+      [`--hosts a --out ./nodes --release ./old.tgz ${CONFIRMED}`, 2, '0.6.0 or newer'],
+      [`--hosts a ${BUNDLES} --roots ./other ${CONFIRMED}`, 2, 'ca.crt'],
+      [`--hosts a ${BUNDLES} --rehearsal ${CONFIRMED}`, 2, '--rehearsal needs'],
+      [`--hosts a ${BUNDLES} --confirm ${CLUSTER_ID}`, 5, 'use --bump auto'],
+      [`--hosts a ${BUNDLES} --bump auto --confirm yes`, 5, CLUSTER_ID],
+    ] as const)
+      expect(await run(`snapshot restore ./seq.snap ${flags}`, code)).to.include(message);
+    expect(listFiles()).to.deep.equal(before);
+  });
+});
+
+/** Every file of the release has the content `body`. */
+async function writeRelease(file: string, body: string): Promise<void> {
+  const systemd = ['install-bundle.sh', 'seqsvr.service', 'seqsvr-backup.service'];
+  const paths = ['SHA256SUMS', ...systemd.map((name) => `deploy/systemd/${name}`)];
+  const entries = paths.map((path) => ({ header: { name: `top/${path}`, size: body.length }, body }));
+  writeFileSync(file, gzipSync(await packTar(entries)));
+}
