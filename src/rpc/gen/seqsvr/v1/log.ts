@@ -274,7 +274,7 @@ export interface ResumeCommand {
   atUnixMs: bigint;
 }
 
-/** Records that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. */
+/** Records that an incarnation has certainly exited, so the arbiter need not wait for its lease to expire. */
 export interface ReportDeathCommand {
   /** The AllocSvr's name. */
   allocId: string;

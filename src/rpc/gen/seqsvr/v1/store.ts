@@ -2946,7 +2946,7 @@ export const StoreServiceService = {
     responseDeserialize: (value: Buffer): ConfirmResponse => ConfirmResponse.decode(value),
   },
   /**
-   * Reports that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. Returns
+   * Reports that an incarnation has certainly exited, so the arbiter need not wait for its lease to expire. Returns
    * after the commit.
    */
   reportDeath: {
@@ -2984,7 +2984,7 @@ export interface StoreServiceServer extends UntypedServiceImplementation {
    */
   confirm: handleUnaryCall<ConfirmRequest, ConfirmResponse>;
   /**
-   * Reports that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. Returns
+   * Reports that an incarnation has certainly exited, so the arbiter need not wait for its lease to expire. Returns
    * after the commit.
    */
   reportDeath: handleUnaryCall<ReportDeathRequest, ReportDeathResponse>;
@@ -3114,7 +3114,7 @@ export interface StoreServiceClient extends Client {
     callback: (error: ServiceError | null, response: ConfirmResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Reports that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. Returns
+   * Reports that an incarnation has certainly exited, so the arbiter need not wait for its lease to expire. Returns
    * after the commit.
    */
   reportDeath(
