@@ -108,7 +108,7 @@ export interface MassFailure {
  */
 export function detectMassFailure({ view, expired, silent, recentlyLive }: PlannerInput): MassFailure | undefined {
   const { allocs, draining, dead, policy } = view;
-  const owners = new Set(view.ownedRanges.flatMap(({ ownerId }) => ownerId ?? []));
+  const owners = new Set(view.ownedRanges.map(({ ownerId }) => ownerId));
   const members = [
     ...allocs.filter(({ id, incarnation }) => owners.has(id) || recentlyLive.has(incarnation)),
     // A fully drained AllocSvr is not expected to renew.

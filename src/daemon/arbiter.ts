@@ -109,6 +109,7 @@ function viewOf(state: StoreState): CachedView {
  */
 function deadIn(state: StoreState, ownedRanges: readonly OwnedRange[]): ReadonlySet<Incarnation> {
   const dead = new Set(state.allocs.flatMap((alloc) => alloc.dead));
+  if (dead.size === 0) return dead;
   const requireReport = (id: AllocId, incarnation: Incarnation): void => {
     if (dead.has(incarnation) && !state.alloc(id)?.dead.includes(incarnation)) dead.delete(incarnation);
   };
