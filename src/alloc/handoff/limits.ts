@@ -4,7 +4,7 @@ import type { TurnBudget } from '../../base/scheduler.js';
  * The most sections that are sealed, released and granted together. Each batch costs a commit and a routing table, and
  * pauses its sections until both are done. `npm run scale -- --stop` shows the effect of another size.
  */
-export const BATCH_SECTIONS_MAX = 1_024;
+export const BATCH_SECTIONS_MAX = 512;
 /**
  * A release takes no further range once it has this many unused sections. The stores apply it in one turn, during which
  * they renew no lease.

@@ -52,7 +52,8 @@ describe('a handoff of many sections', () => {
     expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([
       32,
       128,
-      512,
+      BATCH_SECTIONS_MAX,
+      BATCH_SECTIONS_MAX,
       BATCH_SECTIONS_MAX,
       304,
     ]);
