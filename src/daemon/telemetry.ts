@@ -17,16 +17,13 @@ import type { Handlers, Service } from '../rpc/server/service.js';
 import type { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
 import type { StoreServer } from '../store/server.js';
+import { addRequestMetrics, AllocMetrics, type AllocReading, requestsOf } from '../telemetry/alloc-metrics.js';
 import {
   addClientMetrics,
   addGatewayMetrics,
   addRedisMetrics,
-  addRequestMetrics,
-  AllocMetrics,
-  type AllocReading,
   type RedisReading,
-  requestsOf,
-} from '../telemetry/alloc-metrics.js';
+} from '../telemetry/gateway-metrics.js';
 import { bit, Metrics } from '../telemetry/metrics.js';
 import {
   addAlarmMetrics,
