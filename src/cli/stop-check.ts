@@ -192,7 +192,7 @@ function allocNode(
       state === 'joined' && own === undefined
         ? `does not answer: ${answer?.error ?? 'another node is there'}`
         : 'has not come back';
-    return unavailable(absence(name, `${why} (if it is gone for good: 'seqctl alloc remove ${name}')`));
+    return unavailable(absence(name, `${why} (if it is permanently gone: 'seqctl alloc remove ${name}')`));
   }
   if (state === 'gone' || own.incarnation !== alloc.incarnation || !own.isServing || heardMsAgo < 0n || isSilent)
     return unavailable(absence(name, 'runs, but holds no fresh lease'));
@@ -253,7 +253,7 @@ function refusedFiles(answers: readonly NodeAnswer[]): Obstacle[] {
   return alarms.flatMap(({ kind, node, what }): Obstacle[] => {
     if (kind === 'TOKENS') return [{ kind: 'tokens', node, message: `${node} could not restart: ${what}` }];
     if (kind !== 'CERTIFICATE') return [];
-    return [{ kind: 'certificate', node, message: `${node} could not connect anew: ${what}` }];
+    return [{ kind: 'certificate', node, message: `${node} could not reconnect: ${what}` }];
   });
 }
 

@@ -313,7 +313,7 @@ function redundancyWarnings(redundancy: ClusterReport['redundancy'], nodes: read
 
 function warningOf({ name, state, condition }: NodeView): string[] {
   if (condition === 'absent' && state !== 'stray')
-    return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is gone for good`];
+    return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is permanently gone`];
   if (condition === 'drained' || condition === 'draining')
     return [`${name} is ${condition}: a restart or 'seqctl alloc resume ${name}' ends that`];
   return [];
@@ -332,7 +332,7 @@ export function sharedAddressProblems(allocs: readonly { readonly id: string; re
       ([address, ids]) =>
         `${ids.join(' and ')} advertise the same address, ${address}: ` +
         'give each its own, and put a gateway behind a shared address ' +
-        "(if one of them is gone for good: 'seqctl alloc remove NAME')",
+        "(if one of them is permanently gone: 'seqctl alloc remove NAME')",
     );
 }
 
@@ -409,7 +409,7 @@ function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[
 function startStep({ name, role }: { readonly name: string; readonly role?: NodeView['role'] }): NextStep {
   const ifLost = {
     store: ` (if its data is lost: 'seqctl member config ${name} --out FILE')`,
-    alloc: ` (if it is gone for good: 'seqctl alloc remove ${name}')`,
+    alloc: ` (if it is permanently gone: 'seqctl alloc remove ${name}')`,
   };
   return {
     command: START_COMMAND,

@@ -116,7 +116,7 @@ describe('chart:', function () {
       await cluster.run(mistake);
       await until('can-stop refuses', WAIT_LIMIT_MS, async () => {
         const { code, text } = await cluster.attempt(`${SEQCTL_FUNCTION}\nseqctl cluster can-stop seqsvr-store-2`);
-        return (code === 5 && text.includes('seqsvr-store-1 could not connect anew')) || undefined;
+        return (code === 5 && text.includes('seqsvr-store-1 could not reconnect')) || undefined;
       });
       // A renewal of every certificate mends it, and makes the stores connect to each other again.
       await cluster.run('RELEASE=seqsvr NAMESPACE=seqsvr deploy/k8s/overlays/tls/secrets.sh certificates | sh');

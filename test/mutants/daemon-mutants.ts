@@ -65,7 +65,7 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('stop-ignores-certificate', {
-    rule: 'no node may stop while one could not connect anew',
+    rule: 'no node may stop while one could not reconnect',
     file: 'cli/stop-check.ts',
     from: '...refusedFiles(answers)',
     to: '...[]',

@@ -316,9 +316,12 @@ function leaderLines(
       heldBackBy === '' ? 'the arbiter is about to give it away' : `the arbiter does not give it away: ${heldBackBy}`,
     );
   } else {
-    const heard = owner.heardMsAgo === undefined ? 'not heard by this leader yet' : `heard ${owner.heardMsAgo}ms ago`;
+    const renewal =
+      owner.heardMsAgo === undefined
+        ? 'has not renewed its lease with this leader yet'
+        : `last renewed its lease ${owner.heardMsAgo}ms ago`;
     lines.push(
-      `${owner.name} is ${owner.state}, ${heard}; nobody else may serve the section for ${owner.waitLeftMs}ms from now`,
+      `${owner.name} (${owner.state}) ${renewal}; no other node may serve the section for ${owner.waitLeftMs}ms`,
     );
   }
   lines.push(next === '' ? 'no move is planned' : `a planned move takes it to ${next}`);

@@ -237,7 +237,7 @@ export function findSetProblems(own: SetReport, answers: readonly SetAnswer[]): 
 function problemOf(own: SetReport, { entry, report, error }: SetAnswer, isMember: boolean): string | undefined {
   if (report === undefined) return `cannot be checked at its seeds ${entry.seeds.join(',')}: ${error}`;
   if (isFoundedAnew(report, entry))
-    return 'was founded anew on empty data directories, so its numbers repeat: stop it and restore a snapshot';
+    return 'was bootstrapped again on empty data directories, so its numbers repeat: stop it and restore a snapshot';
   if (!isMember) {
     const effect = entry.isConfirmed
       ? 'clients refuse it'

@@ -70,7 +70,7 @@ describe('route explain', () => {
         'its numbers of this epoch lie above 90; ' +
           'up to 190 may be allocated before the next raise, 7 are left after that',
         'a crash now would make it continue above 190, the ceiling of its section: a jump of 40',
-        'alloc-1 is joined, heard 40ms ago; nobody else may serve the section for 3000ms from now',
+        'alloc-1 (joined) last renewed its lease 40ms ago; no other node may serve the section for 3000ms',
         'no move is planned\n',
       ].join('\n'),
     );
