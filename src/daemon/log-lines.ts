@@ -59,6 +59,11 @@ export const LINE_DOCS = {
       when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
       fields: ['at', 'key', 'rule'],
     },
+    combinedImplied: {
+      level: 'warn',
+      when: 'Two `--config` files run a store and an AllocSvr in one process, although `--combined` was not given.',
+      fields: ['files', 'advice'],
+    },
     configIgnored: {
       level: 'warn',
       when: 'Only the last `--config` is used: this earlier file is unreadable or forms no store and AllocSvr pair.',

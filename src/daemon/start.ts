@@ -85,12 +85,14 @@ export function serve(config: SingleNodeConfig, options: RunOptions): Promise<ne
 function startCombined(
   store: LoadedConfig<StoreConfig>,
   alloc: LoadedConfig<AllocConfig>,
-  options: RunOptions,
+  options: StartFlags,
 ): Promise<never> {
   const [storeConfig, allocConfig] = [store.config, alloc.config];
   if (allocConfig.workers !== undefined)
     throw invalid(`${alloc.file}: workers cannot share a process with a store; remove the key, or start each alone`);
   return run([store, alloc], options, async (context, logOf) => {
+    const advice = 'both --config files run in this process; add --combined if you mean that, or else remove one';
+    if (!options.isCombined) context.log.write('warn', 'combinedImplied', { files: options.files, advice });
     const [{ serveCombined }, { serveStore }, { serveAlloc }] = await Promise.all([
       import('./combined.js'),
       import('./store.js'),

@@ -18,7 +18,7 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
           fromEnv('config', {
             type: 'string',
             demandOption: true,
-            describe: 'Config file (YAML); give two to run a store and an AllocSvr in one process',
+            describe: 'Config file (YAML); give two and --combined to run a store and an AllocSvr in one process',
             requiresArg: true,
           }),
         )
@@ -34,7 +34,7 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
           '$0 start --config /etc/seqsvr/store.yaml',
           'Run a store until SIGTERM (see deploy/config for annotated files)',
         )
-        .example('$0 start --config store.yaml --config alloc.yaml', 'Run a store and an AllocSvr in one process'),
+        .example('$0 start --combined --config store.yaml --config alloc.yaml', 'Run both roles in one process'),
     (args) =>
       choose(async () => {
         const worker = args.worker === undefined ? undefined : parseInteger('--worker', args.worker);
