@@ -51,11 +51,6 @@ export async function runAndExit(args: readonly string[]): Promise<void> {
   // An error on stderr cannot be reported anywhere.
   process.stderr.on('error', () => undefined);
 
-  // Ctrl-C exits with 130, unless the command has installed its own handler to clean up.
-  process.on('SIGINT', () => {
-    if (process.listenerCount('SIGINT') === 1) process.exit(EXIT.interrupted);
-  });
-
   const code = await runProgram(args, { name, output: processOutput });
   // Exit only AFTER stdout is flushed. Exit explicitly, because a failed command may have left handles open.
   process.stdout.write('', (error) => {

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import type * as Inspector from 'node:inspector';
 import { createRequire } from 'node:module';
+import { constants } from 'node:os';
 import { isatty } from 'node:tty';
 import { type Clock, every } from '../base/clock.js';
 
@@ -77,6 +78,18 @@ export function listenForShutdown({
       for (const [signal, handle] of handlers) process.off(signal, handle);
     },
   };
+}
+
+/**
+ * Exits with 130 on SIGINT, unless the command has installed its own handler to clean up. Process 1 likewise exits with
+ * 143 on SIGTERM, because the kernel discards the signals that a container's first process does not handle.
+ */
+export function exitOnStopSignals(): void {
+  const signals: NodeJS.Signals[] = process.pid === 1 ? ['SIGINT', 'SIGTERM'] : ['SIGINT'];
+  for (const signal of signals)
+    process.on(signal, () => {
+      if (process.listenerCount(signal) === 1) process.exit(128 + constants.signals[signal]);
+    });
 }
 
 /**
