@@ -2,6 +2,7 @@ import { createRequire } from 'node:module';
 import { styleText } from 'node:util';
 import type * as Yaml from 'yaml';
 import { showVersion, type Version } from '../model/version.js';
+import { withJournalPriority } from '../telemetry/journal.js';
 
 /** Results go to stdout, and diagnostics go to stderr. */
 export interface Output {
@@ -36,7 +37,7 @@ export const processOutput: Output = {
     const start = text.startsWith(CLEAR_SCREEN) ? CLEAR_SCREEN : '';
     process.stdout.write(start + inColour(escapeControls(text.slice(start.length))));
   },
-  talk: (line) => void process.stderr.write(`${errorInColour(escapeControls(line))}\n`),
+  talk: (line) => void process.stderr.write(`${errorInColour(withJournalPriority(escapeControls(line)))}\n`),
 };
 
 /** Writes CONTROLS as `\u001b`. Inside a JSON string or a double-quoted YAML string, that is still the same value. */

@@ -2,6 +2,7 @@ import { writeSync } from 'node:fs';
 import { type Logger, pino, stdTimeFunctions } from 'pino';
 import { hasCode } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
+import { withJournalPriority } from './journal.js';
 import type { LogLevel, LogThreshold } from './log-level.js';
 
 export type { LogLevel } from './log-level.js';
@@ -73,7 +74,7 @@ export function stderrSink(onLost: (count: number) => void = () => undefined): P
       // Node makes a terminal blocking, also whenever a child inherits it, and has no public way to undo that.
       for (const stream of streams as { _handle?: { setBlocking?(isBlocking: boolean): void } }[])
         stream._handle?.setBlocking?.(false);
-      sink.write(line);
+      sink.write(withJournalPriority(line));
     },
   };
 }
