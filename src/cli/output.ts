@@ -1,6 +1,7 @@
 import { createRequire } from 'node:module';
 import { styleText } from 'node:util';
 import type * as Yaml from 'yaml';
+import { withUser } from '../daemon/exit.js';
 import { showVersion, type Version } from '../model/version.js';
 import { withJournalPriority } from '../telemetry/journal.js';
 
@@ -37,7 +38,7 @@ export const processOutput: Output = {
     const start = text.startsWith(CLEAR_SCREEN) ? CLEAR_SCREEN : '';
     process.stdout.write(start + inColour(escapeControls(text.slice(start.length))));
   },
-  talk: (line) => void process.stderr.write(`${errorInColour(withJournalPriority(escapeControls(line)))}\n`),
+  talk: (line) => void process.stderr.write(`${errorInColour(withJournalPriority(escapeControls(withUser(line))))}\n`),
 };
 
 /** Writes CONTROLS as `\u001b`. Inside a JSON string or a double-quoted YAML string, that is still the same value. */

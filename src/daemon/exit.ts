@@ -1,3 +1,4 @@
+import { userInfo } from 'node:os';
 import { type ConnectionFault, type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js';
 import { mainFaultOf } from '../rpc/connection-fault.js';
 import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.js';
@@ -83,6 +84,9 @@ const DISK_FAULTS = [
   },
 ] as const;
 
+/** A line that reports a permission error of the system, in the words of Node or of LevelDB. */
+const PERMISSION_ERROR = /^.*(?:\b(?:EACCES|EPERM)\b|: Permission denied|: Operation not permitted).*/m;
+
 /** The maximum length of a cause chain, which guards against cycles. */
 const CAUSES_MAX = 8;
 
@@ -128,7 +132,27 @@ export function explain(
 
 /** Formats an error as `error CODE: message`. */
 export function headline(error: unknown): string {
-  return `error${nameOf(error)}: ${messageOf(error)}`;
+  const text = `error${nameOf(error)}: ${messageOf(error)}`;
+  const denial = permissionErrorOf(error);
+  return denial === undefined || PERMISSION_ERROR.test(text) ? text : `${text}: ${denial.message}`;
+}
+
+/** Names the user of this process if the text reports a permission error. Under sudo or systemd it is not obvious. */
+export function withUser(text: string): string {
+  return text.replace(PERMISSION_ERROR, (line) => `${line} (running as user ${userName()})`);
+}
+
+function userName(): string {
+  try {
+    return userInfo().username;
+  } catch {
+    // The user of a container often has no name.
+    return String(process.geteuid?.());
+  }
+}
+
+function permissionErrorOf(error: unknown): Error | undefined {
+  return error instanceof Error ? chainOf(error).find(({ message }) => PERMISSION_ERROR.test(message)) : undefined;
 }
 
 function nameOf(error: unknown): string {
@@ -147,7 +171,7 @@ function endpointOf(error: unknown): string | undefined {
 function adviceOn(error: unknown): string | undefined {
   // A failure to listen carries its own advice.
   if (isListenFailure(error)) return undefined;
-  if (error instanceof ExternalSystemError) return undefined;
+  if (error instanceof ExternalSystemError || permissionErrorOf(error) !== undefined) return undefined;
   const onTls = tlsAdvice(error);
   if (onTls !== undefined) return onTls;
   if (error instanceof SeqError)

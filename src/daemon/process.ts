@@ -4,7 +4,7 @@ import type { Random } from '../base/random.js';
 import { type Incarnation, parseIncarnation } from '../model/ids.js';
 import type { LogThreshold } from '../telemetry/log-level.js';
 import { type RecentLog, stderrSink } from '../telemetry/log.js';
-import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
+import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError, withUser } from './exit.js';
 import type { NodeLog } from './log-lines.js';
 import { hasTerminal } from './signals.js';
 import { STOP_LIMIT_MS } from './stop-limits.js';
@@ -166,7 +166,7 @@ export const systemProcess: ProcessHost = {
   isConnected: () => process.connected,
   on: (event: string, handle: (error: unknown) => void) => void process.on(event, handle),
   send: (message) => void process.send?.(message, undefined, undefined, onSent),
-  printError: (line) => stderrSink().write(`${line}\n`),
+  printError: (line) => stderrSink().write(`${withUser(line)}\n`),
   exit: (code) => process.exit(code),
 };
 

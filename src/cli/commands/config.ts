@@ -8,7 +8,7 @@ import { type ConfigProblem, formatProblem } from '../../config/document.js';
 import { NODE_ROLES, type NodeRole } from '../../config/ports.js';
 import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.js';
 import { unusableAddresses } from '../../config/warnings.js';
-import { EXIT } from '../../daemon/exit.js';
+import { EXIT, withUser } from '../../daemon/exit.js';
 import { readTls } from '../../daemon/tls-files.js';
 import { parseTokens } from '../../daemon/token-file.js';
 import { parseName } from '../../model/ids.js';
@@ -327,7 +327,7 @@ function checkFile(file: string, isStrict: boolean): CheckedFile {
     return {
       file,
       config: undefined,
-      problems: [{ file, line: undefined, key: '', rule: `cannot be read: ${messageOf(error.cause)}` }],
+      problems: [{ file, line: undefined, key: '', rule: `cannot be read: ${withUser(messageOf(error.cause))}` }],
       warnings: [],
     };
   }

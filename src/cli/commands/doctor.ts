@@ -8,7 +8,7 @@ import { examineConfig, type NodeConfig } from '../../config/config.js';
 import { formatProblem } from '../../config/document.js';
 import { type Finding, checkDiskSpace } from '../../daemon/alarms.js';
 import { dependencyFindings } from '../../daemon/dependency-floors.js';
-import { EXIT } from '../../daemon/exit.js';
+import { EXIT, withUser } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { parseTokens, readToken } from '../../daemon/token-file.js';
 import { programVersion } from '../../daemon/version.js';
@@ -143,7 +143,7 @@ export async function doctor(
   args: DoctorArgs,
   { output, probes }: { readonly output: Output; readonly probes: Probes },
 ): Promise<number> {
-  const findings = await examine(args, probes);
+  const findings = (await examine(args, probes)).map((finding) => ({ ...finding, what: withUser(finding.what) }));
   const verdict = checks.worstOf(findings);
   const columns = [
     { title: 'VERDICT', cell: (finding: Finding) => finding.verdict.toUpperCase() },

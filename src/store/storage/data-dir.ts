@@ -198,8 +198,10 @@ export function drawJoiningId(random: Random): number {
 /** Returns `undefined` if the file is missing. Throws INVALID_ARGUMENT for a newer format, or CorruptionError. */
 export async function readIdentityFile(path: string): Promise<IdentityFile | undefined> {
   const file = join(path, 'identity.json');
-  if (!existsSync(file)) return undefined;
-  const text = await readFile(file, 'utf8');
+  const text = await readFile(file, 'utf8').catch((error: unknown) =>
+    hasCode(error, 'ENOENT', 'ENOTDIR') ? undefined : Promise.reject(error as Error),
+  );
+  if (text === undefined) return undefined;
   try {
     const value: unknown = JSON.parse(text);
     if (isIdentityFile(value)) return value;
