@@ -272,6 +272,8 @@ export function fromEnv<Given extends Options & { readonly describe: string }>(n
   const value = process.env[variable];
   const described = { ...options, describe: `${options.describe} [env ${variable}]` };
   if (value === undefined || value === '') return described;
+  // Kubernetes sets SEQSVR_PORT=tcp://HOST:PORT for a Service named seqsvr, and likewise for seqsvr-redis.
+  if (variable.endsWith('_PORT') && /^(?:tcp|udp|sctp):\/\//.test(value)) return described;
   return { ...described, default: value };
 }
 

@@ -92,9 +92,8 @@ export async function runProgram(
   try {
     return await chosen();
   } catch (error) {
-    output.talk(
-      explain(error, { debug: args.includes('--debug'), changes: unknownOutcomeAdvice(args), request, devCommand }),
-    );
+    const command = { changes: unknownOutcomeAdvice(args), isSingleNode: pathOf(args)[0] === 'serve' };
+    output.talk(explain(error, { ...command, debug: args.includes('--debug'), request, devCommand }));
     return exitCodeOf(error);
   }
 }

@@ -12,6 +12,7 @@ import type { SingleNodeConfig } from '../daemon/single-node.js';
 import { requireTls } from '../daemon/tls-files.js';
 import { isDialable, isLoopback } from '../model/address.js';
 import { findIdentity, readIdentityFile, wasUsed } from '../store/storage/data-dir.js';
+import { parseInteger } from './connection.js';
 import { checkDataDir, makeFolder, withPathErrors } from './dev/data-dir.js';
 import { CONSOLE_OFFSET, HTTP_PROXY_OFFSET, REDIS_OFFSET } from './dev/layout.js';
 
@@ -27,15 +28,23 @@ export interface ServeFlags {
   readonly host: string;
   /** 0 picks a free port for every listener. */
   readonly port: number;
+  /** As typed. By default, these three follow `port`. */
+  readonly redisPort?: string | undefined;
+  readonly adminPort?: string | undefined;
+  readonly httpPort?: string | undefined;
+  readonly redisIgnoreExpire?: boolean;
   readonly insecure: boolean;
   /** Refuses to create a cluster. */
   readonly requireData: boolean;
   readonly tls: { readonly [File in Exclude<keyof TlsConfig, 'peer'>]?: string | undefined };
 }
 
+type PublicPorts = Readonly<Record<'grpc' | 'redis' | 'admin' | 'http', number>>;
+
 /** Checks the flags of `serve`, and then creates its directory. Throws INVALID_ARGUMENT or RefusedError. */
 export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeConfig> {
-  const gateway = gatewayOf(flags);
+  const publicPorts = publicPortsOf(flags);
+  const gateway = gatewayOf(flags, publicPorts);
   requireTls(gateway.tls);
   const folder = checkDataDir(flags.data, 'serve');
   const isNew = await isNewStore(join(folder, STORE));
@@ -47,7 +56,7 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
     );
   withPathErrors(flags.data, () => makeFolder(folder), 'serve');
   const cluster = await clusterIdIn(folder);
-  const ports = flags.port === 0 ? await freePorts() : OWN_OFFSETS.map((offset) => flags.port + offset);
+  const ports = await loopbackPortsOf(publicPorts);
   const [address, peerAddress, allocAddress] = ports.map((port) => `${LOOPBACK}:${port}`);
   const node = (name: string) => ({ name, cluster, dataDir: join(folder, name) });
   const store = configOf('store', {
@@ -64,11 +73,30 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
   return { gateway, store, alloc, isNew };
 }
 
-function gatewayOf({ host: given, port, insecure, tls }: ServeFlags): SingleNodeConfig['gateway'] {
-  const host = isIPv6(given) ? `[${given}]` : given;
-  const at = (offset: number): string => `${host}:${port === 0 ? 0 : port + offset}`;
-  const hasTls = Object.values(tls).some((file) => file !== undefined);
+function publicPortsOf({ port, redisPort, adminPort, httpPort }: ServeFlags): PublicPorts {
   if (port < 0 || port > PORT_MAX) throw invalid(`--port must be a whole number in [0, ${PORT_MAX}], got ${port}`);
+  const taken = new Map([[port, '--port']]);
+  const choose = (flag: string, offset: number, text = String(port === 0 ? 0 : port + offset)): number => {
+    const chosen = parseInteger(flag, text);
+    if (chosen < 0 || chosen > 65_535) throw invalid(`${flag} must be a whole number in [0, 65535], got ${chosen}`);
+    if (chosen !== 0 && taken.has(chosen))
+      throw invalid(`${taken.get(chosen)} and ${flag} must differ, but both are ${chosen}`);
+    taken.set(chosen, flag);
+    return chosen;
+  };
+  return {
+    grpc: port,
+    redis: choose('--redis-port', REDIS_OFFSET, redisPort),
+    admin: choose('--admin-port', CONSOLE_OFFSET, adminPort),
+    http: choose('--http-port', HTTP_PROXY_OFFSET, httpPort),
+  };
+}
+
+function gatewayOf(flags: ServeFlags, ports: PublicPorts): SingleNodeConfig['gateway'] {
+  const { host: given, insecure, redisIgnoreExpire, tls } = flags;
+  const host = isIPv6(given) ? `[${given}]` : given;
+  const at = (port: number): string => `${host}:${port}`;
+  const hasTls = Object.values(tls).some((file) => file !== undefined);
   if (!isDialable(`${host}:1`)) throw invalid(`--host must be a name or IP address without a port, got ${show(given)}`);
   if (hasTls && !(tls.ca && tls.cert && tls.key)) throw invalid('TLS needs all of --tls-ca, --tls-cert and --tls-key');
   if (!hasTls && !insecure && !isLoopback(at(0)))
@@ -77,11 +105,12 @@ function gatewayOf({ host: given, port, insecure, tls }: ServeFlags): SingleNode
     );
   return configOf('gateway', {
     name: ALLOC,
-    endpoints: [`${LOOPBACK}:${port + 1}`],
-    listen: at(0),
-    redisListen: at(REDIS_OFFSET),
-    adminListen: at(CONSOLE_OFFSET),
-    httpListen: at(HTTP_PROXY_OFFSET),
+    endpoints: [`${LOOPBACK}:${ports.grpc + 1}`],
+    listen: at(ports.grpc),
+    redisListen: at(ports.redis),
+    adminListen: at(ports.admin),
+    httpListen: at(ports.http),
+    redisIgnoreExpire,
     insecure,
     ...(hasTls && { tls }),
   });
@@ -106,6 +135,13 @@ async function clusterIdIn(folder: string): Promise<string> {
         `restore a snapshot ('seqctl snapshot restore --help'), or empty ${folder} to start over`,
     );
   return (await findIdentity(dataDir))?.clusterId ?? systemRandom.id128();
+}
+
+/** A loopback listener gives way to a port that the user has chosen. */
+async function loopbackPortsOf(ports: PublicPorts): Promise<number[]> {
+  const free = await freePorts();
+  const usual = OWN_OFFSETS.map((offset) => ports.grpc + offset);
+  return ports.grpc === 0 ? free : usual.map((port, at) => (Object.values(ports).includes(port) && free[at]) || port);
 }
 
 /** A store must know its addresses before it listens. */

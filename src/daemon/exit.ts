@@ -64,23 +64,25 @@ const REPLACE_DISK =
   "check 'dmesg'; if a store's data is lost, write its new config (join: " +
   "true) with 'seqctl member config NAME --out FILE', " +
   "start it with an empty dataDir, and run 'seqctl member replace NAME'";
+const RESTORE_NODE = "check 'dmesg'; if the data is lost, restore a snapshot ('seqctl snapshot restore --help')";
+const SERVE_ADDRESSES = '--host sets the address, --port moves all ports, and --redis-port, --admin-port or --http-port one';
 
 /** LevelDB reports a system error only by its glibc or musl message, so each row has both forms. */
 const DISK_FAULTS = [
-  { code: 'ENOSPC', text: /No space left on device$/, cause: 'the disk is full', cure: FREE_SPACE },
-  { code: 'EDQUOT', text: /[Qq]uota exceeded$/, cause: 'the disk quota is used up', cure: FREE_SPACE },
-  { code: 'EIO', text: /(Input\/output|I\/O) error$/, cause: 'the disk is failing', cure: REPLACE_DISK },
+  { code: 'ENOSPC', text: /No space left on device$/, cause: 'the disk is full', remedy: FREE_SPACE },
+  { code: 'EDQUOT', text: /[Qq]uota exceeded$/, cause: 'the disk quota is used up', remedy: FREE_SPACE },
+  { code: 'EIO', text: /(Input\/output|I\/O) error$/, cause: 'the disk is failing', remedy: REPLACE_DISK },
   {
     code: 'EROFS',
     text: /Read-only file system$/,
     cause: 'the file system is read-only',
-    cure: `mount it writable, or ${REPLACE_DISK}`,
+    remedy: `mount it writable, or ${REPLACE_DISK}`,
   },
   {
     code: 'ENODEV',
     text: /No such device$/,
     cause: 'the device is gone, or its file system does not support mapping a file',
-    cure: 'use a local file system, such as ext4 or XFS',
+    remedy: 'use a local file system, such as ext4 or XFS',
   },
 ] as const;
 
@@ -101,10 +103,11 @@ export function exitCodeOf(error: unknown): number {
  * - `changes` describes what a command that takes no numbers may have changed, and how to check.
  * - `request` is the request's id in the audit trail.
  * - `devCommand` starts a dev cluster. Pass it only if the user has named no cluster.
+ * - `isSingleNode` limits the advice to what `serve` can do.
  */
 export function explain(
   error: unknown,
-  options: { readonly debug: boolean } & {
+  options: { readonly debug: boolean; readonly isSingleNode?: boolean } & {
     readonly [Key in 'changes' | 'request' | 'devCommand']?: string | undefined;
   },
 ): string {
@@ -112,7 +115,7 @@ export function explain(
   const endpoint = endpointOf(error);
   if (endpoint !== undefined)
     lines.push(`asked ${endpoint}${options.request === undefined ? '' : `, request ${options.request}`}`);
-  const advice = adviceOn(error);
+  const advice = adviceOn(error, options.isSingleNode);
   if (
     options.devCommand !== undefined &&
     error instanceof SeqError &&
@@ -168,7 +171,8 @@ function endpointOf(error: unknown): string | undefined {
     : undefined;
 }
 
-function adviceOn(error: unknown): string | undefined {
+function adviceOn(error: unknown, isSingleNode = false): string | undefined {
+  if (isSingleNode && error instanceof SeqError) return hasListenCause(error) ? SERVE_ADDRESSES : undefined;
   // A failure to listen carries its own advice.
   if (isListenFailure(error)) return undefined;
   if (error instanceof ExternalSystemError || permissionErrorOf(error) !== undefined) return undefined;
@@ -181,25 +185,29 @@ function adviceOn(error: unknown): string | undefined {
     return 'keep a copy of the data directory; OPERATIONS.md explains how to recover the node';
   if (error instanceof SnapshotCorruptionError)
     return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
-  const onDisk = diskAdvice(error);
+  const onDisk = diskAdvice(error, isSingleNode);
   if (onDisk !== undefined) return onDisk;
   // Any other failed system call needs no explanation.
   if (error instanceof Error && 'syscall' in error) return undefined;
   return 'this may be a bug; --debug shows where it happened';
 }
 
-/** Names the cause and the cure of a full or failing disk. Returns `undefined` for any other error. */
-export function diskAdvice(error: unknown): string | undefined {
+/** Names the cause and the remedy of a full or failing disk. Returns `undefined` for any other error. */
+export function diskAdvice(error: unknown, isSingleNode = false): string | undefined {
   const chain = error instanceof Error ? chainOf(error) : [];
   const fault = DISK_FAULTS.find(({ code, text }) =>
     chain.some((cause) => text.test(cause.message) || hasCode(cause, code)),
   );
-  return fault && `${fault.cause} (${fault.code}): ${fault.cure}`;
+  const advice = fault && `${fault.cause} (${fault.code}): ${fault.remedy}`;
+  return isSingleNode ? advice?.replace(REPLACE_DISK, RESTORE_NODE) : advice;
 }
 
 /** Whether a server could not resolve or bind its own address. A failed gRPC call, in contrast, names an endpoint. */
 function isListenFailure(error: unknown): boolean {
-  if (!SeqError.is(error, 'UNAVAILABLE') || endpointOf(error) !== undefined) return false;
+  return SeqError.is(error, 'UNAVAILABLE') && endpointOf(error) === undefined && hasListenCause(error);
+}
+
+function hasListenCause(error: Error): boolean {
   return chainOf(error).some(
     (cause) => 'syscall' in cause && (cause.syscall === 'listen' || cause.syscall === 'getaddrinfo'),
   );

@@ -23,8 +23,8 @@ type Opener = (address: string, host: GatewayHost, config: GatewaysConfig) => Pr
 
 /** What the gateways need from their process. */
 export interface GatewayHost {
-  readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail'>;
-  readonly security: Pick<NodeSecurity, 'transport' | 'callers'>;
+  readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail' | 'isSingleNode'>;
+  readonly security: Pick<NodeSecurity, 'transport' | 'callers' | 'onPassword'>;
   /** `undefined` without an admin port. */
   readonly telemetry?: GatewayTelemetry | undefined;
 }
@@ -37,8 +37,6 @@ export interface GatewayPort {
 
 interface GatewaysOptions extends Pick<GatewayHost, 'context'> {
   readonly ports: readonly GatewayPort[];
-  /** No other node can serve the callers, so a stop waits for neither a load balancer nor a takeover. */
-  readonly isOnlyNode?: boolean;
 }
 
 const OPENERS: Readonly<Record<GatewayKey, Opener>> = {
@@ -50,14 +48,16 @@ const OPENERS: Readonly<Record<GatewayKey, Opener>> = {
     return gateway;
   },
   redisListen: async (address, host, { redisIgnoreExpire: ignoresExpire }) => {
-    const gateway = await RedisGateway.start({ address, ignoresExpire, ...portOptionsOf(host) });
+    const expireSetting = host.context.isSingleNode ? '--redis-ignore-expire' : undefined;
+    const gateway = await RedisGateway.start({ address, ignoresExpire, expireSetting, ...portOptionsOf(host) });
     host.telemetry?.watchRedis(gateway);
     return gateway;
   },
 };
 
 function portOptionsOf(host: GatewayHost) {
-  return { ...budgetHostOf(host), security: host.security.callers, onBug: host.context.fail };
+  const { callers, onPassword } = host.security;
+  return { ...budgetHostOf(host), security: callers, onPassword, onBug: host.context.fail };
 }
 
 /** Counts every refusal for a full share, and logs some, because a metric cannot name the caller. */
@@ -86,7 +86,7 @@ export function gatewayPortsOf(config: GatewaysConfig, host: GatewayHost): Gatew
  * own the node's uids. The backend is closed last.
  */
 export async function withGateways(
-  { ports, context: { clock, log }, isOnlyNode = false }: GatewaysOptions,
+  { ports, context: { clock, log, isSingleNode } }: GatewaysOptions,
   start: (gateways: readonly Gateway[]) => Promise<Running & { readonly backend: Backend }>,
 ): Promise<Running> {
   const gateways: Gateway[] = [];
@@ -104,8 +104,9 @@ export async function withGateways(
       stop: async () => {
         for (const gateway of gateways) gateway.drain();
         await running.stop();
-        if (!isOnlyNode) await Promise.all(gateways.map((gateway) => gateway.untilQuiet()));
-        const cancel = clock.after(isOnlyNode ? 0 : LAST_CALLS_MS, () => void running.backend.close());
+        // A single node waits for neither a load balancer nor a takeover.
+        if (!isSingleNode) await Promise.all(gateways.map((gateway) => gateway.untilQuiet()));
+        const cancel = clock.after(isSingleNode ? 0 : LAST_CALLS_MS, () => void running.backend.close());
         await stopAll();
         cancel();
         await running.backend.close();

@@ -82,6 +82,11 @@ export const LINE_DOCS = {
       when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',
       fields: ['cluster', 'dataDir', 'advice'],
     },
+    passwordIgnored: {
+      level: 'warn',
+      when: 'A Redis or HTTP client sent a password, which protects nothing on a node without tokens. Logged once.',
+      fields: ['advice'],
+    },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
     gatewayListening: { level: 'info', when: 'A port for applications is open.', fields: ['address', 'protocol'] },
     shareFull: {

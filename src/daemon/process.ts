@@ -33,6 +33,8 @@ export interface ProcessContext {
   readonly incarnation?: Incarnation | undefined;
   /** How long a graceful stop may take. Defaults to STOP_LIMIT_MS. */
   readonly stopLimitMs?: number;
+  /** The process runs `serve`, which has no config file and no other nodes. */
+  readonly isSingleNode?: boolean;
   /** Exits immediately, for example after a storage error, a broken invariant or a superseded incarnation. */
   readonly fail: (error: unknown) => never;
 }
@@ -58,7 +60,7 @@ export interface ReadyMessage {
   readonly address: string;
 }
 
-interface ProcessOptions {
+interface ProcessOptions extends Pick<ProcessContext, 'isSingleNode'> {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: NodeLog;
@@ -111,6 +113,7 @@ export async function runProcess({
   host,
   serve,
   isNeededByOthers = false,
+  isSingleNode = false,
   sameSignalMs = 0,
   stopLimitMs = STOP_LIMIT_MS,
 }: ProcessOptions): Promise<never> {
@@ -120,7 +123,7 @@ export async function runProcess({
   const fail = (error: unknown): never => {
     log.write('fatal', 'processFailed', { error });
     // The JSON line above is for programs. This line is for an operator reading the terminal or the end of the log.
-    const advice = diskAdvice(error);
+    const advice = diskAdvice(error, isSingleNode);
     host.printError(advice === undefined ? headline(error) : `${headline(error)}; ${advice}`);
     // A refusal keeps its exit code even after startup; otherwise a service manager would restart the node forever.
     return host.exit(
@@ -148,7 +151,8 @@ export async function runProcess({
   const stopOnce = (reason: string): void => (stoppingSinceMs === undefined ? stop(reason) : undefined);
   listenForStop({ host, clock, log, isNeededByOthers }, { stop, stopOnce });
 
-  const started = await serve({ clock, random, log, logThreshold, fail, stopLimitMs, incarnation: host.incarnation });
+  const { incarnation } = host;
+  const started = await serve({ clock, random, log, logThreshold, fail, stopLimitMs, incarnation, isSingleNode });
   running = started;
   const address = started.ready === undefined ? started.address : await started.ready;
   log.write('info', 'processReady', { address, pid: process.pid });

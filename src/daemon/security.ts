@@ -35,6 +35,8 @@ export interface NodeSecurity {
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
   /** The alarms of the process. CERTIFICATE and TOKENS are kept up to date here. */
   readonly alarms: ActiveAlarms;
+  /** Reports that a client sent a password. A node without tokens warns of the first. */
+  readonly onPassword: () => void;
   /** Stops watching the certificate and token files. */
   readonly close: () => void;
 }
@@ -51,6 +53,12 @@ export function nodeSecurity(
   const blocks = new EventThrottle({ clock });
   const onBlocked = (address: string): void =>
     blocks.emit((leftOutCount) => log.write('warn', 'addressBlocked', { address, leftOutCount }));
+  let isPasswordWarningDue = tls?.tokens === undefined;
+  const onPassword = (): void => {
+    const advice = 'a client sent a password, but it protects nothing: only a node with TLS and a token file checks it';
+    if (isPasswordWarningDue) nodeLog.write('warn', 'passwordIgnored', { advice });
+    isPasswordWarningDue = false;
+  };
   if (tls === undefined) {
     const plain = nodeTransport({ audit, onBlocked });
     return {
@@ -58,6 +66,7 @@ export function nodeSecurity(
       peerTransport: plain,
       callers: undefined,
       alarms,
+      onPassword,
       certificatesLeft: () => ({}),
       close: () => undefined,
     };
@@ -81,7 +90,7 @@ export function nodeSecurity(
     ...(peers === undefined ? {} : secondsLeft('peerListen', peers.identity, clock)),
   });
   const close = (): void => closers.forEach((closer) => closer());
-  return { transport, callers, peerTransport, certificatesLeft, alarms, close };
+  return { transport, callers, peerTransport, certificatesLeft, alarms, onPassword, close };
 
   function track<Watcher extends { readonly close: () => void }>(watcher: Watcher): Watcher {
     closers.push(watcher.close);

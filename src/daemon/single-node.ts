@@ -49,7 +49,7 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
 
   const startAlloc = (own: AllocContext) =>
-    withGateways({ ports, context, isOnlyNode: true }, async (opened) => {
+    withGateways({ ports, context }, async (opened) => {
       const running = await startBehindGateways(config.alloc, own, security, alloc);
       const addresses = Object.fromEntries(ports.map(({ protocol }, index) => [protocol, opened[index]?.address]));
       config.onReady?.({ ...addresses, admin: alloc.adminStatus().adminAddress, store: config.store.listen });

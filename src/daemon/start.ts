@@ -142,6 +142,7 @@ function run(
     logThreshold,
     host: systemProcess,
     isNeededByOthers: nodes.every(({ config }) => config.role === 'store'),
+    isSingleNode: nodes.every(({ file }) => file === undefined),
     // Scripts for a single role may rely on two signals in a row.
     sameSignalMs: nodes.length > 1 ? SAME_PRESS_MS : 0,
     stopLimitMs: isSupervisor(first) ? stopLimitsOf(stopLimitMs).supervisorMs : stopLimitMs,

@@ -50,7 +50,7 @@ const TRANSIENT_LISTEN_ERRORS = ['ENOTFOUND', 'EAI_AGAIN', 'EAI_NODATA', 'EADDRN
 export function cannotListen(address: string, cause: unknown): SeqError {
   if (hasCode(cause, ...TRANSIENT_LISTEN_ERRORS)) {
     const { host } = splitAddress(address);
-    const advice = 'start again once it is, or correct the config file';
+    const advice = 'start again once it is, or correct the address';
     const why = `${host} is not an address of this machine, or not yet: ${advice}`;
     return new SeqError('UNAVAILABLE', `cannot listen on ${address}: ${why} (${messageOf(cause)})`, {
       cause,

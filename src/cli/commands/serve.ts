@@ -22,8 +22,14 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
           port: fromEnv('port', {
             ...TEXT,
             default: String(DEFAULT_PORT),
-            describe:
-              'gRPC port; Redis is at +8, console and metrics at +9, HTTP at +10 (0 picks and prints free ones)',
+            describe: 'gRPC port; +1, +11 and +21 are used on loopback (0 picks and prints free ports)',
+          }),
+          'redis-port': fromEnv('redis-port', { ...TEXT, describe: 'Redis protocol port (default --port + 8)' }),
+          'admin-port': fromEnv('admin-port', { ...TEXT, describe: 'Console and metrics port (default --port + 9)' }),
+          'http-port': fromEnv('http-port', { ...TEXT, describe: 'HTTP port (default --port + 10)' }),
+          'redis-ignore-expire': fromEnv('redis-ignore-expire', {
+            type: 'boolean',
+            describe: 'Accept the Redis commands that set an expiry, and ignore the expiry',
           }),
           host: fromEnv('host', { ...TEXT, default: '127.0.0.1', describe: 'Address to listen on, such as 0.0.0.0' }),
           insecure: fromEnv('insecure', { type: 'boolean', describe: 'Allow a --host beyond loopback without TLS' }),
@@ -41,11 +47,14 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
         const tls = { ca: args.tlsCa, cert: args.tlsCert, key: args.tlsKey, tokens: args.tlsTokens };
         const insecure = parseSwitch('SEQSVR_INSECURE', args.insecure);
         const requireData = parseSwitch('SEQSVR_REQUIRE_DATA', args.requireData);
-        const flags = { ...args, port: parseInteger('--port', args.port), insecure, requireData, tls };
+        const redisIgnoreExpire = parseSwitch('SEQSVR_REDIS_IGNORE_EXPIRE', args.redisIgnoreExpire);
+        const port = parseInteger('--port', args.port);
+        const flags = { ...args, port, insecure, requireData, redisIgnoreExpire, tls };
         // Set the V8 flags BEFORE the modules of the node are loaded.
         setUpHeap();
         const config = await (await import('../serve-config.js')).singleNodeConfig(flags);
-        const onReady = flags.port === 0 ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
+        const picksPort = [port, args.redisPort, args.adminPort, args.httpPort].map(Number).includes(0);
+        const onReady = picksPort ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
         const { serve } = await import('../../daemon/start.js');
         return serve({ ...config, onReady }, { logLevel: args.logLevel, stopLimitMs });
       }),

@@ -48,6 +48,8 @@ export interface GatewayOptions extends PortOptions, BudgetHost {
   readonly observe: Observer<GatewayEvent>;
   /** TLS and access control, as on the gRPC ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
+  /** Called whenever a request has an `authorization` header. */
+  readonly onPassword?: () => void;
   /** Called when a request fails with an unexpected error. */
   readonly onBug: (error: unknown) => void;
   /** For tests. Default: GATEWAY_LIMITS. */
@@ -211,7 +213,8 @@ export class HttpGateway implements Gateway {
 
   /** Authorizes the caller. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
   #authorize({ rpc }: Endpoint, { socket, headers: { authorization } }: IncomingMessage): Holder {
-    const { security } = this.#options;
+    const { security, onPassword } = this.#options;
+    if (authorization !== undefined) onPassword?.();
     const principal = security?.authenticator.admit(rpc, { certificate: certificateOf(socket), authorization });
     return holderOf(principal, socket);
   }

@@ -355,7 +355,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     if (misplaced !== undefined) return this.#reject(this.#failed('UNSUPPORTED', errorLine(`ERR ${misplaced}`)));
     const control = command === undefined ? this.#control(name) : undefined;
     if (control !== undefined) return this.#pipeline.addReply(control);
-    const rejection = rejectionOf(command, words);
+    const rejection = rejectionOf(command, words, this.#host.expireSetting);
     if (rejection !== undefined) return this.#reject(this.#failed('UNSUPPORTED', rejection));
     if (this.#batch !== undefined) return this.#enqueue(this.#batch);
     try {

@@ -30,10 +30,6 @@ const REFUSALS: ReadonlyMap<string, string> = new Map(
   }).flatMap(([names, reason]) => names.split(' ').map((name) => [name, reason] as const)),
 );
 
-const EXPIRY_ADVICE =
-  '. If keys expire only to clean up, set redisIgnoreExpire: true on this node; ' +
-  'it is off because it would lock a rate limiter permanently';
-
 /** How the names of Redis' other commands on data begin. */
 const DATA_COMMANDS = [
   'APPEND BIT BL BR BZ COPY DEL DUMP GEO GET INCR MIGRATE MOVE MSET OBJECT PF RANDOMKEY RENAME RESTORE RPOP RPUSH',
@@ -46,7 +42,7 @@ const DATA_COMMANDS = [
 const PROBES = new Set(['CLUSTER', 'SENTINEL']);
 
 /** Returns the error for a command that cannot run whatever its arguments mean, or `undefined`. */
-export function rejectionOf(command: RedisCommand | undefined, words: Words): Reply | undefined {
+export function rejectionOf(command: RedisCommand | undefined, words: Words, expireSetting = 'redisIgnoreExpire: true'): Reply | undefined {
   if (command !== undefined && words.count > command.arity[0] && words.count <= command.arity[1] + 1) return undefined;
   const name = words.keyword(0);
   const reason = REFUSALS.get(name);
@@ -57,7 +53,10 @@ export function rejectionOf(command: RedisCommand | undefined, words: Words): Re
       `${prefix} wrong number of arguments for '${name.toLowerCase()}' command: ${name} ${command.usage}`,
     );
   if (reason === undefined) return unknown(words.text(0), prefix);
-  return errorLine(`${prefix} ${name} is not supported: ${reason}${setsExpiry(name, words) ? EXPIRY_ADVICE : ''}`);
+  const advice =
+    `. If keys expire only to clean up, set ${expireSetting} on this node; ` +
+    'it is off because it would lock a rate limiter permanently';
+  return errorLine(`${prefix} ${name} is not supported: ${reason}${setsExpiry(name, words) ? advice : ''}`);
 }
 
 /** Clients recognise a missing feature by the words `ERR unknown command`. */

@@ -12,7 +12,7 @@ import { GatewayDrain } from '../drain.js';
 import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.js';
 import { REDIS_LIMITS, type RedisLimits } from './limits.js';
 
-export interface RedisGatewayOptions extends PortOptions, BudgetHost {
+export interface RedisGatewayOptions extends PortOptions, BudgetHost, Pick<ConnectionHost, 'expireSetting' | 'onPassword'> {
   /** TLS and access control, as on the other ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
   /** Called when a command fails with an unexpected error. */
@@ -32,7 +32,7 @@ export class RedisGateway implements Gateway {
   #stopChecks: (() => void) | undefined;
 
   private constructor(options: RedisGatewayOptions) {
-    const { clock, security, onBug, onShareFull, ignoresExpire = false } = options;
+    const { clock, security, onBug, onShareFull, onPassword, expireSetting, ignoresExpire = false } = options;
     const limits = { ...REDIS_LIMITS, ...options.limits };
     this.#host = {
       backend: undefined,
@@ -41,6 +41,8 @@ export class RedisGateway implements Gateway {
       limits,
       onBug,
       onShareFull,
+      onPassword,
+      expireSetting,
       ignoresExpire,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
       drain: new GatewayDrain(clock, limits),

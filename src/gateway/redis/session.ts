@@ -41,6 +41,10 @@ export interface SessionHost {
   readonly limits: Pick<RedisLimits, 'holdMs'>;
   /** Whether the commands that set an expiry succeed and do nothing. */
   readonly ignoresExpire: boolean;
+  /** How the operator turns on `ignoresExpire`. Default: the key of a config file. */
+  readonly expireSetting?: string | undefined;
+  /** Called whenever a client sends a password. */
+  readonly onPassword?: (() => void) | undefined;
 }
 
 /** What a connection's commands know about their caller. */
@@ -109,6 +113,7 @@ export class Session {
 
   /** Uses `token` from now on, or none. Returns false and changes nothing if it is unknown. */
   authenticate(token: string | undefined): boolean {
+    if (token !== undefined) this.host.onPassword?.();
     const credentials = { ...this.#credentials, authorization: token === undefined ? undefined : `Bearer ${token}` };
     if (!this.#isKnown(credentials)) return false;
     this.#credentials = credentials;
