@@ -17,6 +17,7 @@ import {
   fetchStatuses,
   type Health,
   type Inspection,
+  misplacedStoresOf,
   type NodeAnswer,
   type QueryOptions,
   withProgress,
@@ -106,7 +107,13 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
   // Reserve some time for the status calls, however long fetching the table takes.
   const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
   const attempt = new GrowingTimeout(ATTEMPT_TIMEOUT);
-  const table = await fetchTable(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs }, attempt);
+  const tableOptions = { ...options, timeoutMs: options.timeoutMs - reservedMs };
+  const table = await fetchTable(endpoints, tableOptions, attempt).catch(async (error: unknown) => {
+    if (!SeqError.is(error, 'UNAVAILABLE')) throw error;
+    // Stores on each other's machines never bootstrap their cluster.
+    const misplaced = misplacedStoresOf(await fetchStatuses(endpoints, { ...options, timeoutMs: leftMs() / 2 }));
+    throw error.with({ message: [error.message, ...misplaced].join('\n') });
+  });
   return inspectTable(table, { ...options, timeoutMs: leftMs() }, attempt.ms);
 }
 

@@ -155,6 +155,8 @@ function storeNode(member: StoreMember, answer: NodeAnswer | undefined, leader: 
   const follows = store?.nodeId === member.id && isFollowing(store, leader);
   const blocked = (obstacle: Obstacle): Node => ({ name, isOut: !isActive && !follows, isAvailable: false, obstacle });
   const fault = memberFaultOf(member, answer, leader);
+  const found = answer?.status?.name || name;
+  if (fault !== undefined && found !== name) return blocked(absence(name, `is not at its address: found ${found}`));
   if (fault?.kind === 'quarantined' || fault?.kind === 'replaced')
     return blocked(absence(name, `needs 'seqctl member replace ${name}'`));
   if (fault?.kind === 'unreachable' || fault?.kind === 'disconnected') return blocked(absence(name, fault.text));

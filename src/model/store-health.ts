@@ -60,8 +60,11 @@ interface MemberProgress {
 export function storeFaultOf({ error, own, member, leader, progress }: StoreFacts): StoreFault | undefined {
   if (error !== undefined) return { kind: 'unreachable', text: `does not answer: ${error}` };
   if (own?.quarantine !== undefined) return { kind: 'quarantined', text: `is quarantined: ${own.quarantine.reason}` };
-  if (own && member && (own.nodeId !== member.id || (member.nodeUuid && own.nodeUuid !== member.nodeUuid)))
-    return { kind: 'replaced', text: "answers with another data directory: see 'seqctl member replace'" };
+  if (own && member && (own.nodeId !== member.id || (member.nodeUuid && own.nodeUuid !== member.nodeUuid))) {
+    const expected = `node ${member.id} with directory ${member.nodeUuid || 'unknown'}`;
+    const found = `node ${own.nodeId} with directory ${own.nodeUuid}`;
+    return { kind: 'replaced', text: `answers with another data directory: expected ${expected}, found ${found}` };
+  }
   const diskWaitMs = Number(own?.diskWaitMs ?? 0n);
   if (diskWaitMs > DISK_WAIT_MAX_MS)
     return { kind: 'diskStalled', text: `cannot persist: a write to its disk has taken ${formatAge(diskWaitMs)}` };

@@ -69,14 +69,17 @@ export interface NodeView {
   readonly role: 'store' | 'alloc';
   readonly address: string;
   /**
-   * - A member: its Raft role, 'learner', 'leaving', 'quarantined', or 'replaced' (it has another data directory).
+   * - A member: its Raft role, 'learner', 'leaving' or 'quarantined'.
    * - A store that is not a member: 'joining' or 'removed'.
    * - An AllocSvr: 'serving', 'noLease' or 'gone'.
-   * - Any node: 'unreachable', or 'stray' (a node of another history has its address).
+   * - Any node: 'unreachable', 'replaced' (another node or data directory has its address), or 'stray' (a node of
+   *   another history has it).
    */
   readonly state: string;
   /** Why a member of the Raft group is unhealthy. The stop hook, deploy/hand-over.mjs, reads this. */
   readonly fault?: StoreFault | undefined;
+  /** The name of the other node that answers at this node's address. */
+  readonly foundName?: string | undefined;
   /** Why an AllocSvr accepts no sections. An 'absent' one has stopped and is expected back. */
   readonly condition?: 'absent' | 'draining' | 'drained' | 'removed' | undefined;
   readonly term?: bigint | undefined;
@@ -192,8 +195,10 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
   const allocs = allocsOf(known, table.allocs);
   const allocRows = allocs.map((member) => allocRow(member, byAddress.get(member.address)));
   const shared = sharedAddressProblems(allocs.filter(({ state }) => state === 'joined'));
-  const nodes = [...storeRows, ...allocRows].map((node) =>
-    split?.strays.some(({ address }) => address === node.address) ? { ...node, state: 'stray' } : node,
+  const nodes = [...storeRows, ...allocRows].map((node, _at, rows) =>
+    split?.strays.some(({ address }) => address === node.address)
+      ? { ...node, state: 'stray' }
+      : withFoundName(node, byAddress.get(node.address)?.status?.name, rows),
   );
   const redundancy = leader && redundancyOf(leader, nodes);
   const pause = known?.pause && {
@@ -250,10 +255,31 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
         ? { command: 'seqctl snapshot save FILE', why: 'now, before any store restarts' }
         : undefined) ??
       (split && stepToOneHistory(nodes)) ??
+      stepToRightNode(nodes) ??
       stepToServe(leader, nodes) ??
       stepToRepair(leader, nodes) ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
   };
+}
+
+/** An AllocSvr that has stopped may lose its address, and two members with one address are reported separately. */
+function withFoundName(node: NodeView, foundName: string | undefined, rows: readonly NodeView[]): NodeView {
+  if (!foundName || node.condition === 'absent' || node.condition === 'removed') return node;
+  const isExpected = rows.some(({ name, address }) => name === foundName && address === node.address);
+  return isExpected ? node : { ...node, state: 'replaced', foundName };
+}
+
+/** Describes the stores that answer at another member's address. It needs no routing table. */
+export function misplacedStoresOf(answers: readonly NodeAnswer[]): string[] {
+  return answers.flatMap(({ address, status }) => {
+    if (status?.role?.$case !== 'store') return [];
+    const name = status.role.value.members.find((member) => member.address === address)?.name ?? status.name;
+    return name === status.name ? [] : [mismatchText({ name, address, foundName: status.name })];
+  });
+}
+
+function mismatchText({ name, address, foundName }: Pick<NodeView, 'name' | 'address' | 'foundName'>): string {
+  return `expected ${name} at ${address}, found ${foundName}: does that machine have the wrong bundle or config?`;
 }
 
 /** Returns the status of the store that claims to lead. If two do for a moment, the higher term wins. */
@@ -367,6 +393,11 @@ function stepToOneHistory(nodes: readonly NodeView[]): NextStep {
       };
 }
 
+function stepToRightNode(nodes: readonly NodeView[]): NextStep | undefined {
+  const node = nodes.find(({ foundName }) => foundName !== undefined);
+  return node && { command: START_COMMAND, why: `to run ${node.name} at ${node.address}, instead of ${node.foundName}` };
+}
+
 /** The next step if some uids get no numbers, or would get none after a failure. Causes come before their effects. */
 function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
   const down = (role: NodeView['role']): NodeView | undefined =>
@@ -429,8 +460,10 @@ function healthOf(facts: {
   return facts.problems.length > 0 ? 'degraded' : 'healthy';
 }
 
-function problemOf({ name, state, error, fault }: NodeView, leader: StoreStatus | undefined): string[] {
+function problemOf(node: NodeView, leader: StoreStatus | undefined): string[] {
+  const { name, state, error, fault } = node;
   if (state === 'stray') return [];
+  if (node.foundName !== undefined) return [mismatchText(node)];
   // A missing leader is reported once, and a new learner is expected to lag.
   if (fault?.kind === 'disconnected' && leader === undefined) return [];
   if (fault?.kind === 'catchingUp' && state === 'learner') return [];
