@@ -137,8 +137,6 @@ export function gatewayClient(
   return client;
 }
 
-/** A node whose certificate has expired counts as cut off, so that the health checks of all its gateways fail. */
 export function gatewayBackend(options: Omit<BackendOptions, keyof BudgetHost>, host: GatewayHost): Backend {
-  const isCutOff = (): boolean => options.isCutOff() || host.security.callers?.hasExpired() === true;
-  return new Backend({ ...options, isCutOff, ...budgetHostOf(host) });
+  return new Backend({ ...options, isCertificateExpired: host.security.callers?.hasExpired, ...budgetHostOf(host) });
 }

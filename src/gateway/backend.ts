@@ -75,6 +75,8 @@ export interface BackendOptions extends BudgetHost {
   readonly charge: (quotaKey: string, cost: Cost) => void;
   /** Whether the process has lost its cluster. */
   readonly isCutOff: () => boolean;
+  /** Whether the process's own certificate has expired. Default: it has not. */
+  readonly isCertificateExpired?: (() => boolean) | undefined;
   /** Whether the process is an active AllocSvr. Default: it is not. */
   readonly isActive?: () => boolean;
   /** Absent unless the process is an AllocSvr with an admin port. */
@@ -120,6 +122,7 @@ export class Backend {
   readonly setMap: () => SetMap;
   readonly charge: BackendOptions['charge'];
   readonly isCutOff: BackendOptions['isCutOff'];
+  readonly isCertificateExpired: () => boolean;
   readonly isActive: () => boolean;
   readonly balancers: Balancers | undefined;
   readonly watches: Watches;
@@ -140,6 +143,7 @@ export class Backend {
     this.setMap = options.setMap ?? (() => options.core.sets.map);
     this.charge = options.charge;
     this.isCutOff = options.isCutOff;
+    this.isCertificateExpired = options.isCertificateExpired ?? (() => false);
     this.isActive = options.isActive ?? (() => false);
     this.balancers = options.balancers;
     this.watches = new Watches(options.core.subscriptions, limits, options);

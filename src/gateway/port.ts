@@ -19,12 +19,13 @@ export interface Gateway {
 }
 
 /** Why a balancer should send no calls here. Every health check of every port tells this. */
-export type Unreadiness = 'starting' | 'draining' | 'cut off from its cluster';
+export type Unreadiness = 'starting' | 'draining' | 'cut off from its cluster' | 'using an expired certificate';
 
 /** `backend` is `undefined` until the node has started. */
 export function unreadinessOf(backend: Backend | undefined, drain: GatewayDrain): Unreadiness | undefined {
   if (backend === undefined) return 'starting';
   if (drain.isDraining) return 'draining';
+  if (backend.isCertificateExpired()) return 'using an expired certificate';
   return backend.isCutOff() ? 'cut off from its cluster' : undefined;
 }
 

@@ -262,7 +262,7 @@ export class GrpcGateway implements Gateway {
         this.#charge(quotaKey, costOf({ type: 'stable' }));
         return locateName(counter?.value, NO_VERSION, NAMES);
       },
-      isReady: () => !backend.isCutOff(),
+      isReady: () => !backend.isCutOff() && !backend.isCertificateExpired(),
       onClosed: () => this.#streams.delete(watch),
     });
     this.#streams.add(watch);

@@ -434,7 +434,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #whyCheckFails(form: Form, name: string): Unreadiness | undefined {
     if (form === 'inline') return HEALTH_CHECKS.has(name) ? this.#unreadiness : undefined;
     const reason = this.#isProbe && name === 'PING' ? this.#unreadiness : undefined;
-    return reason === 'cut off from its cluster' ? reason : undefined;
+    return reason === 'starting' || reason === 'draining' ? undefined : reason;
   }
 
   get #unreadiness(): Unreadiness | undefined {
