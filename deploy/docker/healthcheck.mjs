@@ -24,15 +24,17 @@ try {
 }
 
 function adminAddress(env) {
-  if (env['SEQSVR_ADMIN_PORT'] !== undefined) return { port: env['SEQSVR_ADMIN_PORT'] };
+  // Kubernetes sets these variables to tcp://HOST:PORT for a Service of the same name.
+  const portIn = (variable) => /^\d+$/.exec(env[variable] ?? '')?.[0];
+  const adminPort = portIn('SEQSVR_ADMIN_PORT');
   const args = serverArguments();
-  if (!args.includes('serve')) return { port: 7072 };
-  const options = { host: { type: 'string' }, port: { type: 'string' } };
+  if (!args.includes('serve')) return { port: adminPort ?? 7072 };
+  const options = { host: { type: 'string' }, port: { type: 'string' }, 'admin-port': { type: 'string' } };
   const { values } = parseArgs({ args, options, strict: false });
   const given = (values.host ?? env['SEQSVR_HOST'] ?? '').replace(/^\[|\]$/g, '');
   return {
     host: ['', '0.0.0.0', '::', '*'].includes(given) ? undefined : given,
-    port: Number(values.port ?? (env['SEQSVR_PORT'] || 7070)) + ADMIN_OFFSET,
+    port: values['admin-port'] ?? adminPort ?? Number(values.port ?? portIn('SEQSVR_PORT') ?? 7070) + ADMIN_OFFSET,
   };
 }
 

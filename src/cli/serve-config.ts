@@ -7,7 +7,7 @@ import { systemRandom } from '../base/random.js';
 import { parseConfig } from '../config/config.js';
 import type { NodeRole } from '../config/ports.js';
 import type { TlsConfig } from '../config/tls.js';
-import { RefusedError } from '../daemon/exit.js';
+import { RefusedError, RESTORE_ADVICE } from '../daemon/exit.js';
 import type { SingleNodeConfig } from '../daemon/single-node.js';
 import { requireTls } from '../daemon/tls-files.js';
 import { isDialable, isLoopback } from '../model/address.js';
@@ -51,8 +51,7 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
   if (isNew && flags.requireData)
     throw new RefusedError(
       `${folder} holds no cluster, and --require-data (SEQSVR_REQUIRE_DATA) forbids creating one; ` +
-        "check the path and its volume, restore a snapshot ('seqctl snapshot restore --help'), " +
-        'or omit the flag for the first start',
+        `check the path and its volume, ${RESTORE_ADVICE}, or omit the flag for the first start`,
     );
   withPathErrors(flags.data, () => makeFolder(folder), 'serve');
   const cluster = await clusterIdIn(folder);
@@ -132,7 +131,7 @@ async function clusterIdIn(folder: string): Promise<string> {
   if (existsSync(join(folder, ALLOC)) && !(await wasUsed(dataDir)))
     throw new RefusedError(
       `${dataDir} has lost its data, and a new store would repeat numbers; ` +
-        `restore a snapshot ('seqctl snapshot restore --help'), or empty ${folder} to start over`,
+        `${RESTORE_ADVICE}, or empty ${folder} to start over`,
     );
   return (await findIdentity(dataDir))?.clusterId ?? systemRandom.id128();
 }

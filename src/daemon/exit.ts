@@ -64,7 +64,9 @@ const REPLACE_DISK =
   "check 'dmesg'; if a store's data is lost, write its new config (join: " +
   "true) with 'seqctl member config NAME --out FILE', " +
   "start it with an empty dataDir, and run 'seqctl member replace NAME'";
-const RESTORE_NODE = "check 'dmesg'; if the data is lost, restore a snapshot ('seqctl snapshot restore --help')";
+/** How `serve` gets lost data back. */
+export const RESTORE_ADVICE = "restore a snapshot ('seqctl snapshot restore FILE --data DIR --bump auto')";
+const RESTORE_NODE = `check 'dmesg'; if the data is lost, ${RESTORE_ADVICE}`;
 const SERVE_ADDRESSES = '--host sets the address, --port moves all ports, and --redis-port, --admin-port or --http-port one';
 
 /** LevelDB reports a system error only by its glibc or musl message, so each row has both forms. */

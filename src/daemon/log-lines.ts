@@ -156,7 +156,7 @@ export const LINE_DOCS = {
     quarantined: {
       level: 'error',
       when: "The store's data is corrupt. The store serves only its status.",
-      fields: ['reason', 'sinceUnixMs'],
+      fields: ['reason', 'sinceUnixMs', 'advice'],
     },
     quarantineNotNoted: {
       level: 'error',

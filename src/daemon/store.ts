@@ -13,7 +13,7 @@ import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { DiskMonitor, storeAlarms } from './alarms.js';
 import { arbiterRole } from './arbiter.js';
-import { RefusedError } from './exit.js';
+import { RefusedError, RESTORE_ADVICE } from './exit.js';
 import { type FounderWatch, watchFounder } from './founder-alarm.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
@@ -218,7 +218,7 @@ interface QuarantineOptions {
   /** Called with the quarantine server that runs instead of the StoreSvr. */
   readonly onQuarantined?: ((server: QuarantineServer) => void) | undefined;
   readonly config: Pick<StoreConfig, 'name' | 'cluster' | 'join' | 'listen' | 'advertise' | 'peerAdvertise'>;
-  readonly context: Pick<ProcessContext, 'clock' | 'log' | 'fail'>;
+  readonly context: Pick<ProcessContext, 'clock' | 'log' | 'fail' | 'isSingleNode'>;
   readonly files: QuarantineFiles;
   /** Defaults to plaintext gRPC. */
   readonly transport?: Transport | undefined;
@@ -271,7 +271,8 @@ async function serveQuarantined(
     onFatal: fail,
   });
   onQuarantined?.(server);
-  log.write('error', 'quarantined', { reason: note.reason, sinceUnixMs: note.sinceUnixMs });
+  const advice = context.isSingleNode ? `stop the node and ${RESTORE_ADVICE}` : `see 'seqctl member replace --help'`;
+  log.write('error', 'quarantined', { reason: note.reason, sinceUnixMs: note.sinceUnixMs, advice });
   let running: Promise<Running> = Promise.resolve(server);
   void server.rejoined.then(() => {
     log.write('warn', 'rejoining', {});

@@ -1,5 +1,5 @@
 import { accessSync, constants, mkdirSync, readdirSync, rmdirSync, statSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { type Clock, every } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { rotateLog } from '../../daemon/supervisor.js';
@@ -50,12 +50,17 @@ export function checkDataDir(data: string, command: DataCommand = 'dev'): string
     const names = readdirSync(folder);
     const unexpected = MARKERS[command].some((marker) => names.includes(marker))
       ? []
-      : names.filter((name) => !LEFTOVER.test(name) && !isVolumeEntry(name));
+      : names.filter((name) => !LEFTOVER.test(name) && !isVolumeEntry(name) && !isUnusedBackup(folder, name));
     if (unexpected.length === 0) return folder;
     const listed = unexpected.slice(0, NAMES_LISTED_MAX).join(', ');
     throw refusal(`it is not empty and has no ${MARKERS[command][0]} (it holds ${listed})`);
   };
   return withPathErrors(data, check, command);
+}
+
+/** The backup unit may create its folder before the first start. A snapshot in it shows that data was lost. */
+function isUnusedBackup(folder: string, name: string): boolean {
+  return name === 'backup' && !readdirSync(join(folder, name)).some((file) => file.includes('.snap'));
 }
 
 /**

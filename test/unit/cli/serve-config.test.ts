@@ -1,9 +1,9 @@
-import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemRandom } from '../../../src/base/random.js';
-import { singleNodeConfig } from '../../../src/cli/serve-config.js';
+import { type ServeFlags, singleNodeConfig } from '../../../src/cli/serve-config.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 import { openDataDir } from '../../../src/store/storage/data-dir.js';
 
@@ -33,5 +33,37 @@ describe('singleNodeConfig with --require-data', () => {
     expect(await outcome()).to.be.instanceOf(RefusedError);
     await store.ready();
     expect(await outcome()).to.include({ isNew: false });
+  });
+});
+
+describe('singleNodeConfig', () => {
+  let data: string;
+  beforeEach(() => {
+    data = mkdtempSync(join(tmpdir(), 'seqsvr-serve-config-'));
+  });
+  afterEach(() => rmSync(data, { recursive: true }));
+
+  const configOf = (flags: Partial<ServeFlags> = {}) =>
+    singleNodeConfig({ data, host: '127.0.0.1', port: 7070, insecure: false, requireData: false, tls: {}, ...flags });
+
+  it('moves only the port that is chosen', async () => {
+    const { gateway, store } = await configOf({ redisPort: '6379' });
+    const addresses = [gateway.listen, gateway.redisListen, gateway.adminListen, gateway.httpListen, store.listen];
+    expect(addresses).to.deep.equal([7070, 6379, 7079, 7080, 7071].map((port) => `127.0.0.1:${port}`));
+  });
+
+  for (const [flags, message] of [
+    [{ redisPort: '7080' }, '--redis-port and --http-port must differ, but both are 7080'],
+    [{ adminPort: '7070' }, '--port and --admin-port must differ'],
+    [{ httpPort: '65536' }, '--http-port must be a whole number in [0, 65535], got 65536'],
+    [{ httpPort: 'web' }, "--http-port must be a whole number, got 'web'"],
+  ] as const)
+    it(`rejects ${JSON.stringify(flags)}`, async () => expect(await configOf(flags).catch(String)).to.include(message));
+
+  it('creates a cluster beside a backup folder only if that holds no snapshot', async () => {
+    mkdirSync(join(data, 'backup'));
+    expect(await configOf()).to.include({ isNew: true });
+    writeFileSync(join(data, 'backup/old.snap'), '');
+    expect(await configOf().catch(String)).to.include('it is not empty');
   });
 });
