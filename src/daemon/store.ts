@@ -136,6 +136,7 @@ async function startStore(
   const server = await StoreServer.start({
     ...config,
     alarms,
+    isCertificateExpired: security.callers?.hasExpired,
     diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
     adminStatus: () => ({ ...telemetry?.adminStatus(), ...founder?.status() }),
     consoleService: telemetry?.consoleService,

@@ -62,6 +62,8 @@ export interface StoreServerOptions {
   readonly build: { readonly version: string; readonly pid: number };
   /** The alarms of this process, which the daemon raises. Defaults to an empty board. */
   readonly alarms?: ActiveAlarms;
+  /** Whether the node's own certificate has expired, which fails its health check. */
+  readonly isCertificateExpired?: (() => boolean) | undefined;
   /** Disk usage for the status. Unknown by default. */
   readonly diskUse?: () => DiskUse | undefined;
   /** The daemon's part of the status, such as the admin port. */
@@ -144,8 +146,11 @@ export class StoreServer {
       assignmentOf: (caller, query) => assignmentOf(node, caller, query),
       version: () => node.state.version,
     });
-    const health = new GrpcHealth(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
-    node.listen(leadershipListener({ node, authority, watchers, health }));
+    const health = new GrpcHealth(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService'], {
+      clock,
+      isServing: () => node.state.cluster !== undefined && !options.isCertificateExpired?.(),
+    });
+    node.listen(leadershipListener({ node, authority, watchers }));
     const routes = recordRoutes(node, clock);
 
     const handlers = new Handlers({
@@ -231,9 +236,8 @@ function leadershipListener(parts: {
   node: StoreNode;
   authority: Authority;
   watchers: TableWatchers;
-  health: GrpcHealth;
 }): StoreNodeListener {
-  const { node, authority, watchers, health } = parts;
+  const { node, authority, watchers } = parts;
   return {
     onLead: () => authority.lead(),
     onFollow: () => {
@@ -241,7 +245,6 @@ function leadershipListener(parts: {
       watchers.close();
     },
     onVersion: () => {
-      health.set(node.state.cluster !== undefined);
       if (!node.isLeading) return;
       watchers.push();
       authority.wake();
