@@ -4,9 +4,11 @@ import { readTls } from '../daemon/tls-files.js';
 import { readToken } from '../daemon/token-file.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import type { DialSecurity } from '../rpc/client/channel.js';
+import type { Dialer } from '../rpc/client/channel-pool.js';
 import { withCallLogging } from '../rpc/client/logging-channel.js';
 import { clientTransport, type Transport, withLookupWait } from '../rpc/transport.js';
 import type { ConnectionArgs, DialFiles } from './connection.js';
+import { withLocalStore } from './local-store.js';
 
 /**
  * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags
@@ -25,6 +27,12 @@ export function transportOf(args: Pick<ConnectionArgs, 'tls' | 'calls'> & { read
         `${outcome}${outcome === 'opened' ? '' : ` after ${Math.round(tookMs)}ms`}`,
     ),
   );
+}
+
+/** Like transportOf(), for a command that needs a store, and may be given the main port of `serve`. */
+export function adminDialerOf(args: Parameters<typeof transportOf>[0]): Dialer {
+  const { tls: _, ...withoutTls } = args;
+  return withLocalStore({ wire: transportOf(args), plain: transportOf(withoutTls) });
 }
 
 function securityOf(tls: DialFiles | undefined): DialSecurity | undefined {

@@ -17,21 +17,21 @@ import {
   fetchStatuses,
   type Health,
   type Inspection,
-  misplacedStoresOf,
+  misplacedNodesOf,
   type NodeAnswer,
   type QueryOptions,
   withProgress,
 } from '../telemetry/cluster-health.js';
 import { fetchSighting, withHistories } from '../telemetry/histories.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
-import { transportOf } from './dial.js';
+import { adminDialerOf, transportOf } from './dial.js';
 
 /** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
 export const ATTEMPT_LIMIT_MS = 1_000;
 /** That timeout grows while no endpoint answers in time, because the network may only be slow. */
 export const ATTEMPT_TIMEOUT = { firstMs: ATTEMPT_LIMIT_MS, maxMs: 8_000 };
 /** Ends the error of an operator's command that has reached a port for callers. */
-export const SERVE_HINT = "; the store of 'seqsvr serve' listens on 127.0.0.1, one port above its --port";
+export const SERVE_HINT = "; for 'seqsvr serve', run seqctl on its machine or in its container, where its store is at 127.0.0.1, --port + 1";
 /** The pause between two rounds over all endpoints. */
 const ROUND_PAUSE_MS = 100;
 /** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
@@ -47,7 +47,7 @@ export async function withPool<Result>(
 ): Promise<Result> {
   quietGrpc();
   await probe(args, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: transportOf(args) });
+  const pool = new ChannelPool({ clock: systemClock, wire: adminDialerOf(args) });
   try {
     return await work(pool);
   } finally {
@@ -111,7 +111,7 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
   const table = await fetchTable(endpoints, tableOptions, attempt).catch(async (error: unknown) => {
     if (!SeqError.is(error, 'UNAVAILABLE')) throw error;
     // Stores on each other's machines never bootstrap their cluster.
-    const misplaced = misplacedStoresOf(await fetchStatuses(endpoints, { ...options, timeoutMs: leftMs() / 2 }));
+    const misplaced = misplacedNodesOf(await identifyNodes(endpoints, { ...options, timeoutMs: leftMs() / 2 }));
     throw error.with({ message: [error.message, ...misplaced].join('\n') });
   });
   return inspectTable(table, { ...options, timeoutMs: leftMs() }, attempt.ms);
@@ -145,7 +145,7 @@ async function inspectTable(table: RoutingTable, options: QueryOptions, attemptM
   const leftMs = budgetOf(options.timeoutMs, options.clock);
   options.pool.setCluster(table.clusterId);
   const named = new Set([...table.stores, ...table.allocs].map(({ address }) => address));
-  const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(attemptMs, leftMs()) });
+  const first = await identifyNodes([...named], { ...options, timeoutMs: Math.min(attemptMs, leftMs()) });
   const unlisted = membersOf(first).filter((address) => !named.has(address));
   const second = await fetchStatuses([...new Set(unlisted)], {
     ...options,
@@ -154,6 +154,15 @@ async function inspectTable(table: RoutingTable, options: QueryOptions, attemptM
   // Leave time for the caller's further calls.
   const watch = { ...options, timeoutMs: leftMs() / 2 };
   return { table, answers: await Promise.all([...first, ...second].map((answer) => withProgress(answer, watch))) };
+}
+
+/** Fetches the statuses. With TLS, a node on the wrong machine gives none, but its certificate names it. */
+async function identifyNodes(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
+  const identify = async (answer: NodeAnswer): Promise<NodeAnswer> =>
+    /altnames/.test(answer.error)
+      ? { ...answer, certifiedName: await certifiedNameAt(answer.address, options.clock) }
+      : answer;
+  return Promise.all((await fetchStatuses(addresses, options)).map(identify));
 }
 
 /**

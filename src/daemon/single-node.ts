@@ -44,8 +44,9 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   const telemetry = { ...alloc, sample: store.sample, pages: { ...store.pages, ...alloc.pages } };
 
   const host = { context, security, telemetry: alloc };
+  const localStore = { id: config.store.name, address: config.store.listen };
   const openGrpc = async () =>
-    (grpc = await GrpcGateway.start({ address: gateway.listen, clock, wire: outer.transport, onBug }));
+    (grpc = await GrpcGateway.start({ address: gateway.listen, localStore, clock, wire: outer.transport, onBug }));
   const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
 
   const startAlloc = (own: AllocContext) =>

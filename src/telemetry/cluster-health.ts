@@ -24,6 +24,8 @@ export interface NodeAnswer {
   readonly connectionFault?: ConnectionFault;
   /** The node refused the call because it belongs to another cluster. */
   readonly isForeign?: true;
+  /** The name in a certificate that was rejected because it is for another host. */
+  readonly certifiedName?: string | undefined;
 }
 
 /** The routing table from one node and the status of every node. */
@@ -198,7 +200,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
   const nodes = [...storeRows, ...allocRows].map((node, _at, rows) =>
     split?.strays.some(({ address }) => address === node.address)
       ? { ...node, state: 'stray' }
-      : withFoundName(node, byAddress.get(node.address)?.status?.name, rows),
+      : withFoundName(node, byAddress.get(node.address), rows),
   );
   const redundancy = leader && redundancyOf(leader, nodes);
   const pause = known?.pause && {
@@ -263,18 +265,23 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
 }
 
 /** An AllocSvr that has stopped may lose its address, and two members with one address are reported separately. */
-function withFoundName(node: NodeView, foundName: string | undefined, rows: readonly NodeView[]): NodeView {
+function withFoundName(node: NodeView, answer: NodeAnswer | undefined, rows: readonly NodeView[]): NodeView {
+  const foundName = answer?.status?.name ?? answer?.certifiedName;
   if (!foundName || node.condition === 'absent' || node.condition === 'removed') return node;
   const isExpected = rows.some(({ name, address }) => name === foundName && address === node.address);
   return isExpected ? node : { ...node, state: 'replaced', foundName };
 }
 
-/** Describes the stores that answer at another member's address. It needs no routing table. */
-export function misplacedStoresOf(answers: readonly NodeAnswer[]): string[] {
-  return answers.flatMap(({ address, status }) => {
-    if (status?.role?.$case !== 'store') return [];
-    const name = status.role.value.members.find((member) => member.address === address)?.name ?? status.name;
-    return name === status.name ? [] : [mismatchText({ name, address, foundName: status.name })];
+/** Describes the nodes that answer at another address than their own. It needs no member list. */
+export function misplacedNodesOf(answers: readonly NodeAnswer[]): string[] {
+  const ownAddressOf = ({ status }: NodeAnswer) => (status?.role?.$case === 'store' ? status.role.value.address : '');
+  return answers.flatMap((answer) => {
+    const { address, status, certifiedName } = answer;
+    if (certifiedName === undefined && ['', address].includes(ownAddressOf(answer))) return [];
+    const name = answers.find((other) => ownAddressOf(other) === address)?.status?.name;
+    const foundName = status?.name ?? certifiedName;
+    if (name !== undefined) return [mismatchText({ name, address, foundName })];
+    return [`at ${address}, found ${foundName}, which is set up for ${ownAddressOf(answer) || 'another host'}`];
   });
 }
 

@@ -146,6 +146,7 @@ describe('three processes that each run a store and an AllocSvr', function () {
     await cluster.killAll();
     const node = new ServedNode(['start', ...flagsOf('alloc-3', 'store-4')]);
     try {
+      await node.logged('combinedImplied');
       await node.logged('gatewayListening');
       expect((await cluster.storeStatus('store-4')).members).to.deep.equal([]);
       expect(await node.stop()).to.equal(0);

@@ -1,9 +1,13 @@
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { expect } from 'chai';
+import { systemClock as clock } from '../../src/base/clock.js';
+import { refusalOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
+import { AdminServiceService as Admin } from '../../src/rpc/gen/seqsvr/v1/admin.js';
 import { runProgram, TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.js';
@@ -107,7 +111,7 @@ describe('seqsvr serve', function () {
     expect(await get('/console/api/overview'))
       .to.include('store-1')
       .and.include('alloc-1');
-    await seqctl('cluster', 'status', '--endpoints', at(store));
+    for (const offset of [0, store]) await seqctl('cluster', 'status', '--endpoints', at(offset));
   });
 
   it('refuses a second process on its directory, and moves to any free port with --port 0', async () => {
@@ -120,6 +124,7 @@ describe('seqsvr serve', function () {
     const addresses = JSON.parse(second.stdout) as { grpc: string };
     expect(addresses).to.have.keys('grpc', 'redis', 'http', 'admin', 'store');
     expectSeq(await (await clientOf(addresses.grpc)).next(42n), 2n);
+    await seqctl('cluster', 'status', '--endpoints', addresses.grpc);
   });
 
   it('refuses unsafe or invalid flags before it creates anything', async () => {
@@ -149,10 +154,11 @@ describe('seqsvr serve', function () {
     await first.stop();
     const second = await serve(['--require-data']);
     expect(second.stderr).not.to.include('clusterCreated');
+    expect(first.stderr).not.to.include('passwordIgnored');
     expect(await new RespClient(at(redis)).say('INCR orders'), violation('a number was repeated')).to.equal(2n);
     await second.stop();
     for (const lost of ['alloc-1', 'store-1/db', 'store-1/marker']) rmSync(join(data, lost), { recursive: true });
-    await launch(['--require-data']).logged('quarantined');
+    expect((await launch(['--require-data']).logged('quarantined'))['advice']).to.include('snapshot restore');
   });
 
   it('exits with 5 on a missing directory with --require-data or its variable', async () => {
@@ -176,26 +182,61 @@ describe('seqsvr serve', function () {
     for (const offset of [admin, http])
       expect(await fetch(`http://${at(offset)}/`).catch(() => 'closed')).to.equal('closed');
     expect((await runProgram(PROGRAM, ['seq', 'next', '1', '--endpoints', at(0), '--timeout', '1s'])).code).to.equal(3);
+    const operator = { ca: ca.cert, ...(await leaf({ role: 'admin', name: 'carol' })) };
+    for (const [name, pem] of Object.entries(operator)) writeFileSync(join(folder, `client-${name}`), pem);
+    const flags = Object.keys(tls).flatMap((name) => [`--${name}`, join(folder, `client-${name}`)]);
+    await seqctl('cluster', 'status', '--endpoints', at(0), ...flags);
+    await seqctl('snapshot', 'save', join(folder, 'seq.snap'), '--endpoints', at(0), ...flags);
   });
 
-  it("continues above every number after a restore with the manual's config", async () => {
+  it('records an import and saves a snapshot at its main port, which itself serves no administration', async () => {
     const node = await serve();
-    const [snapshot, config, restored] = [join(folder, 'backup'), join(folder, 'store.yaml'), join(folder, 'new')];
-    await seqctl('snapshot', 'save', snapshot, '--endpoints', at(store));
-    const last = await (await clientOf(at(0))).next(42n);
-    await node.stop('SIGKILL');
-    const page = readFileSync(join(projectRoot, 'docs/operations/one-node.md'), 'utf8');
-    const id = 'c'.repeat(32);
-    const text = /```yaml\n(role: store[^`]+)/.exec(page)![1]!.replace('NEW_ID', id);
-    writeFileSync(
-      config,
-      text.replaceAll(/:(70\d\d)/g, (_, own) => `:${port + Number(own) - 7070}`),
-    );
-    const flags = ['--config', config, '--data-dir', restored, '--bump', 'auto', '--confirm', id];
-    await seqctl('snapshot', 'restore', snapshot, ...flags);
-    await serve(['--data', restored, '--require-data']);
-    expect((await (await clientOf(at(0))).next(42n)) > last, violation('a number was repeated')).to.equal(true);
+    const [counters, snapshot] = [join(folder, 'counters.csv'), join(folder, 'seq.snap')];
+    expect(await new RespClient(at(redis)).say('INCR orders')).to.equal(1n);
+    writeFileSync(counters, 'key,seq\nevents,900000000\n');
+    await seqctl('import', '--from', 'csv', '--keys', '--file', counters, '--yes', '--endpoints', at(0));
+    await seqctl('snapshot', 'save', snapshot, '--endpoints', at(0));
+    expect(node.stderr).to.include('RecordImport');
+    const { growth } = JSON.parse(await seqctl('snapshot', 'status', snapshot, '-o', 'json'));
+    expect(Number(growth.maxSeqPerSecond)).to.be.below(1_000_000);
+    expect(await seqctl('endpoint', 'hash', '--endpoints', at(0))).not.to.include('same');
+    const pool = new ChannelPool({ clock });
+    cleanups.push(() => pool.close());
+    const [main, limit] = [pool.to(at(0)), { timeoutMs: 10_000 }];
+    expect(await main.call(Admin.getStatus, {}, limit).catch(refusalOf)).to.include({ code: 'NOT_LEADER' });
+    expect(await main.call(Admin.listMembers, { confirm: true }, limit).catch(refusalOf)).to.include({ code: 'PROTOCOL' });
   });
+
+  it('moves each protocol to a chosen port, even to one that it used on loopback', async () => {
+    await (await serve()).stop();
+    const { peers, alloc } = SERVE_OFFSETS;
+    const flags = ['--redis-port', String(port + store), '--http-port', String(port + peers), '--redis-ignore-expire'];
+    await serve(flags, { env: { SEQSVR_ADMIN_PORT: String(port + alloc) } });
+    const caller = new RespClient(at(store));
+    expect([await caller.say('INCR orders'), await caller.say('EXPIRE orders 5')]).to.deep.equal([1n, 1n]);
+    expect(await (await fetch(`http://${at(peers)}/readyz`)).json()).to.deep.equal({ ready: true });
+    expect(await (await fetch(`http://${at(alloc)}/livez`)).text()).to.equal('ok\n');
+    await seqctl('cluster', 'status', '--endpoints', at(0));
+  });
+
+  it('advises its own flags for an expiry and for a busy port', async () => {
+    await serve();
+    expect(await new RespClient(at(redis)).say('EXPIRE orders 5')).to.include('set --redis-ignore-expire');
+    await expectRefusal(launch(['--data', join(folder, 'other')]), 2, '--port moves all ports');
+  });
+
+  for (const [protocol, send] of Object.entries({
+    Redis: () => new RespClient(at(redis)).say('AUTH hunter2'),
+    HTTP: () => fetch(`http://${at(http)}/v1/routes`, { headers: { authorization: 'Bearer hunter2' } }),
+  }))
+    it(`warns once that a password sent over ${protocol} protects nothing`, async () => {
+      const node = await serve();
+      await send();
+      await send();
+      await node.stop();
+      expect(node.stderr.match(/"passwordIgnored"/g)).to.have.length(1);
+      expect(node.stderr).not.to.include('hunter2');
+    });
 
   // No container engine runs here. Namespaces stand for containers, and proxies for their published ports.
   it('serves every protocol through forwarded ports, also from a new address', async function () {
@@ -203,6 +244,7 @@ describe('seqsvr serve', function () {
     if (whyNot !== undefined) skip(this, whyNot);
     const containers = [
       { name: 'default', base: 7070, flags: [], variable: '' },
+      { name: 'service', base: 7070, flags: [], variable: 'tcp://127.0.0.9:7070' },
       { name: 'flag', base: 9000, flags: ['--port', '9000'], variable: '9500' },
       { name: 'variable', base: 9500, flags: [], variable: '9500' },
     ];

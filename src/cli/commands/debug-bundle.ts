@@ -16,7 +16,7 @@ import { quietGrpc } from '../../rpc/transport.js';
 import { type NodeAnswer, viewOf } from '../../telemetry/cluster-health.js';
 import { adminAddressOf, type AdminRequest, readAdminPort, requestDebugPage, textOf } from '../admin-client.js';
 import type { ConnectionArgs } from '../connection.js';
-import { transportOf } from '../dial.js';
+import { adminDialerOf } from '../dial.js';
 import type { Probes } from '../doctor/probes.js';
 import { inspectCluster } from '../inspect.js';
 import { type Output, print, toJson } from '../output.js';
@@ -131,7 +131,7 @@ async function addCluster(bundle: Bundle, args: BundleArgs, clock: Clock): Promi
   quietGrpc();
   let nodes: readonly NodeAnswer[] = [];
   await bundle.add('nodes.json', async () => {
-    const pool = new ChannelPool({ clock, wire: transportOf(args) });
+    const pool = new ChannelPool({ clock, wire: adminDialerOf(args) });
     try {
       const inspection = await inspectCluster(endpoints, { pool, clock, timeoutMs });
       nodes = inspection.answers;

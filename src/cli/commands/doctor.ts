@@ -13,12 +13,12 @@ import { readPemFile } from '../../daemon/tls-files.js';
 import { parseTokens, readToken } from '../../daemon/token-file.js';
 import { programVersion } from '../../daemon/version.js';
 import type { LeaseTerms } from '../../model/lease.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { quietGrpc, type Transport } from '../../rpc/transport.js';
+import { ChannelPool, type Dialer } from '../../rpc/client/channel-pool.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, sharedAddressProblems } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, type DialFiles, fromEnv, parseConnection } from '../connection.js';
-import { transportOf } from '../dial.js';
+import { adminDialerOf } from '../dial.js';
 import * as checks from '../doctor/findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from '../doctor/probes.js';
 import { checkHandshake, checkTlsSetup, type TlsSetup, tlsSetupsOf } from '../doctor/tls.js';
@@ -329,9 +329,9 @@ async function examineNodes(
 ): Promise<Finding[]> {
   const { clock } = probes;
   quietGrpc();
-  let wire: Transport;
+  let wire: Dialer;
   try {
-    wire = transportOf({ ...optional('tls', targets.tls), timeoutMs: NETWORK_LIMIT_MS });
+    wire = adminDialerOf({ ...optional('tls', targets.tls), timeoutMs: NETWORK_LIMIT_MS });
   } catch (error) {
     // The TLS check reports the details.
     return [

@@ -9,7 +9,7 @@ import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type Health, type NodeAnswer } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connection.js';
-import { transportOf } from '../dial.js';
+import { adminDialerOf } from '../dial.js';
 import { ATTEMPT_LIMIT_MS, combinedHealth, exitOfHealth, inspectCluster } from '../inspect.js';
 import { type TableColumn, numberText, print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
@@ -129,7 +129,7 @@ async function printEndpoints(
 ): Promise<number> {
   quietGrpc();
   const leftMs = budgetOf(args.timeoutMs, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: transportOf(args) });
+  const pool = new ChannelPool({ clock: systemClock, wire: adminDialerOf(args) });
   try {
     const endpoints = args.allNodes ? await everyNode(args, pool) : args.endpoints;
     const timeoutMs = args.isTimeoutGiven ? leftMs() : ATTEMPT_LIMIT_MS;
@@ -202,6 +202,8 @@ export class HashComparison {
     for (const store of stores) {
       const { appliedIndex, stateHash, quarantine } = store.store;
       if (appliedIndex === 0n || stateHash === '' || quarantine !== undefined) continue;
+      // A store that was reached at two addresses must not confirm its own hash.
+      if (stores.some((other) => other !== store && other.address === store.store.address)) continue;
       this.#last.set(store.address, store);
       const at = this.#seen.get(appliedIndex) ?? new Map<string, string>();
       this.#seen.set(appliedIndex, at.set(store.address, stateHash));

@@ -18,7 +18,7 @@ import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type NodeAnswer } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connection.js';
-import { transportOf } from '../dial.js';
+import { adminDialerOf } from '../dial.js';
 import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, inspectHistories, probe } from '../inspect.js';
 import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
@@ -53,7 +53,7 @@ export function topCommand(streams: Streams, choose: Choose): CliCommand {
         const watch =
           !flags.once && (flags.watch || (streams.terminal.isScreen === true && isHumanReadable(args.output)));
         quietGrpc();
-        const pool = new ChannelPool({ clock, wire: transportOf(args) });
+        const pool = new ChannelPool({ clock, wire: adminDialerOf(args) });
         const monitor = new Monitor(
           clock,
           remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }),

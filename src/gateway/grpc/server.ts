@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { Canceller } from '../../base/cancellation.js';
 import { type Clock, every } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
+import { type Redirect, refusalOf, SeqError } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { Target } from '../../client/routing/table.js';
 import { parseUid } from '../../model/ids.js';
@@ -20,6 +20,7 @@ import { NO_VERSION } from '../../model/version.js';
 import { holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
+import { AdminServiceService } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { GrpcHealth } from '../../rpc/server/health.js';
@@ -61,6 +62,8 @@ export interface GrpcGatewayOptions {
   readonly address: string;
   /** The address in the routing tables. Defaults to the bound one. */
   readonly advertise?: string | undefined;
+  /** The store of `serve`, at its loopback address. No call is forwarded to it. */
+  readonly localStore?: Redirect;
   readonly clock: Clock;
   readonly wire: Transport;
   readonly onBug: (error: unknown) => void;
@@ -147,6 +150,7 @@ export class GrpcGateway implements Gateway {
 
   #services(): Service[] {
     const handlers = this.#handlers;
+    const { localStore } = this.#options;
     const server: SeqServer<Target> = {
       locator: NAMES,
       admit: ({ context: { quotaKey }, cost }, answer) => {
@@ -170,6 +174,7 @@ export class GrpcGateway implements Gateway {
       seqService(server, handlers),
       { definition: RouteServiceService, implementation: { getRoute } },
       this.#health.service(handlers),
+      ...(localStore === undefined ? [] : [storeRedirect(localStore, handlers)]),
     ];
   }
 
@@ -280,6 +285,13 @@ export class GrpcGateway implements Gateway {
     if (this.#stopping.aborted) throw closingError();
     return requireBackend(this.#backend);
   }
+}
+
+/** Refuses GetStatus with the address of the store, which seqctl then dials itself. */
+function storeRedirect(redirect: Redirect, handlers: Handlers): Service {
+  const message = `this port serves only counters; inside its machine or container, use ${redirect.address}`;
+  const getStatus = handlers.unary(() => Promise.reject(new SeqError('NOT_LEADER', message, { redirect })));
+  return { definition: { getStatus: AdminServiceService.getStatus }, implementation: { getStatus } };
 }
 
 /** The codecs deliver an id as bytes. Decoding ill-formed UTF-8 leniently would make two ids one. */

@@ -23,6 +23,15 @@ describe('advice on a disk error', () => {
     });
   }
 
+  it('advises a single node to restore a snapshot, because it cannot be replaced', () => {
+    for (const text of ['Input/output error', 'Read-only file system'])
+      expect(explain(ofLevelDb(text), { debug: false, isSingleNode: true })).to.include('snapshot restore').and.not.include('member');
+  });
+
+  it('explain shows a permission error that is only a cause, and does not call it a bug', () => {
+    expect(explain(ofLevelDb('Permission denied'), { debug: false })).to.match(/000003.log: Permission denied$/);
+  });
+
   it('diskAdvice returns undefined for a permission error', () => {
     expect(diskAdvice(ofLevelDb('Permission denied'))).to.equal(undefined);
   });

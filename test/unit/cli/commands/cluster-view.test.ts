@@ -3,7 +3,7 @@ import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterReport, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
+import { type ClusterReport, misplacedNodesOf, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
 const ALLOCS = [1, 2].map((id) => ({ id: parseAllocId(`alloc-${id}`), address: `a:${id}`, zone: '' }));
@@ -310,6 +310,32 @@ describe('cluster view', () => {
     it('is degraded when a member responds with a different nodeUuid', () => {
       const { problems } = view(store(1), store(2, { nodeUuid: 'v' }), store(3), alloc(1), alloc(2));
       expect(problems.join()).to.include('store-2 answers with another data directory');
+      expect(problems.join()).to.include('expected node 2 with directory u, found node 2 with directory v');
+    });
+
+    const moved = (node: NodeAnswer, name: string, address: string): NodeAnswer => ({ ...node, address, status: { ...node.status!, name } });
+    const swapped = [moved(store(1), 'store-1', 's:1'), moved(store(3), 'store-3', 's:2'), moved(store(2), 'store-2', 's:3')];
+
+    it('names the expected and the found node after a swap, and does not advise a replacement', () => {
+      const { problems, next, nodes } = view(...swapped, moved(alloc(2), 'alloc-2', 'a:1'), moved(alloc(1), 'alloc-1', 'a:2'));
+      expect(problems.map((problem) => problem.split(': ')[0])).to.deep.equal([
+        'expected store-2 at s:2, found store-3',
+        'expected store-3 at s:3, found store-2',
+        'expected alloc-1 at a:1, found alloc-2',
+        'expected alloc-2 at a:2, found alloc-1',
+      ]);
+      expect(nodes[3]).to.include({ name: 'alloc-1', state: 'replaced', foundName: 'alloc-2' });
+      expect(next?.why).to.equal('to run store-2 at s:2, instead of store-3');
+    });
+
+    it('takes the found name from a certificate for another host', () => {
+      const rejected = { ...silent('s:2'), certifiedName: 'store-3' };
+      expect(view(store(1), rejected).problems.join()).to.include('expected store-2 at s:2, found store-3');
+      expect(misplacedNodesOf([rejected])).to.deep.equal(['at s:2, found store-3, which is set up for another host']);
+    });
+
+    it('finds swapped stores without a routing table', () => {
+      expect(misplacedNodesOf(swapped)).to.have.length(2).and.deep.equal(view(...swapped, alloc(1), alloc(2)).problems);
     });
 
     it('lists joining and removed stores, and stays healthy', () => {

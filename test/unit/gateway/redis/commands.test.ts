@@ -337,6 +337,11 @@ describe('the commands of the Redis port', () => {
     expect(await probe.say('PING')).to.equal('PONG');
   });
 
+  it('names an expired certificate in a health check, although it also cuts the node off', async () => {
+    const { connect } = await start(fakeBackend({}, { isCutOff: () => true, isCertificateExpired: () => true }));
+    expect(await connect().say('PING')).to.equal('-LOADING UNAVAILABLE: this node is using an expired certificate');
+  });
+
   it('counts INCR, but not PING, as activity while draining', async () => {
     const clock = new VirtualClock();
     const local = { takeKey: () => 1, tryServe: () => undefined };
