@@ -81,6 +81,8 @@ export interface AllocServerOptions {
   readonly version?: string;
   /** The alarms that GetStatus reports. The daemon sets them. Defaults to an empty board. */
   readonly alarms?: ActiveAlarms;
+  /** Whether the node's own certificate has expired, which fails its health check. */
+  readonly isCertificateExpired?: (() => boolean) | undefined;
   /** The fields of GetStatus that come from the admin port. */
   readonly adminStatus?: () => Partial<GetStatusResponse> | undefined;
 }
@@ -144,7 +146,7 @@ export class AllocServer {
     });
     const health = new GrpcHealth(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], {
       clock,
-      isServing: () => node.isServingAt(clock.now()),
+      isServing: () => node.isServingAt(clock.now()) && !options.isCertificateExpired?.(),
     });
     // Listen BEFORE registering, so that a start that fails on a busy port does not supersede a running incarnation.
     const server = await listen(

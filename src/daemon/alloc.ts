@@ -130,7 +130,7 @@ export async function startBehindGateways(
 async function startAlloc(
   config: AllocConfig,
   context: AllocContext,
-  { transport, alarms }: NodeSecurity,
+  { transport, alarms, callers }: NodeSecurity,
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly server: () => AllocServer }> {
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
@@ -153,6 +153,7 @@ async function startAlloc(
   const options: AllocServerOptions = {
     hostAddresses,
     alarms,
+    isCertificateExpired: callers?.hasExpired,
     adminStatus: () => telemetry?.adminStatus(),
     id: config.name,
     listen: config.listen,

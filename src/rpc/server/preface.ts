@@ -64,7 +64,7 @@ export function awaitPreface(
 function wrongPortResponse(isSecure: boolean): string {
   const text =
     `this port speaks gRPC (HTTP/2${isSecure ? ' over TLS' : ''}); ` +
-    `for HTTP/1.1, use the node's httpListen or adminListen address\n`;
+    `for HTTP/1.1, use the node's HTTP or admin port\n`;
   const head = [
     'HTTP/1.1 400 Bad Request',
     'content-type: text/plain; charset=utf-8',

@@ -1,0 +1,58 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { systemClock } from '../../../src/base/clock.js';
+import { systemRandom as random } from '../../../src/base/random.js';
+import { serveAlloc } from '../../../src/daemon/alloc.js';
+import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
+import type { ProcessContext, Running } from '../../../src/daemon/process.js';
+import { serveStore } from '../../../src/daemon/store.js';
+import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
+import { ChannelPool, grpcDialer } from '../../../src/rpc/client/channel-pool.js';
+import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
+import { LogThreshold } from '../../../src/telemetry/log-level.js';
+import { createLog } from '../../../src/telemetry/log.js';
+import { ca, DAY_MS, leaf, nowMs, today } from '../../harness/fixtures/certificates.js';
+import { freePorts } from '../../harness/ports.js';
+
+describe("gRPC health on a node's own port", function () {
+  this.timeout(30_000);
+  // Only the nodes' clock is ahead, so handshakes still succeed, as they do for a probe that verifies nothing.
+  const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + DAY_MS / 2 };
+  const logThreshold = new LogThreshold({ level: 'info', clock });
+  const log = createLog({ node: 'test', threshold: logThreshold, sink: { write: () => undefined } });
+  const context: ProcessContext = { clock, random, log, logThreshold, fail: (error) => expect.fail(String(error)) };
+  const running: Running[] = [];
+  let folder: string;
+  beforeEach(() => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-expired-'));
+  });
+  afterEach(async () => {
+    for (const node of running.splice(0).reverse()) await node.stop();
+    rmSync(folder, { recursive: true });
+  });
+
+  for (const expired of ['store', 'alloc'])
+    it(`fails only for the ${expired}, whose certificate has expired`, async () => {
+      const configOf = async (role: 'store' | 'alloc', settings: object) => {
+        const validity = role === expired ? { ...today, toMs: nowMs + DAY_MS / 4 } : today;
+        const files = Object.entries({ ca: ca.cert, ...(await leaf({ role, name: role }, { validity })) });
+        for (const [kind, pem] of files) writeFileSync(join(folder, `${role}.${kind}`), pem);
+        const tls = Object.fromEntries(files.map(([kind]) => [kind, join(folder, `${role}.${kind}`)]));
+        return parseConfig(JSON.stringify({ role, name: role, cluster: 'c'.repeat(32), tls, ...settings }), role);
+      };
+      const [address, peerAddress, listen] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+      const members = [{ id: 1, name: 'store', address, peerAddress }];
+      const store = { nodeId: 1, dataDir: join(folder, 'data'), listen: address, peerListen: peerAddress, members };
+      running.push(await serveStore((await configOf('store', store)) as StoreConfig, context));
+      running.push(await serveAlloc((await configOf('alloc', { listen, stores: [address] })) as AllocConfig, context));
+
+      const identity = new TlsIdentity({ ca: ca.cert, ...(await leaf({ role: 'client', name: 'probe' })) });
+      const pool = new ChannelPool({ clock: systemClock, wire: grpcDialer({ identity }) });
+      const checks = running.map((node) => pool.to(node.address).call(HealthService.check, { service: '' }, { timeoutMs: 10_000 }));
+      expect(await Promise.all(checks).finally(() => pool.close())).to.deep.equal(
+        ['store', 'alloc'].map((role) => ({ status: role === expired ? Health.NOT_SERVING : Health.SERVING })),
+      );
+    });
+});
