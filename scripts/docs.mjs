@@ -65,14 +65,13 @@ async function commandsPage() {
   // The help depends on the width of the terminal, and shows variables as defaults.
   process.stdout.columns = 120;
   for (const name of Object.keys(process.env)) if (name.startsWith('SEQSVR_')) delete process.env[name];
-  const shared = (await helpOf(['cluster', 'info'])).filter((part) => /^(Connection|General):/.test(part));
+  const shared = await sharedFlags();
   const sections = [];
   for (const [noun, subcommands] of Object.entries(COMMANDS)) {
-    for (const path of [[noun], ...subcommands.map((subcommand) => [noun, subcommand])]) {
-      const parts = (await helpOf(path)).filter((part) => !/^(General|See also):/.test(part));
-      const text = parts.map((part) => (shared.includes(part) ? 'Connection: see "Shared flags"' : part)).join('\n\n');
-      sections.push(`${'#'.repeat(path.length + 1)} ${path.join(' ')}\n\n\`\`\`text\n${text}\n\`\`\``);
-    }
+    const text = subcommands.length === 0 ? await commandText([noun], shared) : await groupText(noun, subcommands);
+    sections.push(`## ${noun}\n\n${text}`);
+    for (const subcommand of subcommands)
+      sections.push(`### ${noun} ${subcommand}\n\n${await commandText([noun, subcommand], shared)}`);
   }
   return `# Commands
 
@@ -85,8 +84,10 @@ ${Object.keys(COMMANDS)
 
 ## Shared flags
 
-Every command accepts these flags, \`--output\` and \`--yes\`, so a script can pass the same ones to all.
-The connection flags apply where a command refers to them; any other command warns that it does not use them.
+Each command below names the shared flags that it uses, and describes only those that differ.
+Every command accepts the connection and general flags, \`--output\` and \`--yes\`, so a script can pass the same ones \
+to all.
+A command that does not connect warns that it ignores the connection flags.
 \`--yes\` does not confirm \`snapshot restore\` or \`store recover\`, which need \`--confirm\`.
 
 \`\`\`text
@@ -96,6 +97,52 @@ ${shared.join('\n\n')}
 ${sections.join('\n\n')}
 
 ${outputSection()}`;
+}
+
+/** Returns the paragraphs of help for the flags that many commands have in common. */
+async function sharedFlags() {
+  const common = (await helpOf(['cluster', 'status'])).filter((part) => /^(Connection|Output|General):/.test(part));
+  const entries = (await helpOf(['alloc', 'remove'])).flatMap(entriesOf);
+  const ofChanges = entries.filter((entry) => ['--dry-run', '--yes', '--reason'].includes(flagOf(entry)));
+  return [...common, ['Changes:', ...ofChanges].join('\n')];
+}
+
+/** A group's help repeats that of its subcommands, so the page only links to them. */
+async function groupText(noun, subcommands) {
+  const [, description] = await helpOf([noun]);
+  const links = subcommands.map((subcommand) => `[${subcommand}](#${noun}-${subcommand})`);
+  return `${description}:\n${links.join(',\n')}.`;
+}
+
+/** Renders a command's help. A flag that reads exactly as in the paragraphs `shared` is only named. */
+async function commandText(path, shared) {
+  const known = new Set(shared.flatMap(entriesOf).map(withoutSpaces));
+  const isShared = (entry) => known.has(withoutSpaces(entry));
+  const parts = [];
+  const names = [];
+  for (const part of await helpOf(path)) {
+    if (/^(General|See also):/.test(part)) continue;
+    const [title, ...entries] = entriesOf(part);
+    const own = entries.filter((entry) => !isShared(entry));
+    if (own.length > 0 || entries.length === 0) parts.push([title, ...own].join('\n'));
+    names.push(...(title === 'Connection:' ? ['connection'] : entries.filter(isShared).map(flagOf)));
+  }
+  if (names.length > 0) parts.push(`Shared flags: ${names.join(', ')}`);
+  return `\`\`\`text\n${parts.join('\n\n')}\n\`\`\``;
+}
+
+/** Splits a paragraph of help before each flag. The continuation lines of a flag are indented further. */
+function entriesOf(part) {
+  return part.split(/\n(?= {2,6}-)/);
+}
+
+function flagOf(entry) {
+  return /^ +(?:-\w, )?(--[\w-]+)/.exec(entry)?.[1];
+}
+
+/** The same flag wraps differently in each command. */
+function withoutSpaces(text) {
+  return text.replaceAll(/\s/g, '');
 }
 
 /** Returns the paragraphs of a command's help. */
