@@ -31,7 +31,8 @@ export const ATTEMPT_LIMIT_MS = 1_000;
 /** That timeout grows while no endpoint answers in time, because the network may only be slow. */
 export const ATTEMPT_TIMEOUT = { firstMs: ATTEMPT_LIMIT_MS, maxMs: 8_000 };
 /** Ends the error of an operator's command that has reached a port for callers. */
-export const SERVE_HINT = "; for 'seqsvr serve', run seqctl on its machine or in its container, where its store is at 127.0.0.1, --port + 1";
+export const SERVE_HINT =
+  "; for 'seqsvr serve', run seqctl on its machine or in its container, where its store is at 127.0.0.1, --port + 1";
 /** The pause between two rounds over all endpoints. */
 const ROUND_PAUSE_MS = 100;
 /** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */

@@ -42,7 +42,11 @@ export function withLocalStore({ wire, plain }: Readonly<Record<'wire' | 'plain'
   }
 
   /** Behind a container's published port, the store's port is closed or belongs to another cluster. */
-  async function dialStore(dial: DialOptions, call: Channel['call'], rest: () => ChannelCallOptions): Promise<Channel | undefined> {
+  async function dialStore(
+    dial: DialOptions,
+    call: Channel['call'],
+    rest: () => ChannelCallOptions,
+  ): Promise<Channel | undefined> {
     const refusal = await call(Admin.getStatus, {}, rest()).then(() => undefined, refusalOf);
     // Any other gateway lacks the method.
     if (refusal === undefined || refusal.code === 'PROTOCOL') return undefined;

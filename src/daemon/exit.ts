@@ -67,7 +67,8 @@ const REPLACE_DISK =
 /** How `serve` gets lost data back. */
 export const RESTORE_ADVICE = "restore a snapshot ('seqctl snapshot restore FILE --data DIR --bump auto')";
 const RESTORE_NODE = `check 'dmesg'; if the data is lost, ${RESTORE_ADVICE}`;
-const SERVE_ADDRESSES = '--host sets the address, --port moves all ports, and --redis-port, --admin-port or --http-port one';
+const SERVE_ADDRESSES =
+  '--host sets the address, --port moves all ports, and --redis-port, --admin-port or --http-port one';
 
 /** LevelDB reports a system error only by its glibc or musl message, so each row has both forms. */
 const DISK_FAULTS = [

@@ -402,7 +402,9 @@ function stepToOneHistory(nodes: readonly NodeView[]): NextStep {
 
 function stepToRightNode(nodes: readonly NodeView[]): NextStep | undefined {
   const node = nodes.find(({ foundName }) => foundName !== undefined);
-  return node && { command: START_COMMAND, why: `to run ${node.name} at ${node.address}, instead of ${node.foundName}` };
+  return (
+    node && { command: START_COMMAND, why: `to run ${node.name} at ${node.address}, instead of ${node.foundName}` }
+  );
 }
 
 /** The next step if some uids get no numbers, or would get none after a failure. Causes come before their effects. */

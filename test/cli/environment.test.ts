@@ -1,5 +1,15 @@
 import { spawnSync } from 'node:child_process';
-import { chmodSync, closeSync, fstatSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  closeSync,
+  fstatSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -64,7 +74,9 @@ describe('the program under a service manager or in a container', function () {
       const command = [...prefix, process.execPath, PROGRAM, ...line.split(' ')];
       const { stdout, stderr, status } = spawnSync('env', command, { cwd: folder, encoding: 'utf8', timeout: 30_000 });
       chmodSync(join(folder, 'closed'), 0o700);
-      expect(stdout + stderr).to.include('permission denied').and.include(`running as user ${userInfo().username}`);
+      expect(stdout + stderr)
+        .to.include('permission denied')
+        .and.include(`running as user ${userInfo().username}`);
       expect(status).to.be.above(0);
     });
 });

@@ -204,7 +204,9 @@ describe('seqsvr serve', function () {
     cleanups.push(() => pool.close());
     const [main, limit] = [pool.to(at(0)), { timeoutMs: 10_000 }];
     expect(await main.call(Admin.getStatus, {}, limit).catch(refusalOf)).to.include({ code: 'NOT_LEADER' });
-    expect(await main.call(Admin.listMembers, { confirm: true }, limit).catch(refusalOf)).to.include({ code: 'PROTOCOL' });
+    expect(await main.call(Admin.listMembers, { confirm: true }, limit).catch(refusalOf)).to.include({
+      code: 'PROTOCOL',
+    });
   });
 
   it('moves each protocol to a chosen port, even to one that it used on loopback', async () => {

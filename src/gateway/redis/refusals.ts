@@ -42,7 +42,11 @@ const DATA_COMMANDS = [
 const PROBES = new Set(['CLUSTER', 'SENTINEL']);
 
 /** Returns the error for a command that cannot run whatever its arguments mean, or `undefined`. */
-export function rejectionOf(command: RedisCommand | undefined, words: Words, expireSetting = 'redisIgnoreExpire: true'): Reply | undefined {
+export function rejectionOf(
+  command: RedisCommand | undefined,
+  words: Words,
+  expireSetting = 'redisIgnoreExpire: true',
+): Reply | undefined {
   if (command !== undefined && words.count > command.arity[0] && words.count <= command.arity[1] + 1) return undefined;
   const name = words.keyword(0);
   const reason = REFUSALS.get(name);

@@ -12,7 +12,10 @@ import { GatewayDrain } from '../drain.js';
 import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.js';
 import { REDIS_LIMITS, type RedisLimits } from './limits.js';
 
-export interface RedisGatewayOptions extends PortOptions, BudgetHost, Pick<ConnectionHost, 'expireSetting' | 'onPassword'> {
+export interface RedisGatewayOptions
+  extends PortOptions,
+    BudgetHost,
+    Pick<ConnectionHost, 'expireSetting' | 'onPassword'> {
   /** TLS and access control, as on the other ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
   /** Called when a command fails with an unexpected error. */

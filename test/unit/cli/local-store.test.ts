@@ -31,7 +31,10 @@ describe('withLocalStore', () => {
   }
 
   it('repeats the call at the loopback port that the node names', async () => {
-    expect(await ask({ storeAddress: '127.0.0.1:4000' })).to.deep.equal({ result: 'store-1', asked: ['127.0.0.1:4000'] });
+    expect(await ask({ storeAddress: '127.0.0.1:4000' })).to.deep.equal({
+      result: 'store-1',
+      asked: ['127.0.0.1:4000'],
+    });
   });
 
   for (const [when, facts] of [

@@ -25,7 +25,9 @@ describe('advice on a disk error', () => {
 
   it('advises a single node to restore a snapshot, because it cannot be replaced', () => {
     for (const text of ['Input/output error', 'Read-only file system'])
-      expect(explain(ofLevelDb(text), { debug: false, isSingleNode: true })).to.include('snapshot restore').and.not.include('member');
+      expect(explain(ofLevelDb(text), { debug: false, isSingleNode: true }))
+        .to.include('snapshot restore')
+        .and.not.include('member');
   });
 
   it('explain shows a permission error that is only a cause, and does not call it a bug', () => {

@@ -10,7 +10,10 @@ import type { ProcessContext, Running } from '../../../src/daemon/process.js';
 import { serveStore } from '../../../src/daemon/store.js';
 import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
 import { ChannelPool, grpcDialer } from '../../../src/rpc/client/channel-pool.js';
-import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
+import {
+  HealthCheckResponse_ServingStatus as Health,
+  HealthService,
+} from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import { createLog } from '../../../src/telemetry/log.js';
 import { ca, DAY_MS, leaf, nowMs, today } from '../../harness/fixtures/certificates.js';
@@ -50,7 +53,9 @@ describe("gRPC health on a node's own port", function () {
 
       const identity = new TlsIdentity({ ca: ca.cert, ...(await leaf({ role: 'client', name: 'probe' })) });
       const pool = new ChannelPool({ clock: systemClock, wire: grpcDialer({ identity }) });
-      const checks = running.map((node) => pool.to(node.address).call(HealthService.check, { service: '' }, { timeoutMs: 10_000 }));
+      const checks = running.map((node) =>
+        pool.to(node.address).call(HealthService.check, { service: '' }, { timeoutMs: 10_000 }),
+      );
       expect(await Promise.all(checks).finally(() => pool.close())).to.deep.equal(
         ['store', 'alloc'].map((role) => ({ status: role === expired ? Health.NOT_SERVING : Health.SERVING })),
       );

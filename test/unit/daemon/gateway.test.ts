@@ -17,7 +17,7 @@ describe('an AllocSvr with an HTTP port', () => {
     const log = { write: () => undefined } as unknown as ProcessContext['log'];
     const host = {
       context: { clock, random, log, fail: (error: unknown) => expect.fail(String(error)) },
-      security: { transport: grpcTransport, callers: undefined },
+      security: { transport: grpcTransport, callers: undefined, onPassword: () => undefined },
     };
     const running = await withGateways(
       { ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), context: host.context },

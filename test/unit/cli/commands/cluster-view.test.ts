@@ -3,7 +3,12 @@ import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterReport, misplacedNodesOf, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
+import {
+  type ClusterReport,
+  misplacedNodesOf,
+  viewOf,
+  type NodeAnswer,
+} from '../../../../src/telemetry/cluster-health.js';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
 const ALLOCS = [1, 2].map((id) => ({ id: parseAllocId(`alloc-${id}`), address: `a:${id}`, zone: '' }));
@@ -313,11 +318,23 @@ describe('cluster view', () => {
       expect(problems.join()).to.include('expected node 2 with directory u, found node 2 with directory v');
     });
 
-    const moved = (node: NodeAnswer, name: string, address: string): NodeAnswer => ({ ...node, address, status: { ...node.status!, name } });
-    const swapped = [moved(store(1), 'store-1', 's:1'), moved(store(3), 'store-3', 's:2'), moved(store(2), 'store-2', 's:3')];
+    const moved = (node: NodeAnswer, name: string, address: string): NodeAnswer => ({
+      ...node,
+      address,
+      status: { ...node.status!, name },
+    });
+    const swapped = [
+      moved(store(1), 'store-1', 's:1'),
+      moved(store(3), 'store-3', 's:2'),
+      moved(store(2), 'store-2', 's:3'),
+    ];
 
     it('names the expected and the found node after a swap, and does not advise a replacement', () => {
-      const { problems, next, nodes } = view(...swapped, moved(alloc(2), 'alloc-2', 'a:1'), moved(alloc(1), 'alloc-1', 'a:2'));
+      const { problems, next, nodes } = view(
+        ...swapped,
+        moved(alloc(2), 'alloc-2', 'a:1'),
+        moved(alloc(1), 'alloc-1', 'a:2'),
+      );
       expect(problems.map((problem) => problem.split(': ')[0])).to.deep.equal([
         'expected store-2 at s:2, found store-3',
         'expected store-3 at s:3, found store-2',
@@ -335,7 +352,9 @@ describe('cluster view', () => {
     });
 
     it('finds swapped stores without a routing table', () => {
-      expect(misplacedNodesOf(swapped)).to.have.length(2).and.deep.equal(view(...swapped, alloc(1), alloc(2)).problems);
+      expect(misplacedNodesOf(swapped))
+        .to.have.length(2)
+        .and.deep.equal(view(...swapped, alloc(1), alloc(2)).problems);
     });
 
     it('lists joining and removed stores, and stays healthy', () => {
