@@ -83,7 +83,7 @@ limits:
 # redisListen: 127.0.0.1:7094
 
 # Makes EXPIRE and its family succeed and do nothing on that port, for keys that expire only to clean up. A rate limiter
-# there would stay locked for good. Default false.
+# there would stay locked permanently. Default false.
 redisIgnoreExpire: false
 
 # Allows ports without TLS to be reachable from other machines. Without this or `tls`, a node starts only if it listens

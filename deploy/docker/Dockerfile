@@ -21,6 +21,8 @@ RUN mkdir -p /opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
   && cp -r dist/src dist/bundle /opt/seqsvr/dist/ \
   && ln -s /opt/seqsvr/bin/seqsvr /opt/seqsvr/bin/seqctl /image/usr/local/bin/
 COPY deploy/docker/healthcheck.mjs deploy/hand-over.mjs /opt/seqsvr/deploy/
+# COPY keeps the modes of the checkout, which depend on its umask.
+RUN chmod -R u=rwX,go=rX /opt/seqsvr /image /data
 
 FROM ${NODE_IMAGE}
 LABEL org.opencontainers.image.title="seqsvr" \

@@ -10,6 +10,8 @@ umask 022
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 CURRENT=/opt/seqsvr
 RELEASES=/opt/seqsvr-releases
+UNITS=/etc/systemd/system
+SANDBOX='User|Group|NoNewPrivileges|Protect|Private|Restrict|SystemCall'
 
 fail() {
   echo "install.sh: $*" >&2
@@ -25,6 +27,36 @@ point() {
   if [ -d "$2" ] && [ ! -L "$2" ]; then mv -T "$2" "$(mktemp -d "$RELEASES/manual-XXXXXX")"; fi
   ln -sfn "$1" "$2.next"
   mv -T "$2.next" "$2"
+}
+
+# Whether the installed unit $1 is neither the current release's nor the new one's.
+is_edited() {
+  [ -e "$UNITS/$1" ] || [ -L "$UNITS/$1" ] || return 1
+  ! cmp -s "$UNITS/$1" "$CURRENT/deploy/systemd/$1" && ! cmp -s "$UNITS/$1" "$release/deploy/systemd/$1"
+}
+
+# Whether the operator has changed the user, the sandbox or the command of a unit, or may have.
+has_own_units() {
+  for unit in "$release"/deploy/systemd/*.service; do
+    if is_edited "$(basename "$unit")"; then return 0; fi
+  done
+  grep -qsE "^($SANDBOX|Bind|ExecStart=|Environment=.*PATH)" "$UNITS"/seqsvr*.service.d/*.conf
+}
+
+# Lets Node.js read the program with the user and the sandbox of the units. Prints the log if that fails.
+try_as_unit() {
+  trial=seqsvr-trial-$$.service
+  {
+    printf '[Unit]\nDefaultDependencies=no\nCollectMode=inactive-or-failed\n'
+    printf '[Service]\nType=oneshot\nTimeoutStartSec=60s\nSyslogIdentifier=%s\n' "$trial"
+    echo "ExecStart=/usr/bin/env node --check \"$release/dist/src/cli/main.js\""
+    grep -E "^($SANDBOX)" "$release/deploy/systemd/seqsvr-store.service"
+  } >"/run/systemd/system/$trial"
+  trap 'rm -f "/run/systemd/system/$trial"' EXIT
+  systemctl start "$trial" 2>/dev/null && return
+  journalctl --sync
+  journalctl --boot --quiet --no-pager --output cat "SYSLOG_IDENTIFIER=$trial" + "UNIT=$trial" >&2
+  return 1
 }
 
 [ "$(id -u)" = 0 ] || fail 'run this as root'
@@ -56,13 +88,20 @@ else
 fi
 
 systemd-sysusers "$release/deploy/systemd/seqsvr.sysusers.conf"
+if ! (try_as_unit); then
+  problem="a unit cannot run $release with $(realpath "$(command -v node)"); install Node.js outside /home, /root"
+  problem="$problem and /tmp, and let the user seqsvr read both paths"
+  has_own_units || fail "$problem"
+  echo "install.sh: unless your changes to the units allow it, $problem" >&2
+fi
+
+mkdir -p /etc/seqsvr
 for unit in "$release"/deploy/systemd/*.service; do
   name=$(basename "$unit")
-  installed=/etc/systemd/system/$name
-  if [ ! -e "$installed" ] && [ ! -L "$installed" ] || cmp -s "$installed" "$CURRENT/deploy/systemd/$name"; then
-    install -m 644 "$unit" "$installed"
-  elif ! cmp -s "$installed" "$unit"; then
-    echo "kept $installed, which was edited; compare it with $CURRENT/deploy/systemd/$name" >&2
+  if is_edited "$name"; then
+    echo "kept $UNITS/$name, which was edited; compare it with $CURRENT/deploy/systemd/$name" >&2
+  else
+    install -m 644 "$unit" "$UNITS/$name"
   fi
 done
 

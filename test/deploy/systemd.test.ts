@@ -17,7 +17,7 @@ const EXPOSURE_MAX = 2;
 describe('the systemd units', () => {
   it('pass systemd-analyze verify without a warning', function () {
     need(this, 'systemd-analyze');
-    const { code, text } = run('systemd-analyze', ['verify', ...UNITS]);
+    const { code, text } = run('systemd-analyze', ['verify', ...UNITS, 'deploy/systemd/seqsvr-throttle.service']);
     // It exits 0 for a key that it does not know, and only says so.
     expect(text).to.equal('');
     expect(code).to.equal(0);
@@ -57,6 +57,17 @@ describe('the systemd units', () => {
     }
   });
 
+  it('log under the name seqsvr', () => {
+    for (const unit of UNITS) expect(settingsOf(unit).get('SyslogIdentifier'), unit).to.equal('seqsvr');
+  });
+
+  it('wait for the throttle if they restart within 2 s', () => {
+    const quick = UNITS.map(settingsOf).filter((settings) => parseDurationMs(settings.get('RestartSec') ?? '') < 2_000);
+    expect(quick).to.have.length(3);
+    for (const settings of quick)
+      for (const key of ['Wants', 'After']) expect(settings.get(key)).to.equal('seqsvr-throttle.service');
+  });
+
   it('give each AllocSvr a runtime directory of its own, which outlasts a restart', () => {
     for (const name of ['seqsvr', 'seqsvr-alloc', 'seqsvr-serve']) {
       const unit = `deploy/systemd/${name}.service`;
@@ -76,7 +87,9 @@ describe('the systemd units', () => {
   });
 
   it('stop a gateway before the AllocSvr of its machine, and that before the store', () => {
-    const [, alloc, gateway] = UNITS.map((unit) => settingsOf(unit).get('After')?.split(' '));
+    const [, alloc, gateway] = UNITS.map((unit) =>
+      readFileSync(join(projectRoot, unit), 'utf8').match(/(?<=^After=).*/gm)?.join(' ').split(' '),
+    );
     expect(alloc).to.include('seqsvr-store.service');
     expect(gateway).to.include.members(['seqsvr-store.service', 'seqsvr-alloc.service']);
   });
