@@ -12,7 +12,8 @@ const TASKS = {
   test: () => runStages('test'),
   'test:full': () => runStages('full'),
   gate: () => runStages('gate'),
-  release: () => runStages('release'),
+  release: runRelease,
+  'check:image': () => runMocha('machines/image.test'),
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
@@ -79,6 +80,15 @@ function runMocha(name) {
 /** Runs one of the plans in test/stages/table.ts. */
 function runStages(plan) {
   return runHere(built('stages/main'), [plan, ...args]);
+}
+
+/** The gate installs only its own tools, so a release installs the rest before it runs a stage. */
+async function runRelease() {
+  if (process.platform === 'linux' && args.every((arg) => arg === '--again' || !arg.startsWith('-'))) {
+    const code = await exitCodeOf(spawn('bash', ['.ci/install'], { stdio: 'inherit' }));
+    if (code !== 0) console.error('.ci/install failed, so the tests that lack a tool are skipped');
+  }
+  await runStages('release');
 }
 
 /** The unit tests under each Node that counts; see scripts/matrix.mjs. */

@@ -6,7 +6,7 @@ import { z } from 'zod';
 import { parseDurationMs } from '../../src/base/duration.js';
 import { parseStopLimitMs } from '../../src/daemon/stop-limits.js';
 import { projectRoot } from '../harness/project-root.js';
-import { readComposeFile } from './compose-file.js';
+import { readComposeFile } from '../harness/interfaces/compose-file.js';
 import { clusterIn, discordIn, portOf } from './configs.js';
 import { need, run } from '../harness/processes/tools.js';
 

@@ -29,12 +29,12 @@ describe('the GitHub Actions workflows', () => {
   });
 });
 
-/** The gate with what it calls, and every file of deploy/ that begins as a shell script does. */
+/** The gate with what it calls, and the shell scripts of the deployment and its tests. */
 function scripts(): string[] {
-  const inDeploy = readdirSync(join(projectRoot, 'deploy'), { recursive: true, encoding: 'utf8' }).map((name) =>
-    join('deploy', name),
+  const others = ['deploy', 'test/machines'].flatMap((folder) =>
+    readdirSync(join(projectRoot, folder), { recursive: true, encoding: 'utf8' }).map((name) => join(folder, name)),
   );
-  return ['.ci/run', '.ci/install', 'scripts/install-packages.sh', ...inDeploy].filter((name) => {
+  return ['.ci/run', '.ci/install', 'scripts/install-packages.sh', ...others].filter((name) => {
     const path = join(projectRoot, name);
     return statSync(path).isFile() && /^#!.*\b(?:ba)?sh\b/.test(readFileSync(path, 'utf8'));
   });

@@ -125,11 +125,16 @@ const USAGE: Stage = {
 
 const DEPLOY: Stage = {
   name: 'deploy',
+  serial: ['backup', 'procedures', 'runbooks-live'].map((name) => files(`deploy/${name}`)),
+};
+
+/** The manual's commands on machines with real systemd, and the real image. No container engine runs. */
+const MACHINES: Stage = {
+  name: 'machines',
+  reads: ['test/machines/', 'deploy/', 'docs/operations/', 'docs/runbooks.md', 'SECURITY.md'],
   serial: [
-    ...['backup', 'compose-live', 'crash-live', 'hosts-live', 'procedures', 'runbooks-live', 'systemd-live'].map(
-      (name) => files(`deploy/${name}`),
-    ),
-    script('check:image', { needs: 'buildah' }),
+    ...['one-node', 'three-machines', 'fleet', 'crash'].map((name) => files(`machines/${name}`)),
+    files('machines/image (no container engine)', 'machines/image'),
   ],
 };
 
@@ -142,6 +147,7 @@ const RELEASE: readonly Stage[] = [
   LIVE,
   USAGE,
   DEPLOY,
+  MACHINES,
   {
     name: 'compat',
     reads: [
@@ -186,7 +192,7 @@ const RELEASE: readonly Stage[] = [
     reads: ['test/security/', ...CLUSTER_PAGES],
     serial: ['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`, { isResumable: true })),
   },
-  { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
+  { name: 'matrix', serial: [20, 22, 24, 26].map((major) => script(`test:matrix ${major}`)) },
   {
     name: 'mutants',
     reads: ['test/', 'deploy/', 'examples/', 'docs/runbooks.md', 'docs/openapi.json'],

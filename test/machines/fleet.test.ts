@@ -1,16 +1,11 @@
-import { execFile } from 'node:child_process';
-import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
 import { eventually } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
-import { skip } from '../harness/skip.js';
-import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
+import type { Machine } from './machine.js';
 import { commandsOf, RELEASE } from './manual.js';
-import { Site, UNTIL_LIMIT_MS } from './site.js';
+import { addDisk, machine, site, useSite } from './operator.js';
 
-const SETUP = commandsOf('## Create a fleet');
+const SETUP = commandsOf('Create a fleet');
 const COMMANDS_MAX = 15;
 
 describe('the setup in the manual', () => {
@@ -21,30 +16,20 @@ describe('the setup in the manual', () => {
 });
 
 describe('three empty machines without a registry', function () {
-  this.timeout(5 * UNTIL_LIMIT_MS);
-  let site: Site;
-  let first: BootedSystemd;
-  let second: BootedSystemd;
-  let third: BootedSystemd;
+  useSite(this);
+  let first: Machine;
+  let second: Machine;
+  let third: Machine;
   const seqctl = (line: string): string => site.run(`${RELEASE}/bin/seqctl ${line}`);
   const next = async (): Promise<bigint> =>
     BigInt(await eventually('a number is handed out', () => seqctl('seq next 42')));
-  const untilRestarted = (machine: BootedSystemd, unit: string): Promise<unknown> =>
-    eventually(`${unit} was restarted`, () => expect(Number(machine.show(unit, 'NRestarts'))).to.be.at.least(1));
+  const untilRestarted = (host: Machine, unit: string): Promise<unknown> =>
+    eventually(`${unit} was restarted`, () => expect(Number(host.show(unit, 'NRestarts'))).to.be.at.least(1));
 
-  before(async function () {
-    const missing = missingForSystemd();
-    if (missing !== undefined) skip(this, `booting systemd needs ${missing}`);
-    site = new Site();
-    await Promise.all([
-      site.connect(),
-      promisify(execFile)(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home]),
-    ]);
-    [first, second, third] = [site.machines[0]!, site.machines[1]!, site.machines[2]!];
-    first.run(`mkdir -p /srv/disk /var/lib/seqsvr; echo '/srv/disk /var/lib/seqsvr none bind,nofail' >/etc/fstab`);
-    first.run('systemctl daemon-reload; mount /var/lib/seqsvr');
+  before(() => {
+    [first, second, third] = [machine(1), machine(2), machine(3)];
+    addDisk(1);
   });
-  after(() => site?.close());
 
   it('become a healthy cluster with TLS by the commands of the manual', async () => {
     expect(first.run('ip route show default')).to.equal('');
@@ -113,7 +98,7 @@ describe('three empty machines without a registry', function () {
   it('install another release and roll it back without restarting a running node', () => {
     // The next release differs in two units. The operator has edited one of them.
     const changed = ['alloc', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`).join(' ');
-    const [checksum, unpack, install] = commandsOf('### Install a release');
+    const [checksum, unpack, install] = commandsOf('Install a release');
     first.run(
       `cp 10.0.0.1/release.tgz ${RELEASE}.tgz; echo '${site.run(`cat ${RELEASE}.tgz.sha256`)}' >${RELEASE}.tgz.sha256`,
     );
@@ -130,7 +115,7 @@ describe('three empty machines without a registry', function () {
     expect(current).not.to.equal(previous);
     expect([first.run('realpath /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([previous, 'seqsvr-alloc.service']);
 
-    first.run(commandsOf('#### Go back to the previous release').join('\n'));
+    first.run(commandsOf('Go back to the previous release').join('\n'));
     expect([first.run('realpath /opt/seqsvr /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([
       `${previous}\n${current}`,
       '',
@@ -148,14 +133,14 @@ describe('three empty machines without a registry', function () {
   it('keep restarting a node until its port is free or its address is up', async () => {
     const before = await next();
     const [, number] = /alloc-(\d)/.exec(seqctl('route explain 42')) ?? [];
-    const owner = site.machines[Number(number) - 1]!;
+    const owner = machine(Number(number));
     owner.run('systemctl stop seqsvr-alloc');
     expect(await next(), 'a clean stop skips no number').to.equal(before + 1n);
     owner.run(
       `systemd-run --unit squatter node -e 'net.createServer((socket) => socket.destroy()).listen(7091, "0.0.0.0")'`,
     );
     await eventually('the port is taken', () => owner.run('ss -Hltn sport 7091 | grep .'));
-    owner.run('systemctl start seqsvr-alloc');
+    expect(() => owner.run(`10.0.0.${number}/install.sh`)).to.throw(/port 7091 is in use[^]*keeps failing/);
     const gateway =
       'role: gateway\nname: g\nendpoints: [127.0.0.1:7071]\n' +
       'insecure: true\nlisten: 127.0.0.1:7100\nadminListen: 10.0.0.9:7103';
@@ -166,7 +151,7 @@ describe('three empty machines without a registry', function () {
       .and.include('status=2');
 
     owner.run('systemctl stop squatter');
-    third.run('ip addr add 10.0.0.9/24 dev eth0');
+    third.run('ip addr add 10.0.0.9/24 dev host0');
     await eventually('the gateway listens', () => third.run('ss -Hltn sport 7103 | grep 10.0.0.9'));
     await eventually('the AllocSvr listens', () => owner.run('ss -Hltn sport 7091 | grep .'));
   });

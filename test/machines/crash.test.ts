@@ -1,21 +1,15 @@
-import { execFile } from 'node:child_process';
-import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
 import { until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
-import { missingForSystemd } from './booted-systemd.js';
 import { RELEASE } from './manual.js';
-import { Site, UNTIL_LIMIT_MS } from './site.js';
+import { machine, site, useSite } from './operator.js';
+import { UNTIL_LIMIT_MS } from './site.js';
 
 describe('a crash under the systemd units', function () {
-  this.timeout(5 * UNTIL_LIMIT_MS);
-  let site: Site;
+  useSite(this, 1);
   let since = '';
-  const run = (script: string): string => site.machines[0]!.run(script);
-  const journal = (): string => run(`journalctl --sync; journalctl --output cat --since @${since}`);
+  const run = (script: string): string => machine(1).run(script);
+  const journal = (): string => machine(1).journal(`--since @${since}`);
   const logged = (text: string, count = 1): Promise<unknown> =>
     until(`the journal has ${text}`, UNTIL_LIMIT_MS, () => journal().split(text).length > count || undefined);
   const next = (): bigint => BigInt(site.run(`${RELEASE}/bin/seqctl seq next 42 --timeout 1m`));
@@ -26,24 +20,13 @@ describe('a crash under the systemd units', function () {
   };
   const crash = (unit: string): void => step(`systemctl kill --kill-who main --signal KILL ${unit}`);
 
-  before(async function () {
-    const missing = missingForSystemd();
-    if (missing !== undefined) skip(this, `booting systemd needs ${missing}`);
-    site = new Site();
-    await Promise.all([
-      site.connect(1),
-      promisify(execFile)(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home]),
-    ]);
+  before(async () => {
     site.run(`tar -xzf ${RELEASE}.tgz
       ${RELEASE}/bin/seqctl init --hosts 10.0.0.1 --out nodes --tls --release ${RELEASE}.tgz --save-context prod
       scp -r nodes/hosts/10.0.0.1 10.0.0.1:`);
     step('10.0.0.1/install.sh; systemctl stop seqsvr-backup');
     await logged('processReady');
   });
-  afterEach(function () {
-    if (this.currentTest?.state === 'failed') console.error(journal());
-  });
-  after(() => site?.close());
 
   it('is reported by the next start if the quorum died too', async () => {
     const before = next();
@@ -98,5 +81,24 @@ describe('a crash under the systemd units', function () {
     step('echo SEQSVR_PORT=wrong >/etc/seqsvr/serve.env; systemctl restart seqsvr-serve');
     await logged('Scheduled restart', 2);
     expect(journal()).to.match(/(pausing 2 s[^]*Scheduled restart[^]*){2}/);
+  });
+
+  it('leaves its cause in the journal, under our name and as an error', () => {
+    expect(machine(1).journal('--identifier seqsvr --priority err')).to.include('wrong');
+    const warnings = machine(1).journal('--identifier seqsvr --priority warning');
+    expect(warnings).to.match(/^\{.*processNoteFailed/m).and.not.include('processReady');
+  });
+
+  it('is retried only every 2 s while systemd cannot set the unit up, until that passes', async () => {
+    const dropIn = '/etc/systemd/system/seqsvr-serve.service.d';
+    run(`systemctl stop seqsvr-serve; rm /etc/seqsvr/serve.env; mkdir ${dropIn}
+      printf '[Service]\\nReadWritePaths=/srv/late' >${dropIn}/late.conf; systemctl daemon-reload`);
+    const startMs = performance.now();
+    step('systemctl start --no-block seqsvr-serve');
+    await logged('Scheduled restart', 5);
+    expect(journal()).to.include('226/NAMESPACE');
+    expect(performance.now() - startMs).to.be.above(6_000);
+    run('mkdir /srv/late');
+    await logged('processReady');
   });
 });

@@ -1,0 +1,26 @@
+import { execFileSync, spawnSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { mkdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Context } from 'mocha';
+import { need } from '../harness/processes/tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+
+/** All clones share it. It is outside the project because a root has devices and absolute links. */
+const CACHE = '/var/cache/seqsvr-tests';
+const SCRIPT = join(projectRoot, 'test/machines/make-root.sh');
+const TOOLS = 'debootstrap micromamba systemd-nspawn ssh curl ip unshare nsenter setpriv'.split(' ');
+
+/** The files of an empty machine, which are also the base of the image. */
+export const DEBIAN_ROOT = join(CACHE, createHash('sha256').update(readFileSync(SCRIPT)).digest('hex').slice(0, 12));
+
+/** Creates DEBIAN_ROOT on first use, which takes minutes. Skips the tests if this host cannot run machines. */
+export function needDebianRoot(context: Context): void {
+  if (process.platform !== 'linux' || process.getuid?.() !== 0) skip(context, 'machines need root on Linux');
+  for (const tool of TOOLS) need(context, tool);
+  const trial = spawnSync('unshare', ['--mount', '--net', 'findmnt', '--types', 'cgroup2', '--options', 'rw']);
+  if (trial.status !== 0) skip(context, 'machines need cgroup v2 and the right to create namespaces');
+  mkdirSync(CACHE, { recursive: true, mode: 0o700 });
+  execFileSync('flock', [CACHE, 'unshare', '--mount', 'sh', SCRIPT, DEBIAN_ROOT], { stdio: 'pipe' });
+}

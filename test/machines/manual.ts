@@ -1,0 +1,45 @@
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { blocksOf } from '../harness/blocks.js';
+import { projectRoot } from '../harness/project-root.js';
+
+const FOLDER = 'docs/operations';
+/** A heading means its first occurrence in these pages. */
+const PAGES = [
+  `${FOLDER}/three-machines.md`,
+  ...readdirSync(join(projectRoot, FOLDER))
+    .filter((name) => name !== 'kubernetes.md')
+    .map((name) => `${FOLDER}/${name}`),
+  'SECURITY.md',
+];
+
+export const ONE_NODE = [`${FOLDER}/one-node.md`];
+export const VERSION: string = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')).version;
+export const RELEASE = `seqsvr-server-${VERSION}`;
+
+/** The commands of the first block below a heading of the manual, each on one line. */
+export function commandsOf(heading: string, pages = PAGES): string[] {
+  return scriptOf(heading, pages).split(/\n+/);
+}
+
+export function scriptOf(heading: string, pages = PAGES): string {
+  return scriptsOf(heading, pages)[0]!;
+}
+
+/** Every block below a heading. */
+export function scriptsOf(heading: string, pages = PAGES): string[] {
+  const blocks = blocksOf(sectionOf(heading, pages));
+  return blocks.map(({ text }) => text.replaceAll('\\\n', '').replaceAll('VERSION', VERSION));
+}
+
+/** The commands that the text below a heading quotes. */
+export function quotedCommandsOf(heading: string): string[] {
+  return [...sectionOf(heading, PAGES).matchAll(/`((?:seqctl|seqsvr|sudo) [^`]+)`/g)].map(([, command]) => command!);
+}
+
+function sectionOf(heading: string, pages: readonly string[]): string {
+  const manual = pages.map((page) => readFileSync(join(projectRoot, page), 'utf8')).join('\n');
+  const [, below] = manual.split(`## ${heading}\n`);
+  if (below === undefined) throw new Error(`the manual has no heading ${heading}`);
+  return below.split('\n##')[0]!;
+}
