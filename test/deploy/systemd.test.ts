@@ -88,7 +88,10 @@ describe('the systemd units', () => {
 
   it('stop a gateway before the AllocSvr of its machine, and that before the store', () => {
     const [, alloc, gateway] = UNITS.map((unit) =>
-      readFileSync(join(projectRoot, unit), 'utf8').match(/(?<=^After=).*/gm)?.join(' ').split(' '),
+      readFileSync(join(projectRoot, unit), 'utf8')
+        .match(/(?<=^After=).*/gm)
+        ?.join(' ')
+        .split(' '),
     );
     expect(alloc).to.include('seqsvr-store.service');
     expect(gateway).to.include.members(['seqsvr-store.service', 'seqsvr-alloc.service']);

@@ -86,7 +86,9 @@ describe('a crash under the systemd units', function () {
   it('leaves its cause in the journal, under our name and as an error', () => {
     expect(machine(1).journal('--identifier seqsvr --priority err')).to.include('wrong');
     const warnings = machine(1).journal('--identifier seqsvr --priority warning');
-    expect(warnings).to.match(/^\{.*processNoteFailed/m).and.not.include('processReady');
+    expect(warnings)
+      .to.match(/^\{.*processNoteFailed/m)
+      .and.not.include('processReady');
   });
 
   it('is retried only every 2 s while systemd cannot set the unit up, until that passes', async () => {

@@ -2,7 +2,22 @@ import { expect } from 'chai';
 import { expectSeq } from '../harness/expect-seq.js';
 import { eventually } from '../harness/until.js';
 import { commandsOf, ONE_NODE, quotedCommandsOf, RELEASE, scriptOf } from './manual.js';
-import { addDisk, confirmingRestore, expectBackup, expectCluster, expectNewBackup, forMachine, machine, publishNextRelease, run, runsNextRelease, site, throughCrash, undisturbed, useSite } from './operator.js';
+import {
+  addDisk,
+  confirmingRestore,
+  expectBackup,
+  expectCluster,
+  expectNewBackup,
+  forMachine,
+  machine,
+  publishNextRelease,
+  run,
+  runsNextRelease,
+  site,
+  throughCrash,
+  undisturbed,
+  useSite,
+} from './operator.js';
 
 const [ADD, REPLACE, GROW] = ['Add a machine', 'Replace a machine', 'Grow one node to three'];
 
@@ -19,7 +34,8 @@ describe('one node that follows the manual under load', function () {
   useSite(this);
   const onNode = (script: string): string => site.runOn(1, script);
   const copyRelease = (): string => run(`scp ${RELEASE}.tgz ${RELEASE}.tgz.sha256 10.0.0.1:`);
-  const underLocalLoad = (act?: () => unknown): Promise<void> => undisturbed(() => act?.(), [machine(1).pid, '127.0.0.1:7070']);
+  const underLocalLoad = (act?: () => unknown): Promise<void> =>
+    undisturbed(() => act?.(), [machine(1).pid, '127.0.0.1:7070']);
 
   it('is not installed with a Node.js that its unit could not run', () => {
     run(`tar -xzf ${RELEASE}.tgz`);

@@ -81,7 +81,9 @@ export async function expectBackup(number: number): Promise<void> {
 
 /** Expects that a machine can still take a backup. Without a snapshot, the next one is due at once. */
 export function expectNewBackup(number: number): Promise<void> {
-  machine(number).run('systemctl stop seqsvr-backup; rm -f /var/lib/seqsvr/backup/*.snap; systemctl start seqsvr-backup');
+  machine(number).run(
+    'systemctl stop seqsvr-backup; rm -f /var/lib/seqsvr/backup/*.snap; systemctl start seqsvr-backup',
+  );
   return expectBackup(number);
 }
 

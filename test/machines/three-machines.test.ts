@@ -2,7 +2,22 @@ import { expect } from 'chai';
 import { expectSeq } from '../harness/expect-seq.js';
 import { eventually } from '../harness/until.js';
 import { commandsOf, quotedCommandsOf, scriptOf, scriptsOf } from './manual.js';
-import { addDisk, confirmingRestore, expectBackup, expectCluster, expectNewBackup, forMachine, machine, publishNextRelease, run, runsNextRelease, site, throughCrash, undisturbed, useSite } from './operator.js';
+import {
+  addDisk,
+  confirmingRestore,
+  expectBackup,
+  expectCluster,
+  expectNewBackup,
+  forMachine,
+  machine,
+  publishNextRelease,
+  run,
+  runsNextRelease,
+  site,
+  throughCrash,
+  undisturbed,
+  useSite,
+} from './operator.js';
 
 const REPLACE = 'Replace a machine';
 
@@ -89,7 +104,11 @@ describe('three machines from init --hosts', function () {
 
   it('renew their certificates without a failed call', async () => {
     await undisturbed(() => run(scriptsOf('Renew the certificates').join('\n')));
-    expect(machine(2).journal('-u seqsvr').match(/certificateReplaced/g)).to.have.length(3);
+    expect(
+      machine(2)
+        .journal('-u seqsvr')
+        .match(/certificateReplaced/g),
+    ).to.have.length(3);
     await expectNewBackup(2);
   });
 

@@ -52,7 +52,9 @@ interface KeptStage extends StageRecord {
 const interruption = new AbortController();
 for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => interruption.abort());
 // `.ci/install` puts Helm, kubectl, a control plane and actionlint there.
-const toolFolders = ['kubernetes-clients-1.34', 'kubernetes-1.34', 'actionlint'].map((name) => join(CACHE, name, 'bin'));
+const toolFolders = ['kubernetes-clients-1.34', 'kubernetes-1.34', 'actionlint'].map((name) =>
+  join(CACHE, name, 'bin'),
+);
 process.env['PATH'] = [...toolFolders, process.env['PATH']].join(delimiter);
 
 try {
