@@ -137,8 +137,8 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
   mutant('http-gone-before-its-node', {
     rule: 'requests are served until the drain is over: load balancers learn late',
     file: 'daemon/gateways.ts',
-    from: 'await running.stop(); if',
-    to: 'await stopAll(); await running.stop(); if',
+    from: 'gateway.drain(); await running.stop();',
+    to: 'gateway.drain(); await stopAll(); await running.stop();',
     test: [
       'daemon/gateway.test.ts',
       'returns 503 for /readyz once stop is called, and serves HTTP until the handoff ends',

@@ -207,7 +207,8 @@ export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes):
   };
   const checkBootstrapLease = (store: NodeConfig): Finding[] =>
     store.role === 'store' ? [checks.checkDrift(store.lease, probes.timeDaemon(), false)] : [];
-  const all: Finding[] = [];
+  // Without its config, a check would find nothing to examine and pass.
+  const all: Finding[] = config === undefined && !args.parts.includes('config') ? [...findings] : [];
   // Run the checks one at a time, so that they do not disturb the disk measurement.
   for (const part of DOCTOR_PARTS) if (args.parts.includes(part)) all.push(...(await runners[part]()));
   return all;

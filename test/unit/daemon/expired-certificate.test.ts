@@ -42,7 +42,8 @@ describe("gRPC health on a node's own port", function () {
         const validity = role === expired ? { ...today, toMs: nowMs + DAY_MS / 4 } : today;
         const files = Object.entries({ ca: ca.cert, ...(await leaf({ role, name: role }, { validity })) });
         for (const [kind, pem] of files) writeFileSync(join(folder, `${role}.${kind}`), pem);
-        const tls = Object.fromEntries(files.map(([kind]) => [kind, join(folder, `${role}.${kind}`)]));
+        const paths = Object.fromEntries(files.map(([kind]) => [kind, join(folder, `${role}.${kind}`)]));
+        const tls = role === 'store' ? { ...paths, peer: paths } : paths;
         return parseConfig(JSON.stringify({ role, name: role, cluster: 'c'.repeat(32), tls, ...settings }), role);
       };
       const [address, peerAddress, listen] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
