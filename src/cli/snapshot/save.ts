@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { isoTime, systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
+import { hasCode, messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
@@ -88,9 +88,21 @@ function targetPath(given: string): string {
   const file = resolve(given);
   if (existsSync(file))
     throw new RefusedError(`nothing was done: ${file} already exists; choose another name, or remove it`);
-  if (!statSync(dirname(file), { throwIfNoEntry: false })?.isDirectory())
-    throw new SeqError('INVALID_ARGUMENT', `there is no folder ${dirname(file)}`);
+  requireFolder(dirname(file));
   return file;
+}
+
+/** Throws INVALID_ARGUMENT if the directory is missing. It is not created, because its disk may be unmounted. */
+export function requireFolder(given: string): string {
+  const folder = resolve(given);
+  try {
+    // On Node 20, `throwIfNoEntry: false` would hide a permission error too.
+    if (statSync(folder).isDirectory()) return folder;
+  } catch (cause) {
+    if (!hasCode(cause, 'ENOENT', 'ENOTDIR'))
+      throw new SeqError('INVALID_ARGUMENT', `${folder} cannot be read: ${messageOf(cause)}`, { cause });
+  }
+  throw new SeqError('INVALID_ARGUMENT', `there is no folder ${folder}`);
 }
 
 /** Writes one stream to the file. Partial data is discarded, because a retry may get a snapshot at another index. */

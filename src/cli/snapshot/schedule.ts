@@ -1,6 +1,4 @@
-import { statSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
-import { resolve } from 'node:path';
 import { sleep, systemClock } from '../../base/clock.js';
 import { formatAge, formatDuration } from '../../base/duration.js';
 import { messageOf, SeqError, show } from '../../base/errors.js';
@@ -11,7 +9,7 @@ import type { ConnectionArgs } from '../connection.js';
 import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
 import type { Streams } from '../terminal.js';
-import { save } from './save.js';
+import { requireFolder, save } from './save.js';
 
 /** The longest delay before a failed backup is retried. */
 const RETRY_MAX_MS = 60_000;
@@ -157,14 +155,6 @@ function checkArgs({ everyMs, keep }: ScheduleArgs): void {
     );
   if (keep < 1 || keep > KEEP_MAX)
     throw new SeqError('INVALID_ARGUMENT', `--keep must be a whole number in [1, ${KEEP_MAX}], got ${show(keep)}`);
-}
-
-/** Throws INVALID_ARGUMENT if the directory is missing. It is not created, because its disk may be unmounted. */
-function requireFolder(given: string): string {
-  const folder = resolve(given);
-  if (statSync(folder, { throwIfNoEntry: false })?.isDirectory() !== true)
-    throw new SeqError('INVALID_ARGUMENT', `there is no folder ${folder}`);
-  return folder;
 }
 
 /** Returns the time until the next backup is due, so that a restarted schedule keeps its interval. */
