@@ -17,7 +17,7 @@ import { checkDataDir, makeFolder, withPathErrors } from './dev/data-dir.js';
 import { CONSOLE_OFFSET, HTTP_PROXY_OFFSET, REDIS_OFFSET } from './dev/layout.js';
 
 /** The names that `init` gives to the nodes of the first machine, so that a single node can grow. */
-const [STORE, ALLOC] = ['store-1', 'alloc-1'];
+export const [STORE, ALLOC] = ['store-1', 'alloc-1'];
 /** How far the loopback ports lie above --port, as for the first nodes of a dev cluster. */
 const OWN_OFFSETS = [1, 11, 21];
 const PORT_MAX = 65_535 - Math.max(...OWN_OFFSETS);

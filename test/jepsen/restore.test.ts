@@ -120,7 +120,7 @@ describe('snapshot restore', function () {
       writeFileSync(join(data, 'store-1/db/CURRENT'), 'damaged');
       mkdirSync(join(data, 'backup'));
       const files = readdirSync(join(data, 'store-1/db'));
-      const oldData = /^oldData: (.*)$/m.exec((await machines.offline(lineOf())).out)![1]!;
+      const { oldData } = JSON.parse((await machines.offline(lineOf())).out) as { oldData: string };
       expect(readdirSync(join(oldData, 'db'))).to.deep.equal(files);
       expect(readFileSync(join(oldData, 'db/CURRENT'), 'utf8')).to.equal('damaged');
       expect(readdirSync(data)).to.have.length(4).and.include('backup');
@@ -195,7 +195,7 @@ describe('snapshot restore', function () {
     await expectHigherNumbers();
     await machines.seqctl('cluster can-stop store-4 alloc-4 --wait');
     await machines.seqctl('cluster status');
-    expect((await machines.seqctl('policy show')).out).to.match(/alloc-1, ?alloc-2, ?alloc-4/);
+    expect((await machines.seqctl('policy show')).out).to.match(/"standbys\W+alloc-1\W+alloc-2\W+alloc-4"\s*]/);
     // Its former name now belongs to machine 5.
     rmSync(machines.path('1'), { recursive: true });
     await machines.add(1);

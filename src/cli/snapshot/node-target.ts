@@ -12,9 +12,9 @@ import { requireUnlocked } from '../../store/storage/classic-level.js';
 import { syncDirectory } from '../../store/storage/data-dir.js';
 import { makeFolder, withPathErrors } from '../dev/data-dir.js';
 import { parseHost, peerAddressFor } from '../init/configs.js';
+import { ALLOC, STORE } from '../serve-config.js';
 import type { RestoreTarget } from './target.js';
 
-const [STORE, ALLOC] = ['store-1', 'alloc-1'];
 /** The entries of a store's own directory, a dev cluster, and another machine of a cluster. */
 const FOREIGN = /^(identity\.json|cluster\.json|store-(?!1$)\d+)$/;
 
