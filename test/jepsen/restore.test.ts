@@ -18,7 +18,7 @@ import { readSnapshotFile } from '../../src/store/snapshot/file.js';
 import { findIdentity } from '../../src/store/storage/data-dir.js';
 import { runProgram } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { skip } from '../harness/skip.js';
 import { until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
@@ -180,6 +180,24 @@ describe('snapshot restore', function () {
       await machines.offline(lineOf('1000000000'));
       await serve();
     });
+  });
+
+  it('rehearses on a single node while three machines keep serving', async () => {
+    await machines.init([1, 2, 3]);
+    await Promise.all([1, 2, 3].map((machine) => machines.start(machine)));
+    await expectHigherNumbers();
+    const [data, port] = [machines.path('rehearsal'), await freeServePort()];
+    await machines.offline(`snapshot restore ${await save('first.snap')} --data ${data} --bump 5000000 --rehearsal`);
+    const node = new ServedNode(['serve', '--data', data, '--port', `${port}`]);
+    try {
+      await node.logged('processReady');
+      const flags = `--timeout 60s --endpoints 127.0.0.1:${port + SERVE_OFFSETS.store}`;
+      expect((await machines.offline(`seq next 42 ${flags}`)).out).to.match(/"50\d{5}"/);
+      await machines.offline(`cluster status ${flags}`);
+      await expectHigherNumbers();
+    } finally {
+      await node.stop('SIGKILL');
+    }
   });
 
   it('restores three machines from bundles, replaces one, and restores them again at other addresses', async () => {
