@@ -197,9 +197,11 @@ describe('seqsvr serve', function () {
     await seqctl('import', '--from', 'csv', '--keys', '--file', counters, '--yes', '--endpoints', at(0));
     await seqctl('snapshot', 'save', snapshot, '--endpoints', at(0));
     expect(node.stderr).to.include('RecordImport');
-    const { growth } = JSON.parse(await seqctl('snapshot', 'status', snapshot, '-o', 'json'));
-    expect(Number(growth.maxSeqPerSecond)).to.be.below(1_000_000);
-    expect(await seqctl('endpoint', 'hash', '--endpoints', at(0))).not.to.include('same');
+    const { clusterId } = JSON.parse(await seqctl('snapshot', 'status', snapshot, '-o', 'json'));
+    const restore = ['snapshot', 'restore', snapshot, '--data', join(folder, 'restored'), '--bump', 'auto'];
+    const { bump } = JSON.parse(await seqctl(...restore, '--rehearsal', '--confirm', clusterId, '-o', 'json'));
+    expect(Number(bump), 'the import is not taken for traffic').to.be.below(900_000_000);
+    expect((await runProgram(PROGRAM, ['endpoint', 'hash', '--endpoints', at(0)])).stdout).to.include('alone');
     const pool = new ChannelPool({ clock });
     cleanups.push(() => pool.close());
     const [main, limit] = [pool.to(at(0)), { timeoutMs: 10_000 }];
