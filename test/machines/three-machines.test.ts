@@ -51,7 +51,7 @@ describe('three machines from init --hosts', function () {
       active.run('systemctl kill --kill-who main --signal KILL seqsvr');
       await expectCluster(numbers);
     });
-    expect(numbers.map((number) => machine(number).journal('-u seqsvr')).join()).to.include('"cause":"reportedDead"');
+    expect(numbers.map((number) => machine(number).journal('-u seqsvr')).join()).to.include('reported dead: alloc-');
     expect(active.show('seqsvr', 'NRestarts')).to.equal('1');
   });
 
