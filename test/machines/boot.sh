@@ -29,8 +29,8 @@ remove_group() {
   done
   find "$group" -depth -type d -delete
 }
-# systemd-nspawn answers SIGTERM by killing the machine's first process.
-trap 'kill $!; remove_group; exit' TERM INT
+# systemd-nspawn answers SIGTERM by killing the machine's first process. A second signal must not end the cleanup.
+trap 'trap "" TERM INT; kill $! || true; remove_group; exit' TERM INT
 
 REBOOT=133
 code=$REBOOT
