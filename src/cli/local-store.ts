@@ -59,7 +59,10 @@ export function withLocalStore({ wire, plain }: Readonly<Record<'wire' | 'plain'
       if (!SeqError.is(error) || error.code === 'TIMEOUT') throw error;
     });
     // A cluster that was restored from this one accepts its id too.
-    if (!cluster || own?.routing?.clusterId !== cluster) return void store.close();
+    if (!cluster || own?.routing?.clusterId !== cluster) {
+      store.close();
+      return undefined;
+    }
     for (const node of [...own.routing.stores, ...own.routing.allocs])
       if (isDialable(node.address) && isLoopback(node.address)) plainAddresses.add(node.address);
     return store;

@@ -52,7 +52,11 @@ describe('the program under a service manager or in a container', function () {
     writeFileSync(hook, "process.on('newListener', (name) => name === 'SIGUSR2' && process.kill(process.pid));");
     const args = ['serve', '--data', join(folder, 'data'), '--port', '0'];
     const node = new ServedNode(args, { prefix, env: { NODE_OPTIONS: `--require ${hook}` } });
-    expect(await node.ended().finally(() => node.stop('SIGKILL'))).to.equal(143);
+    try {
+      expect(await node.ended()).to.equal(143);
+    } finally {
+      await node.stop('SIGKILL');
+    }
   });
 
   for (const line of [

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { AVOIDED_FOR_MS, ProbeTracker, UNREACHABLE_AFTER_MS } from '../../../src/arbiter/probe-tracker.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { candidate, type Given, ownedRanges, plannerInputOf } from './fixture.js';
+import { candidate, ownedRanges, plannerInputOf } from './fixture.js';
 
 const [owner, first, second] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const allocs = [owner, first, second];
@@ -14,7 +14,7 @@ describe('ProbeTracker', () => {
   /** Renews all leases and returns the ids that count as draining. `failingMs` has the standbys' probes of a1. */
   function avoidedAt(
     nowMs: number,
-    { failingMs = [LONG_MS, LONG_MS], standbysFailingMs = 0, callCount = 0n, given = {} as Partial<Given> } = {},
+    { failingMs = [LONG_MS, LONG_MS], standbysFailingMs = 0, callCount = 0n, given = {} } = {},
   ) {
     const results = ['a2:1', 'a3:1'].map((address) => ({ address, failingMs: standbysFailingMs }));
     tracker.exchange(owner.incarnation, { callCount, results }, nowMs);
