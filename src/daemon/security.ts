@@ -60,7 +60,7 @@ export function nodeSecurity(
     isPasswordWarningDue = false;
   };
   if (tls === undefined) {
-    const plain = nodeTransport({ audit, onBlocked });
+    const plain = nodeTransport({ audit, onBlocked, onPassword });
     return {
       transport: plain,
       peerTransport: plain,
@@ -124,7 +124,7 @@ export function nodeSecurity(
   }
 
   function transportOf(security: ServerSecurity): Transport {
-    return nodeTransport({ dial: { identity: security.identity }, serve: security, audit, onBlocked });
+    return nodeTransport({ dial: { identity: security.identity }, serve: security, audit, onBlocked, onPassword });
   }
 }
 

@@ -34,15 +34,16 @@ export function nodeTransport(options: {
   readonly serve?: ServerSecurity | undefined;
   readonly audit: Observer<AuditEvent>;
   readonly onBlocked?: (address: string) => void;
+  readonly onPassword?: () => void;
 }): Transport {
-  const { dial, serve, audit, onBlocked } = options;
+  const { dial, serve, audit, onBlocked, onPassword } = options;
   assert(
     (dial === undefined) === (serve === undefined),
     'a node must use TLS for both dialing and serving, or for neither',
   );
   return {
     channel: (given) => new GrpcChannel({ ...given, security: dial }),
-    serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked }),
+    serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked, onPassword }),
     probe: acceptsConnection,
   };
 }

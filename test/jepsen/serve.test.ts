@@ -2,12 +2,14 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
+import { Client, credentials, Metadata } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { systemClock as clock } from '../../src/base/clock.js';
 import { refusalOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { AdminServiceService as Admin } from '../../src/rpc/gen/seqsvr/v1/admin.js';
+import { RouteServiceService as Route } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { runProgram, TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.js';
@@ -232,6 +234,15 @@ describe('seqsvr serve', function () {
   for (const [protocol, send] of Object.entries({
     Redis: () => new RespClient(at(redis)).say('AUTH hunter2'),
     HTTP: () => fetch(`http://${at(http)}/v1/routes`, { headers: { authorization: 'Bearer hunter2' } }),
+    gRPC: async () => {
+      const [client, metadata] = [new Client(at(0), credentials.createInsecure()), new Metadata()];
+      metadata.set('authorization', 'Bearer hunter2');
+      const { path, requestSerialize, responseDeserialize } = Route.getRoute;
+      await new Promise((resolve) => {
+        client.makeUnaryRequest(path, requestSerialize, responseDeserialize, { setsVersion: 0n }, metadata, resolve);
+      });
+      client.close();
+    },
   }))
     it(`warns once that a password sent over ${protocol} protects nothing`, async () => {
       const node = await serve();

@@ -74,6 +74,7 @@ export class CallLimiter {
   readonly stats: CallStats = { openCount: 0, refusedCount: 0, unfinishedCount: 0, compressedCount: 0, deniedCount: 0 };
   readonly #clock: Clock;
   readonly #authenticator: Authenticator | undefined;
+  readonly #onPassword: (() => void) | undefined;
   readonly audit: Observer<AuditEvent> | undefined;
   /** The calls that are waiting for their request, with their start times, oldest first. */
   readonly #unfinished = new Map<LimitedCall, number>();
@@ -109,6 +110,7 @@ export class CallLimiter {
     readonly isShared?: boolean;
     readonly authenticator: Authenticator | undefined;
     readonly audit: Observer<AuditEvent> | undefined;
+    readonly onPassword?: (() => void) | undefined;
   }) {
     const { clock, definitions, listener, isShared = false, authenticator, audit } = options;
     this.#clock = clock;
@@ -117,6 +119,7 @@ export class CallLimiter {
     this.#calls = new OpenCalls(isShared);
     this.#longPolls = new OpenCalls(isShared);
     this.#authenticator = authenticator;
+    this.#onPassword = options.onPassword;
     this.audit = audit;
     for (const definition of definitions)
       for (const method of Object.values(definition))
@@ -175,8 +178,9 @@ export class CallLimiter {
 
   /** Authorizes a call or stream at its start. Returns the status to reject it with, or `undefined`. */
   refusalOf(call: LimitedCall, metadata: Metadata): Status | undefined {
-    if (this.#authenticator === undefined) return undefined;
     const [authorization] = metadata.get('authorization');
+    if (authorization !== undefined) this.#onPassword?.();
+    if (this.#authenticator === undefined) return undefined;
     const certificate = call.getAuthContext().sslPeerCertificate;
     try {
       // Set the principal first, so that the audit trail names a denied caller too.

@@ -64,6 +64,8 @@ export interface ServeOptions extends PortOptions {
   readonly security?: ServerSecurity | undefined;
   /** Receives an event for every administrative call. */
   readonly audit?: Observer<AuditEvent> | undefined;
+  /** Called whenever a call has an `authorization` header. */
+  readonly onPassword?: (() => void) | undefined;
 }
 
 /** A server on one address. */
@@ -145,6 +147,7 @@ export class GrpcServer implements RpcServer {
       isShared,
       authenticator: security?.authenticator,
       audit,
+      onPassword: options.onPassword,
     });
     this.#server = new Server({
       ...SERVER_OPTIONS,

@@ -1,4 +1,4 @@
-import type { ServerInterceptingCallInterface } from '@grpc/grpc-js';
+import { Metadata, type ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import {
@@ -27,7 +27,7 @@ class FakeCall {
 
   start(listener: Listener): void {
     this.#listener = listener;
-    listener.onReceiveMetadata(undefined as never);
+    listener.onReceiveMetadata(new Metadata());
     if (this.hasRequest) listener.onReceiveMessage({});
   }
 
