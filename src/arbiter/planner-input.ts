@@ -1,7 +1,14 @@
 import { wantsOneActive } from '../model/active.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { type WeightedRange, weightedRangesOf, type WeightedCandidate, weightsOf } from './balancer.js';
-import { type Candidate, clipRanges, type ClusterView, type OwnedRange, type LoadMap } from './cluster-view.js';
+import {
+  type Candidate,
+  clipRanges,
+  type ClusterView,
+  type OwnedRange,
+  type LoadMap,
+  sectionsIn,
+} from './cluster-view.js';
 
 /** Everything that the planner reads. The same input always produces the same plan. */
 export interface PlannerInput {
@@ -61,23 +68,16 @@ export class PlacementIndex {
   /** Sections with a planned move that can still complete. */
   readonly movingCount: number;
   readonly #mayMoveTo: ReadonlySet<Incarnation>;
-  readonly #weightAt = new Map<Incarnation, number>();
+  readonly #input: PlannerInput;
 
   constructor(input: PlannerInput, ownedRanges = input.view.ownedRanges) {
     const { view, expired, loads } = input;
+    this.#input = input;
     this.#mayMoveTo = new Set(
       view.allocs.map(({ incarnation }) => incarnation).filter((incarnation) => !expired.has(incarnation)),
     );
     this.ranges = weightedRangesOf(ownedRanges, weightsOf(loads));
-    let movingCount = 0;
-    for (const { owned, sectionCount, weight } of this.ranges) {
-      if (isOrphan(input, owned)) continue;
-      const at = this.isMoving(owned) ? owned.next : owned.ownerIncarnation;
-      if (at === undefined) continue;
-      this.#weightAt.set(at, (this.#weightAt.get(at) ?? 0) + sectionCount * weight);
-      if (this.isMoving(owned)) movingCount += sectionCount;
-    }
-    this.movingCount = movingCount;
+    this.movingCount = sectionsIn(ownedRanges.filter((owned) => this.isMoving(owned) && !isOrphan(input, owned)));
   }
 
   /** Whether the range is moving to a target that is joined and has not expired. A merely silent target counts. */
@@ -85,8 +85,15 @@ export class PlacementIndex {
     return next !== undefined && this.#mayMoveTo.has(next);
   }
 
-  targets(candidates: readonly Candidate[]): readonly WeightedCandidate[] {
-    return candidates.map((to) => ({ to, weight: this.#weightAt.get(to.incarnation) ?? 0 }));
+  /** Returns the weight that each candidate has of `ranges` once the planned moves are complete. */
+  targets(candidates: readonly Candidate[], ranges = this.ranges): readonly WeightedCandidate[] {
+    const targets = new Map(candidates.map((to) => [to.incarnation, { to, weight: 0 }]));
+    for (const { owned, sectionCount, weight } of ranges) {
+      const at = this.isMoving(owned) ? owned.next : owned.ownerIncarnation;
+      const target = at === undefined || isOrphan(this.#input, owned) ? undefined : targets.get(at);
+      if (target !== undefined) target.weight += sectionCount * weight;
+    }
+    return [...targets.values()];
   }
 }
 

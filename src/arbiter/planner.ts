@@ -11,7 +11,15 @@ import {
   type WeightedCandidate,
   weightOf,
 } from './balancer.js';
-import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type ViewRange } from './cluster-view.js';
+import {
+  type Candidate,
+  type Move,
+  NO_PLAN,
+  type OwnedRange,
+  type Plan,
+  sectionsIn,
+  type ViewRange,
+} from './cluster-view.js';
 import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
 import {
   activeTarget,
@@ -226,25 +234,20 @@ function rebalanceMoves(input: PlannerInput, index: PlacementIndex, isForced: bo
   const { view, live } = input;
   // There is no automatic failback from a standby, which would be a second switch (article, "Disaster 1.0").
   if (view.policy.placement === 'primary-standby' && !isForced && !keepsTogether(view)) return [];
-  const isServed = view.ownedRanges.every(
-    ({ ownerIncarnation }) => ownerIncarnation !== undefined && live.has(ownerIncarnation),
-  );
+  const isServed = ({ ownerIncarnation }: OwnedRange): boolean =>
+    ownerIncarnation !== undefined && live.has(ownerIncarnation);
   const targets = preferredTargets(input, { isFailback: isForced });
-  if (targets.length === 0 || (!isForced && !isServed)) return [];
+  if (targets.length === 0 || (!isForced && !view.ownedRanges.every(isServed))) return [];
   const eligible = new Set(eligibleTargets(input).map(({ incarnation }) => incarnation));
-  const ranges = index.ranges.filter(
-    ({ owned }) =>
-      owned.ownerIncarnation !== undefined &&
-      eligible.has(owned.ownerIncarnation) &&
-      !index.isMoving(owned) &&
-      !owned.isPinned,
-  );
-  const fixed = new Map(index.targets(targets).map(({ to, weight }) => [to.incarnation, weight]));
-  for (const { owned, sectionCount, weight } of ranges) {
-    const all = owned.ownerIncarnation === undefined ? undefined : fixed.get(owned.ownerIncarnation);
-    if (owned.ownerIncarnation !== undefined && all !== undefined)
-      fixed.set(owned.ownerIncarnation, all - sectionCount * weight);
+  const ranges: WeightedRange[] = [];
+  const staying: WeightedRange[] = [];
+  for (const range of index.ranges) {
+    const { owned } = range;
+    const isEligible = owned.ownerIncarnation !== undefined && eligible.has(owned.ownerIncarnation);
+    if (isEligible && !index.isMoving(owned) && !owned.isPinned) ranges.push(range);
+    else staying.push(range);
   }
+  const fixed = new Map(index.targets(targets, staying).map(({ to, weight }) => [to.incarnation, weight]));
   return rebalance({ ranges, fixed, targets, isForced });
 }
 

@@ -601,15 +601,18 @@ function released(
 }
 
 /** Starts a new epoch with a first window above `base`. No other function gives a section an owner. */
-function grant(state: StoreState, before: Section, { allocId, incarnation }: Caller, base: Seq): Section {
+function grant(state: StoreState, before: Section, to: Caller, base: Seq): Section {
   const { cluster } = state;
   assert(cluster !== undefined, 'sections exist once the cluster is initialised');
+  const alloc = state.alloc(to.allocId);
+  assert(alloc?.incarnation === to.incarnation, 'only a current incarnation gets sections');
   const headroom = SEQ_MAX - base;
   const maxSeq = toSeq(base + (cluster.raiseBy < headroom ? cluster.raiseBy : headroom));
   // The handoff of epoch e is valid only for epoch e + 1. An owner that crashed left none.
   const handoff = before.handoff?.epoch === before.epoch ? before.handoff : undefined;
   return {
-    owner: { allocId, incarnation },
+    // Every decoded range has its own copies of these strings. Shared ones save memory, and compare faster.
+    owner: { allocId: alloc.id, incarnation: alloc.incarnation },
     epoch: toEpoch(before.epoch + 1),
     base,
     maxSeq,
