@@ -6,8 +6,11 @@ import { eventLoopActiveMs } from '../base/event-loop.js';
 const BUSY_EVERY_MS = 10;
 /** An idle process would spend a fifth of its CPU time on waking up for the short interval. */
 const IDLE_EVERY_MS = 1_000;
-/** The process is busy if its event loop ran for more than this share of the last long interval. */
-const BUSY_SHARE = 0.1;
+/**
+ * The process is busy if its event loop ran for more than this share of the last long interval. On a slow machine, an
+ * idle leader and the frequent samples together reach half of it.
+ */
+const BUSY_SHARE = 0.2;
 
 /** The gauges that prom-client has under the same names. */
 export const LAG_HELP = {

@@ -30,6 +30,12 @@ describe('EventLoopLag', () => {
     expect(run(2_000, { busyShare: 0.5 })).to.equal(101);
   });
 
+  it('is not kept busy by its own samples on an idle leader', () => {
+    const { run } = start();
+    run(1_000, { busyShare: 0.12 });
+    expect(run(10_000, { busyShare: 0.08 })).to.equal(10);
+  });
+
   it('reports 10 ms plus the lateness at either rate, so that released alerts keep their threshold', () => {
     const { lag, run } = start();
     run(5_000);
