@@ -13,7 +13,7 @@ const TASKS = {
   'test:full': () => runStages('full'),
   gate: () => runStages('gate'),
   release: runRelease,
-  'check:image': () => runMocha('machines/image.test'),
+  'check:image': checkImage,
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
@@ -75,6 +75,13 @@ async function runChild(program, nodeFlags = []) {
 function runMocha(name) {
   const mocha = join(root, 'node_modules', 'mocha', 'bin', 'mocha.js');
   return runHere(mocha, ['--reporter', join(root, 'test', 'harness', 'reporter.mjs'), built(name), ...args]);
+}
+
+/** Takes `--base IMAGE`, and passes all other arguments to mocha. */
+function checkImage() {
+  if (args[0] === '--base')
+    process.env.NODE_IMAGE = args.splice(0, 2)[1] ?? stop('usage: npm run check:image [-- --base IMAGE]', 2);
+  return runMocha('machines/image.test');
 }
 
 /** Runs one of the plans in test/stages/table.ts. */
