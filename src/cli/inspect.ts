@@ -1,5 +1,5 @@
 import { createConnection, isIP } from 'node:net';
-import { connect } from 'node:tls';
+import { checkServerIdentity, connect } from 'node:tls';
 import { type Clock, sleep, systemClock } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
@@ -161,7 +161,7 @@ async function inspectTable(table: RoutingTable, options: QueryOptions, attemptM
 async function identifyNodes(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
   const identify = async (answer: NodeAnswer): Promise<NodeAnswer> =>
     /altnames/.test(answer.error)
-      ? { ...answer, certifiedName: await certifiedNameAt(answer.address, options.clock) }
+      ? { ...answer, certified: await certifiedNodeAt(answer.address, options.clock) }
       : answer;
   return Promise.all((await fetchStatuses(addresses, options)).map(identify));
 }
@@ -248,11 +248,11 @@ export async function liveNodes(
     // A slow name server must not make a running node look stopped.
     await processHosts.preload([address]);
     // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
-    const certified = await certifiedNameAt(address, clock);
+    const certified = await certifiedNodeAt(address, clock);
     const pool = certified === undefined ? plain : secure;
     const [answer] =
       pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
-    const name = answer?.status?.name ?? certified;
+    const name = answer?.status?.name ?? certified?.name;
     const isOther = answer?.status !== undefined && answer.status.clusterId !== clusterId;
     return name === undefined || isOther ? [] : [`${name} at ${address}`];
   };
@@ -264,8 +264,8 @@ export async function liveNodes(
   }
 }
 
-/** Returns the node name in the server's certificate, or `undefined` if no node certificate is presented. */
-function certifiedNameAt(address: string, clock: Clock): Promise<string | undefined> {
+/** Returns the node in the server's certificate, or `undefined` if no node certificate is presented. */
+function certifiedNodeAt(address: string, clock: Clock): Promise<NodeAnswer['certified']> {
   return new Promise((resolve) => {
     const { host, port } = splitAddress(address);
     // No data is sent, so the server does not need to be verified.
@@ -282,7 +282,11 @@ function certifiedNameAt(address: string, clock: Clock): Promise<string | undefi
     if (isIP(bareHostOf(address)) === 0) socket.once('lookup', startTimer);
     else startTimer();
     socket.once('secureConnect', () => {
-      resolve(principalOfAltNames(socket.getPeerCertificate().subjectaltname)?.name);
+      const certificate = socket.getPeerCertificate();
+      const isFor = (other: string): boolean =>
+        splitAddress(other).port === port && checkServerIdentity(bareHostOf(other), certificate) === undefined;
+      const principal = principalOfAltNames(certificate.subjectaltname);
+      resolve(principal && { name: principal.name, isFor });
       socket.destroy();
     });
     // The `close` event follows and resolves the promise.

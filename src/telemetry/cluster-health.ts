@@ -24,8 +24,8 @@ export interface NodeAnswer {
   readonly connectionFault?: ConnectionFault;
   /** The node refused the call because it belongs to another cluster. */
   readonly isForeign?: true;
-  /** The name in a certificate that was rejected because it is for another host. */
-  readonly certifiedName?: string | undefined;
+  /** The node in a certificate that was rejected because it is for another host, and the addresses that fit it. */
+  readonly certified?: { readonly name: string; readonly isFor: (address: string) => boolean } | undefined;
 }
 
 /** The routing table from one node and the status of every node. */
@@ -266,7 +266,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
 
 /** An AllocSvr that has stopped may lose its address, and two members with one address are reported separately. */
 function withFoundName(node: NodeView, answer: NodeAnswer | undefined, rows: readonly NodeView[]): NodeView {
-  const foundName = answer?.status?.name ?? answer?.certifiedName;
+  const foundName = answer && nameOf(answer);
   if (!foundName || node.condition === 'absent' || node.condition === 'removed') return node;
   const isExpected = rows.some(({ name, address }) => name === foundName && address === node.address);
   return isExpected ? node : { ...node, state: 'replaced', foundName };
@@ -276,13 +276,17 @@ function withFoundName(node: NodeView, answer: NodeAnswer | undefined, rows: rea
 export function misplacedNodesOf(answers: readonly NodeAnswer[]): string[] {
   const ownAddressOf = ({ status }: NodeAnswer) => (status?.role?.$case === 'store' ? status.role.value.address : '');
   return answers.flatMap((answer) => {
-    const { address, status, certifiedName } = answer;
-    if (certifiedName === undefined && ['', address].includes(ownAddressOf(answer))) return [];
-    const name = answers.find((other) => ownAddressOf(other) === address)?.status?.name;
-    const foundName = status?.name ?? certifiedName;
+    const { address, certified } = answer;
+    if (certified === undefined && ['', address].includes(ownAddressOf(answer))) return [];
+    const expected = answers.find((other) => ownAddressOf(other) === address || other.certified?.isFor(address));
+    const [name, foundName] = [expected && nameOf(expected), nameOf(answer)];
     if (name !== undefined) return [mismatchText({ name, address, foundName })];
     return [`at ${address}, found ${foundName}, which is set up for ${ownAddressOf(answer) || 'another host'}`];
   });
+}
+
+function nameOf({ status, certified }: NodeAnswer): string | undefined {
+  return status?.name ?? certified?.name;
 }
 
 function mismatchText({ name, address, foundName }: Pick<NodeView, 'name' | 'address' | 'foundName'>): string {

@@ -346,7 +346,7 @@ describe('cluster view', () => {
     });
 
     it('takes the found name from a certificate for another host', () => {
-      const rejected = { ...silent('s:2'), certifiedName: 'store-3' };
+      const rejected = { ...silent('s:2'), certified: { name: 'store-3', isFor: () => false } };
       expect(view(store(1), rejected).problems.join()).to.include('expected store-2 at s:2, found store-3');
       expect(misplacedNodesOf([rejected])).to.deep.equal(['at s:2, found store-3, which is set up for another host']);
     });
