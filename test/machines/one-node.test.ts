@@ -58,6 +58,23 @@ describe('one node that follows the manual under load', function () {
     await underLocalLoad(() => onNode(scriptOf('Back up', ONE_NODE)));
   });
 
+  it('names the user in every command that lacks a permission', () => {
+    const [data, release] = ['/var/lib/seqsvr', `--release ${RELEASE}.tgz`];
+    for (const command of [
+      `seqctl snapshot list ${data}/backup`,
+      `seqctl snapshot save ${data}/backup/new.snap`,
+      `seqctl snapshot verify ${data}/backup/new.snap`,
+      `seqctl snapshot restore seq.snap --bump auto --data ${data}`,
+      `seqctl snapshot restore seq.snap --bump auto --data ${data}/new`,
+      `seqctl snapshot restore seq.snap --bump auto --hosts 10.0.0.1 --out ${data}/nodes ${release}`,
+      `seqctl init --hosts 10.0.0.1 --insecure --out ${data}/nodes`,
+      `seqctl cert create-ca --out ${data}/tls`,
+      `seqsvr start --config ${data}/store.yaml`,
+      `seqsvr serve --port 0 --data ${data}/new`,
+    ])
+      expect(onNode(`! ${command} 2>&1`), command).to.match(/permission denied[^]*user ops/i);
+  });
+
   it('is restored onto its own disk, repeats no number, and is backed up again', async () => {
     const { clusterId } = JSON.parse(run(commandsOf(GROW)[0]!));
     machine(1).run('rm /var/lib/seqsvr/store-1/db/CURRENT');

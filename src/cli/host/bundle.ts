@@ -1,7 +1,8 @@
-import { existsSync, readdirSync, renameSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, renameSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { systemClock } from '../../base/clock.js';
 import { invalid, SeqError } from '../../base/errors.js';
+import { statIfExists } from '../../base/file-stats.js';
 import { systemRandom } from '../../base/random.js';
 import { readTextFile } from '../../base/text-file.js';
 import { parseConfig } from '../../config/config.js';
@@ -90,7 +91,7 @@ function bundledTokens(template: BundledConfig, installedPath: string | undefine
   if (installedPath?.startsWith(`${TLS_ROOT}/`) !== true) return [];
   const path = join('etc', 'tls', relative(TLS_ROOT, installedPath));
   const file = join(template.bundle, path);
-  return existsSync(file) ? [{ path, content: readTextFile(file, 'token file'), mode: 0o600 }] : [];
+  return statIfExists(file) ? [{ path, content: readTextFile(file, 'token file'), mode: 0o600 }] : [];
 }
 
 /** Renames an earlier bundle of the same host. */
@@ -114,13 +115,11 @@ async function awaitReachableMembers(session: StoreSession, endpoints: readonly 
 /** Reads the configs of all bundles, in the order of the hosts. A host's current bundle precedes its earlier ones. */
 export function bundledConfigs(out: string) {
   const hosts = join(out, 'hosts');
-  const bundles = (statSync(hosts, { throwIfNoEntry: false }) ? readdirSync(hosts) : []).map((host) =>
-    join(hosts, host),
-  );
+  const bundles = (statIfExists(hosts) ? readdirSync(hosts) : []).map((host) => join(hosts, host));
   return bundles.flatMap((bundle) =>
     (['store', 'alloc'] as const).flatMap((role) => {
       const file = join(bundle, 'etc', `${role}.yaml`);
-      if (!existsSync(file)) return [];
+      if (statIfExists(file) === undefined) return [];
       const text = readTextFile(file, 'config file');
       const { name, cluster, advertise = '', tls } = parseConfig(text, file);
       return [{ bundle, file, text, role, name, cluster, address: advertise, tls }];

@@ -2,6 +2,7 @@ import { existsSync, lchownSync, lstatSync, readdirSync, renameSync, statSync } 
 import { join, resolve } from 'node:path';
 import { KnownStoresFile } from '../../alloc/known-stores.js';
 import { invalid, show } from '../../base/errors.js';
+import { statIfExists } from '../../base/file-stats.js';
 import { systemRandom } from '../../base/random.js';
 import { isLoopback } from '../../model/address.js';
 import { DEFAULT_GEOMETRY, isSameGeometry, showGeometry } from '../../model/geometry.js';
@@ -21,7 +22,7 @@ const FOREIGN = /^(identity\.json|cluster\.json|store-(?!1$)\d+)$/;
 /** The directory of `serve --data`. Throws INVALID_ARGUMENT if `serve` could not run there, or on this snapshot. */
 export async function nodeTarget(data: string, state: StoreState, old: Cluster): Promise<RestoreTarget> {
   const folder = resolve(data);
-  const names = withPathErrors(data, () => (existsSync(folder) ? readdirSync(folder) : []), 'serve');
+  const names = withPathErrors(data, () => (statIfExists(folder) ? readdirSync(folder) : []), 'serve');
   if (data === '' || names.some((name) => FOREIGN.test(name)))
     throw invalid(`--data must be a new directory or that of 'seqsvr serve', got ${show(data)}`);
   if (!isSameGeometry(old.geometry, DEFAULT_GEOMETRY))

@@ -1,8 +1,9 @@
-import { existsSync, statSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { isoTime, systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
-import { hasCode, messageOf, SeqError } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
+import { statIfExists } from '../../base/file-stats.js';
 import { systemRandom } from '../../base/random.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
@@ -95,13 +96,7 @@ function targetPath(given: string): string {
 /** Throws INVALID_ARGUMENT if the directory is missing. It is not created, because its disk may be unmounted. */
 export function requireFolder(given: string): string {
   const folder = resolve(given);
-  try {
-    // On Node 20, `throwIfNoEntry: false` would hide a permission error too.
-    if (statSync(folder).isDirectory()) return folder;
-  } catch (cause) {
-    if (!hasCode(cause, 'ENOENT', 'ENOTDIR'))
-      throw new SeqError('INVALID_ARGUMENT', `${folder} cannot be read: ${messageOf(cause)}`, { cause });
-  }
+  if (statIfExists(folder)?.isDirectory()) return folder;
   throw new SeqError('INVALID_ARGUMENT', `there is no folder ${folder}`);
 }
 

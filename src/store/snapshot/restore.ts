@@ -1,8 +1,9 @@
-import { existsSync, statSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { mkdir, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
+import { statIfExists } from '../../base/file-stats.js';
 import type { Random } from '../../base/random.js';
 import type { AllocId } from '../../model/ids.js';
 import { EMPTY_CONF_STATE } from '../../raft/types.js';
@@ -123,7 +124,7 @@ export async function restoreInto(
 }
 
 async function requireEmptyFolder(folder: string): Promise<void> {
-  if (statSync(dirname(folder), { throwIfNoEntry: false }) === undefined)
+  if (statIfExists(dirname(folder)) === undefined)
     throw new SeqError('INVALID_ARGUMENT', `there is no folder ${dirname(folder)}`);
   if (!existsSync(folder)) return;
   const names = (await readdir(folder)).filter((name) => !isVolumeEntry(name) && !name.startsWith(PARTIAL));
