@@ -115,7 +115,9 @@ export function endpointHash(args: ConnectionArgs, streams: Streams): Promise<nu
     }
     if (rows.every(({ verdict }) => verdict === 'same')) return EXIT.ok;
     streams.output.talk(
-      'some stores were never observed at the same index as another, which can happen under load; try again',
+      rows.length === 1
+        ? 'only one store answered, so there is nothing to compare'
+        : 'some stores were never observed at the same index as another, which can happen under load; try again',
     );
     return EXIT.unreachable;
   });
