@@ -169,6 +169,8 @@ for config in "$ETC/store.yaml" "$ETC/alloc.yaml"; do
   is_installed=true
 done
 if $is_restoring; then
+  [ -e "$restore/data/identity.json" ] ||
+    stop 5 "nothing was changed: the bundle was used; restore again, or use 'seqctl host bundle' if the cluster runs"
   [ "$(date +%s)" -le "$(cat "$restore/expires")" ] ||
     stop 5 "nothing was changed: the bundle expired; restore again, or use 'seqctl host bundle' if the cluster runs"
   for unit in seqsvr seqsvr-store seqsvr-alloc seqsvr-serve; do

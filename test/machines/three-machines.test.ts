@@ -71,7 +71,7 @@ describe('three machines from init --hosts', function () {
     refusal('systemctl start seqsvr; 10.0.0.1/install.sh').to.throw('stop seqsvr first');
     refusal('systemctl stop seqsvr; echo 1 | tee 10.0.0.1/restore-*/expires; 10.0.0.1/install.sh').to.throw('expired');
 
-    run(`${install}\n${check}`);
+    run(`cp -r nodes/hosts unused\n${install}\n${check}`);
     await undisturbed(() => expectCluster(numbers));
     expect(run(commandsOf('Connect an application').at(-1)!)).to.match(/"seq":"\d{8,}"/);
     expect(machine(1).run('cat /etc/seqsvr/alloc.yaml')).to.include('raiseAhead: 50s');
@@ -80,9 +80,16 @@ describe('three machines from init --hosts', function () {
   });
 
   it('do not get the restored data a second time, even on an empty disk', () => {
-    run('scp -r nodes/hosts/10.0.0.2 10.0.0.2:');
+    run('scp -r unused/10.0.0.2 10.0.0.2:');
     machine(2).run(`systemctl stop seqsvr; cd /var/lib/seqsvr; mv store-2 kept
       /home/ops/10.0.0.2/install.sh --no-start; test ! -e store-2; mv kept store-2; systemctl start seqsvr`);
+  });
+
+  it('leave no restored data in their bundles for an empty machine to install again', async () => {
+    await site.boot(4);
+    run('scp -r nodes/hosts/10.0.0.2 10.0.0.4:');
+    expect(() => machine(4).run('10.0.0.2/install.sh')).to.throw('the bundle was used');
+    await site.lose(4);
   });
 
   it('are upgraded, rolled back and rebooted without a failed call', async () => {
@@ -141,3 +148,19 @@ describe('three machines from init --hosts', function () {
     expect(JSON.parse(run('seqctl policy show -o json')).policy).to.include({ placement: 'balanced' });
   });
 });
+
+for (const security of ['--tls', '--insecure'])
+  describe(`three machines with two swapped bundles and ${security}`, function () {
+    useSite(this);
+
+    it('are named by the status', async () => {
+      const swap = (command: string): string =>
+        command.replace(/(?<= 10\.0\.0\.)[23](?=:| sudo)/, (number) => (number === '2' ? '3' : '2'));
+      run(commandsOf('Create a cluster').slice(0, -2).map(swap).join('\n').replace('--tls', security));
+      await eventually('it reports both', () =>
+        expect(run('! seqctl cluster status 2>&1'))
+          .to.include('expected store-2 at 10.0.0.2:7071, found store-3')
+          .and.to.include('expected store-3 at 10.0.0.3:7071, found store-2'),
+      );
+    });
+  });

@@ -70,6 +70,7 @@ export async function hostsTarget(
   const nextSteps = [
     `within ${INSTALL_WITHIN_HOURS} hours, copy each bundle to its machine and run its install.sh there as root:`,
     ...stores.map((store) => `  ${folderOf(store)}`),
+    'once the cluster runs, delete restore-*/data in each bundle: installing that data again would repeat numbers',
   ];
   return { clusterId, members, successorId: successor?.cluster, write, nextSteps };
 }
