@@ -37,7 +37,10 @@ interface ExecutorOptions {
 export class Executor {
   /** Numbers handed out since the process started. FrameServer adds those of the fast path. */
   handedOutCount = 0;
-  /** Operations of any kind that did not take a fast path. */
+  /**
+   * Operations that did not take a fast path, which show that callers reach this node. `stable` does not count, because
+   * a watch repeats it even after its caller was cut off.
+   */
   executedCount = 0;
   /** Called for each reserve and each settle, which may be news to the counter's readers. */
   onReservation: (counter: CounterLocation) => void = () => undefined;
@@ -60,7 +63,7 @@ export class Executor {
   execute(allocator: SectionAllocator, operation: LocatedOperation, now: Instant): Result | undefined {
     const { section, slot } = operation.counter;
     const { epoch } = allocator;
-    this.executedCount += 1;
+    if (operation.type !== 'stable') this.executedCount += 1;
     switch (operation.type) {
       case 'next': {
         const first = this.#take(allocator, slot, operation);

@@ -142,6 +142,15 @@ describe('outages that must end', function () {
       await expectFailover(FAILOVER_LIMIT_MS);
     });
 
+    it('fails over within 20 s although the owner keeps checking the counter of a subscriber', async () => {
+      const socket = connect(splitAddress(cluster.addressOf(owner, 'redisListen')));
+      cleanups.push(() => socket.destroy());
+      expect(await new RespClient(socket).say('SUBSCRIBE stable:key:orders')).to.include('subscribe');
+      await pause(PROBED_AFTER_MS);
+      blockOwner();
+      await expectFailover(FAILOVER_LIMIT_MS);
+    });
+
     it('completes alloc drain of the blocked owner', async () => {
       blockOwner();
       await seqctl('alloc', 'drain', owner, '--timeout', `${FAILOVER_LIMIT_MS}ms`);
