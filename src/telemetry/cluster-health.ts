@@ -419,7 +419,10 @@ function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]
     const store = down('store');
     return store === undefined
       ? { command: 'seqctl member list -o wide', why: 'to see which stores can vote' }
-      : startStep(store);
+      : {
+          command: START_COMMAND,
+          why: `to start ${store.name} on its machine (if most stores lost their data: 'seqctl snapshot restore')`,
+        };
   }
   if (leader.pause !== undefined)
     return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };

@@ -161,11 +161,11 @@ function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf }: RestoreAr
         `'seqctl set add ${own?.name ?? 'NAME'} --seeds NEW-SEEDS --endpoints ANOTHER-SET'`,
     ];
   const risk = servedKeySlotsOf(cluster)
-    ? '; unless it is the home set, restore it with --member-of instead, or it will repeat the numbers of keys'
+    ? ', and unless it is their home set, restore it with --member-of instead, or it will repeat the numbers of keys'
     : '';
   return [
     ...notices,
-    `the snapshot has no set map: if this set is one of several, run 'seqctl set add' again once it runs${risk}`,
+    `only if you have linked several sets: the snapshot lacks their map, so run 'seqctl set add' again${risk}`,
   ];
 }
 

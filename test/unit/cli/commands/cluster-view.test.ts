@@ -351,6 +351,11 @@ describe('cluster view', () => {
       expect(misplacedNodesOf([rejected])).to.deep.equal(['at s:2, found store-3, which is set up for another host']);
     });
 
+    it('advises a restore for lost data if no leader could replace a member', () => {
+      const { next } = view(store(1, { raftRole: 'candidate' }), silent('s:2'), silent('s:3'));
+      expect(next?.why).to.include('snapshot restore').and.not.to.include('member config');
+    });
+
     it('finds swapped stores without a routing table', () => {
       expect(misplacedNodesOf(swapped))
         .to.have.length(2)
