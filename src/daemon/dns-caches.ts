@@ -48,11 +48,11 @@ export async function outlastDnsCaches(
   const pool = new ChannelPool({ clock, wire, targetAt: () => ({ cluster }) });
   const stores = [...new Set([...(known?.stores ?? []), ...config.stores])];
   const endMs = clock.nowMs() + DNS_CACHE_MS;
-  for (let outageSinceMs: number | undefined; clock.nowMs() < endMs; ) {
+  for (let joinAtMs = endMs; clock.nowMs() < endMs; ) {
     const served = await servedByOthers(pool, stores, config.name);
-    if (served === 'all' || served === 'unknown') outageSinceMs = undefined;
-    else if (outageSinceMs === undefined) outageSinceMs = clock.nowMs();
-    else if (clock.nowMs() - outageSinceMs >= OUTAGE_LIMIT_MS[served]) break;
+    if (served === 'all' || served === 'unknown') joinAtMs = endMs;
+    else joinAtMs = Math.min(joinAtMs, clock.nowMs() + OUTAGE_LIMIT_MS[served]);
+    if (clock.nowMs() >= joinAtMs) break;
     await sleep(clock, CHECK_EVERY_MS);
   }
   pool.close();

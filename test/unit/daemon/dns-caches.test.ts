@@ -49,6 +49,11 @@ const HEALTHY: Others = { owner: 1, serving: [1] };
 const CRASHED: Others = { owner: 1, serving: [] };
 const OUTAGES: readonly (readonly [string, OthersAt, waitMs: number])[] = [
   ['all AllocSvrs have crashed', () => CRASHED, 1_000],
+  [
+    'all have crashed, and another ends its wait first',
+    (ms) => (ms === 0 ? CRASHED : { owner: ms < 4_000 ? 2 : 1, serving: [1] }),
+    1_000,
+  ],
   ['only its own former address replies', () => ({ owner: 0, serving: [0] }), 1_000],
   ['all have crashed, and the stores return later', (ms) => (ms < 5_000 ? undefined : CRASHED), 6_000],
   ['the others crash during its wait', (ms) => (ms < 10_000 ? HEALTHY : CRASHED), 11_000],
