@@ -17,7 +17,7 @@ export const DNS_CACHE_MS = 33_000;
 const CHECK_EVERY_MS = 1_000;
 const CHECK_CALL = { timeoutMs: 2_000 };
 /** How long the others may serve no or only some sections. One check may fail by chance, and a takeover needs time. */
-const OUTAGE_LIMIT_MS = { none: CHECK_EVERY_MS / 2, some: 6_000 };
+const OUTAGE_LIMIT_MS = { unowned: 0, none: CHECK_EVERY_MS / 2, some: 6_000 };
 
 /** What an AllocSvr can tell about where it runs. */
 interface Machine {
@@ -64,13 +64,14 @@ async function servedByOthers(
   pool: ChannelPool,
   stores: readonly string[],
   ownName: string,
-): Promise<'all' | 'some' | 'none' | 'unknown'> {
+): Promise<keyof typeof OUTAGE_LIMIT_MS | 'all' | 'unknown'> {
   const routes = stores.map((store) =>
     pool.to(store).call(RouteServiceService.getRoute, { setsVersion: 0n }, CHECK_CALL),
   );
   const route = await Promise.any(routes).catch(() => undefined);
   if (route?.routing === undefined) return 'unknown';
   const { allocs, runs } = tableFromWire(route.routing);
+  if (runs.every(({ alloc }) => alloc === undefined)) return 'unowned';
   const checks = allocs.map(async ({ id, address }) =>
     id === ownName ? undefined : pool.to(address).call(HealthService.check, { service: '' }, CHECK_CALL),
   );

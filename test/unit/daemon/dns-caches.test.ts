@@ -58,7 +58,12 @@ const OUTAGES: readonly (readonly [string, OthersAt, waitMs: number])[] = [
   ['all have crashed, and the stores return later', (ms) => (ms < 5_000 ? undefined : CRASHED), 6_000],
   ['the others crash during its wait', (ms) => (ms < 10_000 ? HEALTHY : CRASHED), 11_000],
   ['a live AllocSvr does not take over from a dead one', () => ({ owner: 2, serving: [1] }), 6_000],
-  ['the sections stay unassigned', () => ({ owner: undefined, serving: [1] }), 6_000],
+  ['the sections stay unassigned', () => ({ owner: undefined, serving: [1] }), 0],
+  [
+    'all have crashed, and the former owner has joined before it starts',
+    (ms) => ({ owner: ms < 3_000 ? undefined : 1, serving: [1] }),
+    0,
+  ],
   ['another AllocSvr takes over its sections', (ms) => ({ owner: ms < 5_000 ? 0 : 1, serving: [1] }), DNS_CACHE_MS],
   ['single checks fail', (ms) => (ms % 5_000 === 0 ? CRASHED : HEALTHY), DNS_CACHE_MS],
   ['no store replies', () => undefined, DNS_CACHE_MS],
