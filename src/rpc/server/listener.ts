@@ -151,6 +151,7 @@ export class Listener {
   readonly #ages: ConnectionAgeLimiter<Connection>;
   #tls: TlsAcceptor | undefined;
   #address = '';
+  #isClosing = false;
   readonly #byPeer = new Map<string, Connection>();
   readonly #byAddress = new Map<string, Set<Connection>>();
   /** The candidates for eviction, oldest first: connections that have never sent a request. */
@@ -202,7 +203,8 @@ export class Listener {
   async close(): Promise<void> {
     const closed = new Promise<void>((resolve) => this.#stopAccepting(resolve));
     const cancel = this.#options.clock.after(this.#limits.drainMs, () => this.cut());
-    if (this.#protocol.closeIdle !== undefined) this.#protocol.closeIdle();
+    this.#isClosing = true;
+    if (this.#protocol.closeIdle !== undefined) this.#closeIdleIfDue();
     else for (const connection of this.#connections()) drain(connection, 'closing');
     await closed;
     cancel();
@@ -313,7 +315,7 @@ export class Listener {
       this.stats.openCount -= 1;
       processFiles.openCount -= 1;
       this.#ages.forget(connection);
-      this.#unused.delete(connection);
+      this.#forgetUnused(connection);
       if (this.#byPeer.get(key) === connection) this.#byPeer.delete(key);
       siblings.delete(connection);
       if (siblings.size === 0) this.#byAddress.delete(from);
@@ -359,7 +361,16 @@ export class Listener {
   }
 
   #serve(connection: Connection, socket: Socket): void {
-    connection.served = this.#protocol.accept(socket, () => this.#unused.delete(connection));
+    connection.served = this.#protocol.accept(socket, () => this.#forgetUnused(connection));
+  }
+
+  #forgetUnused(connection: Connection): void {
+    if (this.#unused.delete(connection)) this.#closeIdleIfDue();
+  }
+
+  /** Waits for the first request of each new connection, because Node 26 would close it as idle. */
+  #closeIdleIfDue(): void {
+    if (this.#isClosing && this.#unused.size === 0) this.#protocol.closeIdle?.();
   }
 
   #expire(connection: Connection): void {
