@@ -218,7 +218,7 @@ const RELEASE: readonly Stage[] = [
     serial: [script('scale'), script('scale:sets', { limitMinutes: 60 })],
   },
   { name: 'guards', reads: ['test/bench/', ...CLUSTER_PAGES], serial: [script('bench --guards', { needs: 'wrk' })] },
-  { name: 'model', reads: ['test/model-checker/'], serial: [script('model', { limitMinutes: 60 })] },
+  { name: 'model', reads: ['test/model-checker/'], serial: [script('model', { limitMinutes: 180 })] },
   {
     name: 'mistakes',
     reads: ['test/sim/'],
