@@ -358,7 +358,8 @@ function memberRemove(
     });
     const { id, nodeUuid, address } = memberNamed(before, name);
     const effect = 'its data directory never counts again, and its process ends';
-    const consequence = `this permanently removes ${name} (id ${id}): ${effect}`;
+    // This text is part of the released JSON output.
+    const consequence = `this removes ${name} (id ${id}) for good: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     await reportSoleFounder(session, streams, before);
