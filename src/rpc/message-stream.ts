@@ -7,7 +7,7 @@ import { MessageReader, PREFIX_BYTES, ReceiveBudget, writeMessage } from './mess
 import { type ClientAttempt, attemptOf } from './server/grpc-internals.js';
 
 /**
- * The messages of a busy bidirectional call bypass grpc-js, which spends several promises, ticks and copies on each.
+ * The messages of a long-lived bidirectional call bypass grpc-js, which spends several promises, ticks and copies on each.
  * grpc-js still starts and ends the call, so headers, deadlines and statuses work as for any other. If the call's
  * HTTP/2 stream is out of reach, the messages go through grpc-js too. The bytes on the wire are the same either way.
  */
@@ -36,9 +36,14 @@ export interface ServerListener<Message> extends MessageListener<Message> {
   readonly onBroken: (error: SeqError) => void;
 }
 
+type WriteCallback = (error?: Error | null) => void;
+
 export interface MessageWriter {
-  /** Sends a COPY of an encoded message. Returns false if the caller should wait for onDrain(). */
-  write(message: Buffer): boolean;
+  /**
+   * Sends a COPY of an encoded message. Returns false if the caller should wait for onDrain(). Calls `onWritten` once
+   * the message is written to the network or has failed. A call that has ended may never call it.
+   */
+  write(message: Buffer, onWritten?: WriteCallback): boolean;
 }
 
 export interface MessageStream extends MessageWriter {
@@ -108,14 +113,14 @@ export class ClientMessages<Message> implements MessageWriter {
     });
   }
 
-  write(message: Buffer): boolean {
+  write(message: Buffer, onWritten?: WriteCallback): boolean {
     // A direct message must not overtake one that is still inside grpc-js.
     if (this.#next?.attempt.sentCount() === this.#writtenCount) {
       this.#writer = this.#next.writer;
       this.#next = undefined;
     }
     this.#writtenCount += 1;
-    return this.#writer.write(message);
+    return this.#writer.write(message, onWritten);
   }
 }
 
@@ -130,8 +135,8 @@ class PlainStream<Message> implements MessageStream {
     call.on('end', onEnd);
   }
 
-  write(message: Buffer): boolean {
-    return this.#call.write(Buffer.from(message));
+  write(message: Buffer, onWritten?: WriteCallback): boolean {
+    return this.#call.write(Buffer.from(message), onWritten);
   }
 
   pause(): void {
@@ -178,13 +183,14 @@ class DirectStream<Message> implements MessageStream {
     raw.stream.on('data', (data: Buffer) => this.#onData(data));
   }
 
-  write(message: Buffer): boolean {
+  write(message: Buffer, onWritten?: WriteCallback): boolean {
     const { stream } = this.#raw;
     this.#sendHeaders?.();
     this.#sendHeaders = undefined;
     // The call has its status, and grpc-js is about to report that.
     if (!stream.writable) return true;
-    const hasRoom = stream.write(writeMessage(message, this.#bufferOf(PREFIX_BYTES + message.length)), this.#onSent);
+    const bytes = writeMessage(message, this.#bufferOf(PREFIX_BYTES + message.length));
+    const hasRoom = stream.write(bytes, onWritten === undefined ? this.#onSent : this.#onSentAnd(onWritten));
     if (++this.#unsentCount >= UNSENT_MESSAGES_MAX || !hasRoom) this.#isFull = true;
     return !this.#isFull;
   }
@@ -216,7 +222,14 @@ class DirectStream<Message> implements MessageStream {
     return this.#block.subarray(0, sizeBytes);
   }
 
-  readonly #onSent = (error: Error | null | undefined): void => {
+  #onSentAnd(onWritten: WriteCallback): WriteCallback {
+    return (error) => {
+      this.#onSent(error);
+      onWritten(error);
+    };
+  }
+
+  readonly #onSent: WriteCallback = (error) => {
     // grpc-js reports a failed stream. Its block is never reused, because the socket may still be sending from it.
     if (error || this.#raw.stream.destroyed) return;
     if (this.#block !== undefined && spareBlocks.length < SPARE_BLOCKS_MAX) spareBlocks.push(this.#block);

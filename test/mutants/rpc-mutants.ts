@@ -241,6 +241,13 @@ export const RPC_MUTANTS: readonly Mutant[] = [
       'returns false from write at UNSENT_MESSAGES_MAX, and signals drain once they are sent',
     ],
   }),
+  mutant('direct-written-early', {
+    rule: 'a message counts as written only when the network has taken it',
+    file: 'rpc/message-stream.ts',
+    from: 'this.#onSentAnd(onWritten));',
+    to: '(onWritten(), this.#onSent));',
+    test: ['rpc/message-stream.test.ts', 'only when the peer has room for it'],
+  }),
   mutant('grpc-reader-not-tried', {
     rule: 'what is exchanged inside grpc-js is tried, and not believed by its name',
     file: 'rpc/server/grpc-internals.ts',

@@ -4,7 +4,9 @@ import { GrowingTimeout } from '../../base/growing-timeout.js';
 import type { NodeId } from '../../raft/types.js';
 import { type PeerInfo, peerInfoOf } from '../../rpc/auth/authenticator.js';
 import { type FrameStream, peerServiceOf } from '../../rpc/codec/peer.js';
+import { asIs } from '../../rpc/codec/protobuf.js';
 import type { Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
+import { type MessageWriter, serverMessages } from '../../rpc/message-stream.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import type { RefusalReason } from '../events.js';
 import type { Handshake } from './handshake.js';
@@ -145,6 +147,7 @@ export interface InboundStream {
 /** A stream that another node opened. Frames that arrive after it has closed are ignored. */
 class GrpcInboundStream<Body extends { readonly $case: string }> implements InboundStream {
   readonly #stream: FrameStream;
+  readonly #frames: MessageWriter;
   readonly #method: InboundMethod<Body>;
   readonly #handlers: Handlers;
   readonly #listener: InboundListener;
@@ -171,10 +174,16 @@ class GrpcInboundStream<Body extends { readonly $case: string }> implements Inbo
     this.#cancelTimer = options.clock.after(options.timeoutMs, () =>
       this.refuse('silent', new SeqError('UNAVAILABLE', `no hello within ${options.timeoutMs} ms`)),
     );
-    stream.on('data', (bytes: Buffer) => this.#onData(bytes));
-    stream.on('end', () => {
-      this.#markClosed();
-      stream.end();
+    this.#frames = serverMessages(stream, {
+      decode: asIs,
+      onMessage: (bytes) => this.#onData(bytes),
+      onDrain: () => undefined,
+      onEnd: () => {
+        this.#markClosed();
+        stream.end();
+      },
+      // A peer that crashes in the middle of a frame has not violated the protocol.
+      onBroken: ({ message }) => this.close(message),
     });
     stream.on('cancelled', () => this.#markClosed());
   }
@@ -238,7 +247,7 @@ class GrpcInboundStream<Body extends { readonly $case: string }> implements Inbo
   }
 
   #answer(bytes: Buffer): void {
-    if (!this.#isClosed) this.#stream.write(bytes);
+    if (!this.#isClosed) this.#frames.write(bytes);
   }
 
   #end(error: SeqError): void {

@@ -6,8 +6,10 @@ import { backoffMs, type Random } from '../../base/random.js';
 import { type NodeId, totalSize } from '../../raft/types.js';
 import type { Channel } from '../../rpc/client/channel.js';
 import { deliverRequest, deliverResponse, type FrameCodec, peerMethods } from '../../rpc/codec/peer.js';
+import { asIs } from '../../rpc/codec/protobuf.js';
 import { type FramedMessage, encodeDeliverFrame } from '../../rpc/codec/raft.js';
 import type { DeliverRequest, Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
+import { ClientMessages } from '../../rpc/message-stream.js';
 import { grpcTransport, type Transport } from '../../rpc/transport.js';
 import type { DropReason, StoreEvent } from '../events.js';
 import type { PeerStats } from './stats.js';
@@ -285,6 +287,7 @@ export class PeerCall<Body> {
   readonly #options: PeerCallOptions<Body>;
   readonly #channel: Channel;
   readonly #stream: ReturnType<typeof openStream>;
+  readonly #frames: ClientMessages<Buffer>;
   readonly #cancelTimer: () => void;
   #isUp = false;
   #isClosed = false;
@@ -294,16 +297,21 @@ export class PeerCall<Body> {
     this.#channel = (options.wire ?? grpcTransport).channel(options);
     const stream = openStream(this.#channel, options.method);
     this.#stream = stream;
-    stream.on('data', (bytes: Buffer) => this.#onData(bytes));
+    this.#frames = new ClientMessages(stream, {
+      decode: asIs,
+      onMessage: (bytes) => this.#onData(bytes),
+      // The writers have limits of their own.
+      onDrain: () => undefined,
+      onEnd: () => this.#down(new SeqError('UNAVAILABLE', 'closed by the peer')),
+    });
     stream.on('error', (error) => this.#down(this.#channel.errorOf(error as Parameters<Channel['errorOf']>[0])));
-    stream.on('end', () => this.#down(new SeqError('UNAVAILABLE', 'closed by the peer')));
     const timeoutMs = options.helloTimeout.ms;
     this.#cancelTimer = options.clock.after(timeoutMs, () => {
       // The peer is paused or slow, or the connection is half open.
       options.helloTimeout.onExpired();
       this.#down(new SeqError('UNAVAILABLE', `no response for ${timeoutMs} ms`));
     });
-    stream.write(options.hello);
+    this.#frames.write(options.hello);
   }
 
   /** Whether the peer's hello has been received and accepted. */
@@ -314,7 +322,7 @@ export class PeerCall<Body> {
   /** Calls back once the frame is written to the network, or never if the call ends first. */
   write(frame: Buffer, onWritten?: () => void): void {
     if (this.#isClosed) return;
-    this.#stream.write(frame, (error?: Error | null) => {
+    this.#frames.write(frame, (error) => {
       if (error === undefined || error === null) onWritten?.();
     });
   }

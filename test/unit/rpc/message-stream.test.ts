@@ -161,6 +161,28 @@ describe('a message stream', () => {
     expect(stream.write(Buffer.of(2))).to.equal(true);
   });
 
+  it('reports each message as written, but only when the peer has room for it', async () => {
+    let paused: MessageStream | undefined;
+    const server = await serve(undefined, (message, stream) => {
+      if (message.length === 1) (paused = stream).pause();
+      stream.write(Buffer.of());
+    });
+    const { stream, inbox } = open(server);
+    const written: string[] = [];
+    const write = (name: string, size: number) =>
+      new Promise((resolve) =>
+        stream.write(Buffer.alloc(size), (error) => resolve(written.push(String(error ?? name)))),
+      );
+    await Promise.all([write('first', 0), inbox.received(1)]);
+    await Promise.all([write('pausing', 1), inbox.received(2)]);
+    const large = write('large', 1_000_000);
+    for (let turn = 0; turn < 50; turn++) await nextTurn();
+    expect(written).to.deep.equal(['first', 'pausing']);
+    paused!.resume();
+    await Promise.all([large, inbox.received(3)]);
+    expect(written).to.deep.equal(['first', 'pausing', 'large']);
+  });
+
   it('reads replies that a proxy has compressed', async () => {
     const zipped = gzipSync('hello');
     const message = writeMessage(zipped, Buffer.alloc(PREFIX_BYTES + zipped.length)).fill(1, 0, 1);

@@ -1,9 +1,11 @@
 import { once } from 'node:events';
+import { connect } from 'node:http2';
 import { expect } from 'chai';
 import type { Message } from '../../../../src/raft/message.js';
-import { deliverRequest, deliverResponse } from '../../../../src/rpc/codec/peer.js';
+import { deliverRequest, deliverResponse, peerMethods } from '../../../../src/rpc/codec/peer.js';
 import { raftToWire } from '../../../../src/rpc/codec/raft.js';
 import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
+import { PREFIX_BYTES, writeMessage } from '../../../../src/rpc/message-reader.js';
 import { expectIdle } from '../../../harness/idle.js';
 import {
   append,
@@ -263,6 +265,21 @@ describe('peer transport', () => {
       ]);
       one.transport.send(append(1, 2));
       await untilTrue(() => two.received.length === 1);
+    });
+
+    it('counts no bad frame if a connection breaks in the middle of a frame', async () => {
+      const two = fixture.peer(2, [1]);
+      const session = connect(`http://${await two.listen()}`);
+      fixture.opened(session);
+      const headers = { ':method': 'POST', ':path': peerMethods.deliver.path, 'content-type': 'application/grpc' };
+      const stream = session.request(headers);
+      const [hello, messages] = [helloFrame(), messagesFrame(heartbeat(1, 2))].map((frame) =>
+        writeMessage(frame, Buffer.alloc(PREFIX_BYTES + frame.length)),
+      );
+      stream.resume().end(Buffer.concat([hello!, messages!, messages!.subarray(0, -1)]));
+      await once(stream, 'close');
+      expect(two.received).to.have.length(1);
+      expect(two.eventsOf('peerRefused')).to.deep.equal([]);
     });
 
     it('reconnects to a restarted peer, and emits peerDown once per lane', async () => {
