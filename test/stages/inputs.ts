@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { SAVED_PASSES_FILE } from './saved-passes.js';
 import type { Stage } from './stage.js';
 
 /**
@@ -32,6 +33,7 @@ export function fingerprintOf(stage: Stage, root: string): Fingerprint {
 
 /** Whether a change of the file, named by its path from the project's folder, invalidates the stage's result. */
 export function dependsOn({ reads }: Stage, file: string): boolean {
+  if (file === SAVED_PASSES_FILE) return false;
   if (reads === undefined || !OPTIONAL.test(file)) return true;
   return reads.some((path) => file === path || (file.startsWith(path) && !file.endsWith('/README.md')));
 }

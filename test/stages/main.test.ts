@@ -10,9 +10,10 @@ import { script } from './stage.js';
 
 /** A Git hook's variables would point these tests at the real clone. */
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('GIT_')));
-const JOB = `if (process.env.REPEATS) { console.log('${violation('7 was returned twice')}'); process.exit(1); }`;
+const JOB = `if (process.env.REPEATS) { console.log('${violation('7 was returned twice')}'); process.exit(1); }
+if (process.env.FAILS) process.exit(1);`;
 
-describe('the record of violations, with the built runner in a small clone', function () {
+describe('the release record, with the built runner in a small clone', function () {
   this.timeout(180_000);
   let root: string;
 
@@ -24,7 +25,7 @@ describe('the record of violations, with the built runner in a small clone', fun
     for (const folder of ['dist/test/stages', 'dist/test/harness'])
       cpSync(join(projectRoot, folder), join(root, folder), { recursive: true });
     symlinkSync(join(projectRoot, 'dist/src'), join(root, 'dist/src'));
-    mkdirSync(join(root, 'test'));
+    mkdirSync(join(root, 'test/stages'), { recursive: true });
     writeTable('long');
     write('.gitignore', 'dist/');
     write('package.json', JSON.stringify({ type: 'module', scripts: { job: 'node job.js' } }));
@@ -87,6 +88,32 @@ describe('the record of violations, with the built runner in a small clone', fun
     for (const plan of ['release', 'gate']) expectRun([plan], 0, /quick +\| passed/);
   });
 
+  it('accepts a saved pass in another clone, until a file of the stage changes', () => {
+    expectRun(['release'], 1, /long +\| FAILED/, { FAILS: '1' });
+    expectRun(['release', '--save'], 1, /Saved 0 of 1/);
+    expectRun(['release'], 0, /long +\| passed on attempt 2 /);
+    expectRun(['gate'], 0, /quick +\| passed/);
+    expectRun(['release', '--save'], 0, /Saved 1 of 1/);
+    forgetRecord();
+    expectRun(['release', '--save'], 0, /quick +\| not run.*\n\| long +\| passed on attempt 2 \(saved\) \| 1 /);
+    expectRun(['release'], 0, /\(saved\)/, { FAILS: '1' });
+    write('code.js', 'edited');
+    expectRun(['release', '--status'], 3, /long +\| not run/);
+  });
+
+  it('never lets a saved pass hide a failure or a violation of this clone', () => {
+    expectRun(['release'], 0, /long +\| passed/);
+    expectRun(['release', '--save'], 0, /Saved 1 of 1/);
+    forgetRecord();
+    expectRun(['release', '--again'], 1, /long +\| FAILED/, { FAILS: '1' });
+    expectRun(['release', '--status'], 1, /long +\| FAILED/);
+    forgetRecord();
+    write('code.js', 'edited');
+    violate('release');
+    git('checkout', 'code.js');
+    expectRun(['release', '--save'], 1, /Saved 0 of 1[^]*long +\| FAILED: violated a guarantee/);
+  });
+
   it('runs the gate outside a clone', () => {
     rmSync(join(root, '.git'), { recursive: true });
     expectRun(['gate'], 0, /quick +\| passed/);
@@ -95,6 +122,11 @@ describe('the record of violations, with the built runner in a small clone', fun
   /** Runs a plan whose job repeats a number, and returns the log of that attempt. */
   function violate(plan: string): string {
     return /its log is (.+)/.exec(expectRun([plan], 1, /OPEN violation/, { REPEATS: '1' }))![1]!;
+  }
+
+  /** Leaves what a fresh clone would have. */
+  function forgetRecord(): void {
+    rmSync(join(root, '.git/release-results'), { recursive: true });
   }
 
   function expectRun(args: readonly string[], code: number, pattern: RegExp, env = {}): string {

@@ -15,18 +15,20 @@ import {
   resultsOf,
   slowestFilesOf,
   type StageRecord,
+  summaryOf,
   tableOf,
   verdictOfStage,
   violationNotesOf,
 } from './report.js';
 import { sumOf } from './result.js';
 import { runStage } from './runner.js';
+import { readSavedPasses, SAVED_PASSES_FILE, type SavedPass, writeSavedPasses } from './saved-passes.js';
 import { jobsOf, type Stage } from './stage.js';
 import { PLANS, STAGES } from './table.js';
 import { UsageError } from './usage-error.js';
 import { type RecordedViolation, ViolationRecord } from './violations.js';
 
-const USAGE = `npm run release -- [STAGE...] [--again | --status]
+const USAGE = `npm run release -- [STAGE...] [--again | --status | --save]
 npm run release -- --fixed-by COMMIT LOG...
 
 Runs the release stages, or the named ones, and ends with a table of all stages.
@@ -34,6 +36,7 @@ A job that has passed runs again only after a change to a file that its stage de
   STAGE       ${PLANS.release.map(({ name }) => name).join(', ')}
   --again     run the chosen stages even if they have passed; earlier failures stay on record
   --status    run nothing, and print the table
+  --save      as --status, and write the passed stages to ${SAVED_PASSES_FILE} for other clones
   --fixed-by  run nothing, and record that COMMIT fixes the violations in these logs
 
 The exit code is 0 if the chosen stages have passed, 1 if one failed, 2 for bad usage,
@@ -46,6 +49,7 @@ const INTERRUPTED = 130;
 
 /** A stage whose results stay in the clone. */
 interface KeptStage extends StageRecord {
+  readonly fingerprint: string;
   readonly isUnchanged: () => boolean;
 }
 
@@ -117,7 +121,8 @@ async function release(args: readonly string[]): Promise<number> {
   if (violations === undefined)
     throw new UsageError(`a release must run in a Git clone, and ${projectRoot} is not one`);
   if (values['fixed-by'] !== undefined) {
-    if (values.again || values.status) throw new UsageError('--fixed-by cannot be combined with --again or --status');
+    if (values.again || values.status || values.save)
+      throw new UsageError('--fixed-by cannot be combined with --again, --status or --save');
     violations.nameFix(
       values['fixed-by'],
       positionals.map((file) => resolve(file)),
@@ -125,18 +130,24 @@ async function release(args: readonly string[]): Promise<number> {
     console.log(violationNotesOf(violations.list()).join('\n'));
     return 0;
   }
+  if (values.again && values.save) throw new UsageError('--save cannot be combined with --again');
   const isWhole = positionals.length === 0;
   const stages = isWhole ? PLANS.release : positionals.map(stageCalled);
-  const recordOf = (stage: Stage): KeptStage => keptIn(violations.folder, stage);
+  const passes = readSavedPasses(projectRoot);
+  const recordOf = (stage: Stage): KeptStage => {
+    const isForced = values.again && stages.includes(stage);
+    return withSavedPass(keptIn(violations.folder, stage), isForced ? undefined : passes[stage.name]);
+  };
   console.log(`The logs are in ${violations.folder}`);
 
   // All fingerprints are taken BEFORE the first job, so that they describe the sources of the build.
-  const chosen = values.status ? [] : stages.map(recordOf);
+  const chosen = values.status || values.save ? [] : stages.map(recordOf);
   if (values.again) for (const { ledger } of chosen) ledger.forgetResults();
   for (const record of chosen) await run(record, { violations, isUnchanged: record.isUnchanged });
 
   const found = violations.list();
   const records = STAGES.map((stage) => withViolations(recordOf(stage), found));
+  if (values.save) save(records);
   report(records, found);
   if (interruption.signal.aborted) return INTERRUPTED;
   // A whole release also answers for the gate, and for stages that were renamed or removed.
@@ -149,10 +160,31 @@ async function release(args: readonly string[]): Promise<number> {
 function keptIn(folder: string, stage: Stage): KeptStage {
   const { code, all } = fingerprintOf(stage, projectRoot);
   const isUnchanged = (): boolean => fingerprintOf(stage, projectRoot).all === all;
-  return { stage, ledger: new Ledger(join(folder, stage.name, code), all), isUnchanged };
+  return { stage, ledger: new Ledger(join(folder, stage.name, code), all), fingerprint: all, isUnchanged };
 }
 
-function withViolations(record: StageRecord, found: readonly RecordedViolation[]): StageRecord {
+/** The clone's own attempts take precedence, so that a saved pass never hides a failure. */
+function withSavedPass(record: KeptStage, saved: SavedPass | undefined): KeptStage {
+  const hasRun = jobsOf(record.stage).some((job) => record.ledger.attemptsOf(job).length > 0);
+  return hasRun || saved?.fingerprint !== record.fingerprint ? record : { ...record, saved };
+}
+
+/** Replaces the saved passes with those of the release stages that count now. The gate runs in every clone. */
+function save(records: readonly KeptStage[]): void {
+  const passed = records.filter(
+    (record) => PLANS.release.includes(record.stage) && verdictOfStage(record) === 'passed',
+  );
+  writeSavedPasses(projectRoot, Object.fromEntries(passed.map((record) => [record.stage.name, passOf(record)])));
+  console.log(`Saved ${passed.length} of ${PLANS.release.length} stages in ${SAVED_PASSES_FILE}`);
+}
+
+function passOf(record: KeptStage): SavedPass {
+  const { fingerprint, ledger, saved } = record;
+  const seconds = Math.round(ledger.seconds);
+  return saved ?? { fingerprint, summary: summaryOf(record), ...sumOf(resultsOf(record)), seconds };
+}
+
+function withViolations(record: KeptStage, found: readonly RecordedViolation[]): KeptStage {
   const hasOpenViolation = found.some(({ stageName, isOpen }) => isOpen && stageName === record.stage.name);
   return { ...record, hasOpenViolation };
 }
@@ -206,7 +238,7 @@ function report(records: readonly StageRecord[], violations: readonly RecordedVi
 
 function parse(args: readonly string[]) {
   const flag = { type: 'boolean', default: false } as const;
-  const options = { again: flag, status: flag, help: flag, 'fixed-by': { type: 'string' } } as const;
+  const options = { again: flag, status: flag, save: flag, help: flag, 'fixed-by': { type: 'string' } } as const;
   try {
     return parseArgs({ args: [...args], options, allowPositionals: true });
   } catch (cause) {

@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import type { Attempt, Ledger } from './ledger.js';
 import { type Result, skipReasonsOf, sumOf, type Verdict, verdictOf } from './result.js';
+import type { SavedPass } from './saved-passes.js';
 import { type Job, jobsOf, type Stage } from './stage.js';
 import type { RecordedViolation } from './violations.js';
 
@@ -13,11 +14,14 @@ export interface StageRecord {
   readonly ledger: Ledger;
   /** Whether a run of the stage on any version of the code violated a guarantee, and HEAD has no fix. */
   readonly hasOpenViolation?: boolean;
+  /** Another clone's pass on the same files. It is present only if this clone has not run the stage on this code. */
+  readonly saved?: SavedPass | undefined;
 }
 
 /** A stage has passed only if every one of its jobs has. */
 export function verdictOfStage(record: StageRecord): Verdict | 'unfinished' | 'not run' {
   if (record.hasOpenViolation) return 'FAILED';
+  if (record.saved !== undefined) return 'passed';
   const verdicts = resultsOf(record).map(verdictOf);
   if (verdicts.length === 0 && record.ledger.seconds === 0) return 'not run';
   if (verdicts.includes('FAILED')) return 'FAILED';
@@ -25,9 +29,9 @@ export function verdictOfStage(record: StageRecord): Verdict | 'unfinished' | 'n
   return verdicts.includes('skipped') ? 'skipped' : 'passed';
 }
 
-/** Returns the results of the jobs that have ended. */
-export function resultsOf({ stage, ledger }: StageRecord): Result[] {
-  return jobsOf(stage).flatMap((job) => ledger.resultOf(job) ?? []);
+/** Returns the results of the jobs that have ended, or their saved sum. */
+export function resultsOf({ stage, ledger, saved }: StageRecord): Result[] {
+  return saved !== undefined ? [saved] : jobsOf(stage).flatMap((job) => ledger.resultOf(job) ?? []);
 }
 
 /** Returns a stage's result in words, such as "passed on attempt 2" or "passed, 16 skipped". */
@@ -35,6 +39,7 @@ export function summaryOf(record: StageRecord): string {
   const { stage, ledger } = record;
   if (record.hasOpenViolation || jobsOf(stage).some((job) => ledger.violationOf(job) !== undefined))
     return 'FAILED: violated a guarantee';
+  if (record.saved !== undefined) return `${record.saved.summary} (saved)`;
   const verdict = verdictOfStage(record);
   const { passed, skipped } = sumOf(resultsOf(record));
   const hasPassed = verdict === 'passed' || (verdict === 'skipped' && passed > 0 && skipped > 0);
@@ -82,7 +87,7 @@ function isUnsuccessful({ result }: Attempt): boolean {
 export function tableOf(records: readonly StageRecord[]): string {
   const rows = records.map((record) => {
     const { passed, failed, skipped } = sumOf(resultsOf(record));
-    const minutes = (record.ledger.seconds / 60).toFixed(1);
+    const minutes = ((record.saved ?? record.ledger).seconds / 60).toFixed(1);
     return [record.stage.name, summaryOf(record), `${passed}`, `${failed}`, `${skipped}`, minutes];
   });
   const columns = ['stage', 'result', 'passed', 'failed', 'skipped', 'minutes'];
