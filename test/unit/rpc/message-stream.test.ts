@@ -175,12 +175,14 @@ describe('a message stream', () => {
       );
     await Promise.all([write('first', 0), inbox.received(1)]);
     await Promise.all([write('pausing', 1), inbox.received(2)]);
-    const large = write('large', 1_000_000);
-    for (let turn = 0; turn < 50; turn++) await nextTurn();
-    expect(written).to.deep.equal(['first', 'pausing']);
+    // Where the messages go through grpc-js, it buffers about 30 of these.
+    const names = Array.from({ length: 64 }, (_, at) => `large ${at}`);
+    const large = names.map((name) => write(name, 70_000));
+    for (let turn = 0; turn < 200; turn++) await nextTurn();
+    expect(written).not.to.include(names.at(-1));
     paused!.resume();
-    await Promise.all([large, inbox.received(3)]);
-    expect(written).to.deep.equal(['first', 'pausing', 'large']);
+    await Promise.all([...large, inbox.received(2 + names.length)]);
+    expect(written).to.deep.equal(['first', 'pausing', ...names]);
   });
 
   it('reads replies that a proxy has compressed', async () => {
