@@ -7,8 +7,8 @@ import { MessageReader, PREFIX_BYTES, ReceiveBudget, writeMessage } from './mess
 import { type ClientAttempt, attemptOf } from './server/grpc-internals.js';
 
 /**
- * The messages of a long-lived bidirectional call bypass grpc-js, which spends several promises, ticks and copies on each.
- * grpc-js still starts and ends the call, so headers, deadlines and statuses work as for any other. If the call's
+ * The messages of a long-lived bidirectional call bypass grpc-js, which spends several promises, ticks and copies on
+ * each. grpc-js still starts and ends the call, so headers, deadlines and statuses work as for any other. If the call's
  * HTTP/2 stream is out of reach, the messages go through grpc-js too. The bytes on the wire are the same either way.
  */
 
