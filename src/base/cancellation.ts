@@ -78,7 +78,8 @@ const FINISHED_SLACK = 256;
  * and an EventTarget searches all its listeners whenever one is added.
  */
 export class SharedAbort {
-  static readonly #bySignal = new Map<CancelSignal, SharedAbort>();
+  /** Weak, because work never ends if its clock is abandoned, as in a test or a simulated crash. */
+  static readonly #bySignal = new WeakMap<CancelSignal, SharedAbort>();
   readonly #signal: CancelSignal;
   #joined: Abortable[] = [];
   #pendingCount = 0;

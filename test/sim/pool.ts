@@ -2,12 +2,6 @@ import { Worker } from 'node:worker_threads';
 import type { Mode } from './options.js';
 import type { RunSummary } from './summary.js';
 
-/**
- * A thread is replaced after so many seeds. The calls of a crashed client never end, and the client's table of abort
- * signals keeps them, with about 10 MB of their run.
- */
-const SEEDS_PER_WORKER = 100;
-
 export interface PoolOptions {
   readonly first: number;
   /** How many seeds at most. */
@@ -17,8 +11,6 @@ export interface PoolOptions {
   /** Seeds that an earlier run has played. They count towards `count`. */
   readonly done?: ReadonlySet<number>;
   readonly workerCount: number;
-  /** Defaults to SEEDS_PER_WORKER. */
-  readonly seedsPerWorker?: number;
   /** Defaults to `faults`. */
   readonly mode?: Mode;
   /** Returns whether that is enough: no seed begins after it. */
@@ -34,27 +26,20 @@ export async function runSeeds({
   minutes,
   done = new Set(),
   workerCount,
-  seedsPerWorker = SEEDS_PER_WORKER,
   mode = 'faults',
   onSummary,
 }: PoolOptions): Promise<void> {
   const endAtMs = minutes === undefined ? Number.POSITIVE_INFINITY : performance.now() + minutes * 60_000;
   let next = first;
   let isEnough = false;
-  const hasMore = (): boolean => {
+  const take = (): number | undefined => {
     while (done.has(next)) next += 1;
-    return !isEnough && next < first + count && performance.now() < endAtMs;
+    return !isEnough && next < first + count && performance.now() < endAtMs ? next++ : undefined;
   };
   const heard = (summary: RunSummary): void => {
     if (onSummary(summary)) isEnough = true;
   };
-  const runLane = async (): Promise<void> => {
-    while (hasMore()) {
-      let leftCount = seedsPerWorker;
-      await work(mode, () => (leftCount-- > 0 && hasMore() ? next++ : undefined), heard);
-    }
-  };
-  await Promise.all(Array.from({ length: workerCount }, runLane));
+  await Promise.all(Array.from({ length: Math.min(workerCount, count) }, () => work(mode, take, heard)));
 }
 
 function work(

@@ -1,5 +1,8 @@
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
+import { Canceller, SharedAbort } from '../../../src/base/cancellation.js';
+import { nextTurn } from '../../harness/until.js';
 
 describe('Canceller', () => {
   it('calls each handler once in registration order, and keeps the first abort reason', () => {
@@ -31,4 +34,22 @@ describe('Canceller', () => {
     canceller.abort('over');
     expect(seen).to.equal(true);
   });
+});
+
+describe('SharedAbort', () => {
+  it('does not keep unfinished work alive once its signal is unreachable', async () => {
+    const work = abandonedWork();
+    await nextTurn();
+    setFlagsFromString('--expose-gc');
+    const collect = runInNewContext('gc') as () => void;
+    setFlagsFromString('--no-expose-gc');
+    collect();
+    expect(work.deref()).to.equal(undefined);
+  });
+
+  function abandonedWork() {
+    const work = { isDone: false, abort: () => undefined };
+    SharedAbort.join(new Canceller(), work);
+    return new WeakRef(work);
+  }
 });
