@@ -21,6 +21,7 @@ import seqsvr
 README = Path(__file__).parents[4] / "clients/python/README.md"
 MISSED = os.environ["MISSED_MESSAGE"]
 WRITE_COUNT = 100
+RERUN_COUNT = 10
 SLOW_COMMITS = """
   CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS
     $$ BEGIN PERFORM pg_sleep(random() / 10); RETURN NEW; END $$;
@@ -88,6 +89,12 @@ def sync(page, inbox, after):
 def test_first_examples(capsys):
     asyncio.run(run_sections("seqsvr for Python", "High availability", "asyncio").main())
     assert capsys.readouterr().out == "['hello', 'again']\nread above 0 up to 1\n"
+
+
+def test_first_example_prints_both_records_when_run_again(capsys):
+    for _ in range(RERUN_COUNT):
+        run_sections("seqsvr for Python")
+    assert capsys.readouterr().out == "['hello', 'again']\n" * RERUN_COUNT
 
 
 def test_reader_misses_nothing_and_the_check_accepts_every_write(page, send):
