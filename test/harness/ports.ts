@@ -1,54 +1,69 @@
+import { randomInt } from 'node:crypto';
 import { createServer, type Server } from 'node:net';
 
-/** Below the ports that a kernel gives to outgoing connections: a node that is down must find its port free again. */
-const PORTS_FROM = 20_000;
+/**
+ * The range ends below the ports that a kernel gives to outgoing connections, so a stopped node finds its port free
+ * again. It begins above 10080, which `fetch` refuses. The tests of older releases draw their ports from 20000 on.
+ */
+const PORTS_FROM = 10_100;
 const PORTS_TO = 32_000;
-const TRIES_MAX = 1_000;
-/** What this process was given already: who asked first may not listen yet. */
+const BLOCK_SIZE = 500;
+/** The end of a block is left for the neighbours of a base port. */
+const OFFSET_MAX = 130;
+/** A dev cluster with up to ten AllocSvrs uses this many ports above its main one. */
+const DEV_PORT_COUNT = 50;
+/** After this many draws of used ports, a block counts as full. */
+const DRAWS_MAX = 100;
+
+/** What this process has allocated. The caller may not listen yet, or may have stopped its node for a while. */
 const given = new Set<number>();
+let block: Promise<number> | undefined;
 
-/** `count` different loopback ports that nobody listens on now, and that nobody here was given before. */
+/** Returns different loopback ports that are free now, and that no other test gets while this process runs. */
 export async function freePorts(count: number): Promise<number[]> {
-  const held: Server[] = [];
   const ports: number[] = [];
-  try {
-    for (let tries = 0; ports.length < count; tries++) {
-      if (tries === TRIES_MAX) throw new Error(`no ${count} free ports in [${PORTS_FROM}, ${PORTS_TO})`);
-      const port = PORTS_FROM + Math.floor(Math.random() * (PORTS_TO - PORTS_FROM));
-      if (given.has(port)) continue;
-      given.add(port);
-      const server = await listen(port);
-      if (server === undefined) continue;
-      held.push(server);
-      ports.push(port);
-    }
-    return ports;
-  } finally {
-    await Promise.all(held.map((server) => new Promise((resolve) => server.close(resolve))));
-  }
+  while (ports.length < count) ports.push(await freePort());
+  return ports;
 }
 
-export async function freePort(): Promise<number> {
-  const [port] = await freePorts(1);
-  return port!;
+export function freePort(): Promise<number> {
+  return freeBasePort([]);
 }
 
-/** A free port whose neighbours at these offsets are free too. */
+/** Allocates a port together with its neighbours at these offsets. Throws once all blocks are in use. */
 export async function freeBasePort(offsets: readonly number[]): Promise<number> {
-  for (let tries = 0; tries < TRIES_MAX; tries++) {
-    const base = await freePort();
-    const ports = offsets.map((offset) => base + offset);
-    const servers = await Promise.all(ports.map(async (port) => (given.has(port) ? undefined : listen(port))));
-    await Promise.all(servers.map(async (server) => server && new Promise((resolve) => server.close(resolve))));
+  if (offsets.some((offset) => offset > OFFSET_MAX))
+    throw new RangeError(`offsets must be at most ${OFFSET_MAX}, got ${offsets.join(', ')}`);
+  const current = (block ??= claimBlock());
+  const first = await current;
+  for (let draw = 0; draw < DRAWS_MAX; draw++) {
+    const base = randomInt(first + 1, first + BLOCK_SIZE - OFFSET_MAX);
+    const ports = [base, ...offsets.map((offset) => base + offset)];
+    if (ports.some((port) => given.has(port))) continue;
     for (const port of ports) given.add(port);
+    const servers = await Promise.all(ports.map(listen));
+    await Promise.all(servers.map(async (server) => server && new Promise((resolve) => server.close(resolve))));
     if (!servers.includes(undefined)) return base;
   }
-  throw new Error(`no free port with free neighbours at ${offsets.join(', ')}`);
+  if (block === current) block = undefined;
+  return freeBasePort(offsets);
+}
+
+/** Allocates a port with the whole range above it, in which a dev cluster chooses the ports of its nodes. */
+export function freeDevPort(): Promise<number> {
+  return freeBasePort(Array.from({ length: DEV_PORT_COUNT }, (_, at) => at + 1));
 }
 
 /** The port of `host:port`. */
 export function portOf(address: string): number {
   return Number(address.slice(address.lastIndexOf(':') + 1));
+}
+
+/** A process owns a block while it listens on the block's first port, so even a killed process releases its blocks. */
+async function claimBlock(): Promise<number> {
+  for (let first = PORTS_FROM; first + BLOCK_SIZE <= PORTS_TO; first += BLOCK_SIZE)
+    if ((await listen(first))?.unref() !== undefined) return first;
+  throw new Error(`no block of ${BLOCK_SIZE} ports is free in [${PORTS_FROM}, ${PORTS_TO})`);
 }
 
 /** Undefined when the port is taken. */

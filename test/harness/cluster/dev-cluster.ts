@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort, freePorts } from '../ports.js';
+import { freeDevPort, freePorts } from '../ports.js';
 import { until } from '../until.js';
 import { PROGRAM } from './node-process.js';
 
@@ -57,7 +57,7 @@ export async function startDevCluster(options: DevClusterOptions = {}): Promise<
     if (options.folder === undefined) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
   };
   // With `--port 0` the nodes would take the ports beside the default one, for which parallel tests would race.
-  const port = options.port ?? (await freePort());
+  const port = options.port ?? (await freeDevPort());
   const address = `127.0.0.1:${port}`;
   const args = ['--data', folder, '--port', String(port), ...flags];
   const child = options.launcher === undefined ? run(program, ['dev', ...args]) : launch(options.launcher, args);

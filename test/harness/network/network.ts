@@ -15,7 +15,8 @@ export class Network {
 
   private constructor(tag: string) {
     this.#tag = tag;
-    this.#subnet = `10.${200 + (process.pid % 40)}.${process.pid % 250}`;
+    // Tests that run side by side share a subnet only if their pids differ by a multiple of 10,000.
+    this.#subnet = `10.${200 + (Math.floor(process.pid / 250) % 40)}.${process.pid % 250}`;
   }
 
   /** Why there can be no network namespaces here; undefined when there can. */

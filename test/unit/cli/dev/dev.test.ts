@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path';
 import { expect } from 'chai';
 import { isAlive, identityOf, type ProcessIdentity } from '../../../../src/cli/dev/pid-file.js';
 import { type DevCluster, startDevCluster } from '../../../harness/cluster/dev-cluster.js';
-import { freePort } from '../../../harness/ports.js';
+import { freeDevPort } from '../../../harness/ports.js';
 import { untilTrue } from '../../../harness/until.js';
 import { skip } from '../../../harness/skip.js';
 
@@ -22,7 +22,7 @@ describe('seqsvr dev', function () {
   before(async function () {
     if (!existsSync(MAIN)) skip(this, 'the program is not built');
     data = mkdtempSync(join(tmpdir(), 'seqsvr-dev-'));
-    port = await freePort();
+    port = await freeDevPort();
   });
   after(async () => {
     await Promise.all(started.map((cluster) => cluster.stop()));
