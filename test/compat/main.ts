@@ -1,26 +1,37 @@
 import { spawn } from 'node:child_process';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { projectRoot } from '../harness/project-root.js';
-import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
+import {
+  ALL_MIXED_VARIABLE,
+  RELEASE_VARIABLE,
+  releasedProgram,
+  RELEASES,
+  sourceOf,
+} from '../harness/releases/released.js';
 
-const USAGE = `npm run compat -- [--release VERSION] [--only TEXT | --short] [--sections N]
+const USAGE = `npm run compat -- [--release VERSION] [--files NAME,...] [--only TEXT | --short] [--all-mixed] \
+[--sections N]
 
 Runs this program beside each release: its data, clients, commands and nodes. Ends with a table of the cases.
-  --release   ${RELEASES.map(({ version }) => version).join(', ')}. Default: all
-  --only      the cases whose names have this text in them. Default: all
-  --short     what the CI gate runs: surface, data and upgrade, of the newest release unless --release names another
-  --sections  how many the cluster has that is upgraded, at least 3. Default: 300; the default geometry has 42950
-  --help      this`;
+  --release    all cases of one of ${RELEASES.map(({ version }) => version).join(', ')}. Default: every release
+  --files      only the files test/compat/NAME.compat.ts
+  --only       the cases whose names have this text in them. Default: all
+  --short      what the CI gate runs: surface, data and upgrade, of the newest release unless --release names another
+  --all-mixed  mixed clusters and rolling upgrades for every release, not only the newest of each cluster level
+  --sections   how many the cluster has that is upgraded, at least 3. Default: 300; the default geometry has 42950
+  --help       this`;
 
-const ALL_FILES = 'dist/test/compat/*.compat.js';
-const SHORT_FILES = 'dist/test/compat/{surface-*,data,upgrade}.compat.js';
+const SHORT_FILES = ['data', 'surface-*', 'upgrade'];
 
 /** The command itself. Returns its exit code. */
 async function main(args: readonly string[]): Promise<number> {
   const options = {
     release: { type: 'string' },
+    files: { type: 'string' },
+    'all-mixed': { type: 'boolean', default: false },
     only: { type: 'string' },
     short: { type: 'boolean', default: false },
     sections: { type: 'string' },
@@ -33,7 +44,11 @@ async function main(args: readonly string[]): Promise<number> {
   }
   if (values.sections !== undefined && !(Number.isSafeInteger(Number(values.sections)) && Number(values.sections) >= 3))
     throw new Error(`--sections must be a whole number from 3 on, got ${values.sections}`);
-  if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
+  if (values.short && (values.only ?? values.files) !== undefined)
+    throw new Error('--short cannot be combined with --only or --files');
+  const names = values.files?.split(',');
+  const unknown = names?.find((name) => !existsSync(join(projectRoot, builtFileOf(name))));
+  if (unknown !== undefined) throw new Error(`--files must name files in test/compat, got '${unknown}'`);
   const chosen = values.release ?? (values.short ? RELEASES.at(-1)?.version : undefined);
   const releases = RELEASES.filter(({ version }) => chosen === undefined || chosen === version);
   if (releases.length === 0) throw new Error(`--release must name a release, got ${values.release}`);
@@ -43,9 +58,19 @@ async function main(args: readonly string[]): Promise<number> {
     if ((await releasedProgram(sourceOf(release))) === undefined)
       console.log(`skipped: this clone lacks the history to build ${release.version}`);
   }
-  const env = { ...process.env, SEQSVR_COMPAT_SECTIONS: values.sections, [RELEASE_VARIABLE]: chosen };
+  const env = {
+    ...process.env,
+    SEQSVR_COMPAT_SECTIONS: values.sections,
+    [RELEASE_VARIABLE]: chosen,
+    [ALL_MIXED_VARIABLE]: `${values['all-mixed'] || chosen !== undefined}`,
+  };
   const only = values.only === undefined ? [] : ['--fgrep', values.only];
-  return runMocha([values.short ? SHORT_FILES : ALL_FILES, ...only, '--fail-zero'], env);
+  const files = (names ?? (values.short ? SHORT_FILES : ['*'])).map(builtFileOf);
+  return runMocha([...files, ...only, '--fail-zero'], env);
+}
+
+function builtFileOf(name: string): string {
+  return `dist/test/compat/${name}.compat.js`;
 }
 
 function runMocha(args: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {

@@ -13,7 +13,7 @@ import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, hasOwnCeilings, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describeMixedCluster, hasOwnCeilings, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
 import { markViolations, violation } from '../harness/violation.js';
 import { LARGE_SEQ } from './own-ceilings.js';
@@ -51,7 +51,7 @@ const KINDS = [
  * StoreSvrs of both versions in one group, each leading for a while: whatever one writes, the others must apply as it
  * does.
  */
-describeEachRelease('a group of stores of both versions', function (release) {
+describeMixedCluster('a group of stores of both versions', function (release) {
   this.timeout(120_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));

@@ -28,6 +28,7 @@ const PROGRAMS = [
   { name: 'user-program', since: '0.1.0' },
   { name: 'user-program-keys', since: '0.2.0' },
   { name: 'user-program-callbacks', since: '0.4.0', brokenIn: '0.5.0' },
+  { name: 'user-program-scopes', since: '0.6.0' },
   { name: 'user-program-batches', since: '0.3.0' },
 ];
 /** The last of them, with the client from the package `seqsvr-client`. */

@@ -13,7 +13,7 @@ import { figure } from '../harness/figure.js';
 import { FollowLoad, OPEN_WRITES } from '../harness/load/follow-load.js';
 import {
   clientOf,
-  describeEachRelease,
+  describeMixedCluster,
   hasKeys,
   isOfLowerLevel,
   type Released,
@@ -47,7 +47,7 @@ interface Level {
  * One story on one cluster, by the steps of docs/operations/upgrade.md.
  * Clients of both versions call on the same uids all the time.
  */
-describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
+describeMixedCluster('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
   this.timeout(1_800_000);
   this.bail(true);
   /**

@@ -26,9 +26,17 @@ export const LANGUAGES: readonly Language[] = [
   { name: 'Java', tool: 'mvn', build: buildJava },
 ];
 
-/** Whether the second program applies, which uses what 0.5.0 added. */
-function hasFailover(release: Release): boolean {
-  return isAtLeast(release, '0.5.0');
+/** The frozen programs, each with the release that it was written for. Go has no program for callbacks. */
+const FROZEN = [
+  { since: '0.4.0', go: 'program', python: 'program.py', java: 'Program' },
+  { since: '0.4.0', brokenIn: '0.5.0', python: 'callbacks.py', java: 'Callback' },
+  { since: '0.5.0', go: 'program/failover', python: 'failover.py', java: 'Failover' },
+  { since: '0.6.0', go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
+];
+
+function programsOf(release: Release, language: 'go' | 'python' | 'java'): string[] {
+  const working = FROZEN.filter(({ since, brokenIn }) => isAtLeast(release, since) && release.version !== brokenIn);
+  return working.flatMap((program) => program[language] ?? []);
 }
 
 async function buildGo(checkout: string, folder: string, release: Release): Promise<Command[]> {
@@ -37,7 +45,7 @@ async function buildGo(checkout: string, folder: string, release: Release): Prom
   await go('mod', 'init', 'program');
   await go('mod', 'edit', '-require', 'seqsvr@v0.0.0', '-replace', `seqsvr=${join(checkout, 'clients', 'go')}`);
   await go('mod', 'tidy');
-  const packages = hasFailover(release) ? ['program', 'program/failover'] : ['program'];
+  const packages = programsOf(release, 'go');
   await go('vet', ...packages);
   await go('build', '-o', 'bin/', ...packages);
   return packages.map((name) => [join(folder, 'bin', basename(name))]);
@@ -46,8 +54,7 @@ async function buildGo(checkout: string, folder: string, release: Release): Prom
 async function buildPython(checkout: string, folder: string, release: Release): Promise<Command[]> {
   const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
   await run(['python3', '-m', 'pip', 'install', ...flags, REDIS_PY, join(checkout, 'clients', 'python')]);
-  // Release 0.5.0 rejected some callbacks that 0.4.0 accepts.
-  const files = ['program.py', hasFailover(release) ? 'failover.py' : 'callbacks.py'];
+  const files = programsOf(release, 'python');
   return files.map((file) => ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', file)]);
 }
 
@@ -56,7 +63,7 @@ async function buildJava(checkout: string, folder: string, release: Release): Pr
   const [library, program] = [join(folder, 'library'), join(folder, 'program')];
   cpSync(join(checkout, 'clients', 'java'), library, { recursive: true });
   cpSync(join(PROGRAMS, 'java'), program, { recursive: true });
-  if (!hasFailover(release)) rmSync(join(program, 'Failover.java'));
+  for (const { since, java } of FROZEN) if (!isAtLeast(release, since)) rmSync(join(program, `${java}.java`));
   writeFileSync(
     join(folder, 'pom.xml'),
     `<project>
@@ -70,6 +77,6 @@ async function buildJava(checkout: string, folder: string, release: Release): Pr
   const env = { MAVEN_OPTS: [process.env['MAVEN_OPTS'] ?? '', ...QUICK_JVM].join(' ') };
   await run(['mvn', ...flags, 'compile', MAVEN_CLASS_PATH], { cwd: folder, env });
   const classPath = [join(program, 'target', 'classes'), readFileSync(join(program, 'jars'), 'utf8').trim()];
-  const classes = hasFailover(release) ? ['Program', 'Failover'] : ['Program', 'Callback'];
+  const classes = programsOf(release, 'java');
   return classes.map((name) => ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), name]);
 }

@@ -81,10 +81,20 @@ export const RELEASES: readonly Release[] = [
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
+  {
+    version: '0.6.0',
+    commit: 'f94ccecec26170d913a5e84b45c5766ef2225ef8',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
+  },
 ];
 
 /** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
 export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
+/** It is `true` if mixed clusters are to run for every chosen release. */
+export const ALL_MIXED_VARIABLE = 'SEQSVR_COMPAT_ALL_MIXED';
 
 /** Install and compile, on a slow registry too. */
 const BUILD_LIMIT_MS = 600_000;
@@ -135,6 +145,19 @@ export function describeEachRelease(
       define.call(this, release);
     });
   }
+}
+
+/** Defines a suite that runs nodes of two versions together, by default only for the newest release of each level. */
+export function describeMixedCluster(title: string, define: (this: Mocha.Suite, release: Release) => void): void {
+  describeEachRelease(
+    title,
+    define,
+    (release) => process.env[ALL_MIXED_VARIABLE] === 'true' || isNewestOfLevel(release),
+  );
+}
+
+export function isNewestOfLevel(release: Release): boolean {
+  return release === RELEASES.findLast(({ level }) => level === release.level);
 }
 
 /** Whether the release has keys, `write` and `follow`. */
