@@ -44,8 +44,9 @@ describe('bench', () => {
     });
 
   it('with --guards, measures only guarded loads and counts a guard without a measurement as broken', () => {
-    expect(parseOptions(['--guards'])).to.include({ isGuardRun: true });
-    expect(() => parseOptions(['--guards', '--only', 'http'])).to.throw('must not be combined');
+    expect(parseOptions(['--guards'])).to.include({ isGuardRun: true, requiresAllGuards: true });
+    expect(parseOptions(['--guards', '--only', 'http'])).to.deep.include({ parts: ['http'], requiresAllGuards: false });
+    expect(() => parseOptions(['--guards', '--small'])).to.throw('must not be combined');
     expect([isGuarded(['HTTP', SYSTEMS.http]), isGuarded(['1 × 1', SYSTEMS.socket])]).to.deep.equal([true, false]);
     const guards = checkGuards(new Results(), { requiresAll: true });
     expect(guards.filter(({ holds }) => !holds)).to.have.length(GUARDS.length);

@@ -3,10 +3,10 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
-import { closingLineOf } from '../harness/counts.js';
+import { closingLineOf, printFinding } from '../harness/counts.js';
 import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureGrowth } from './growth.js';
-import { checkGuards, isGuarded } from './guards.js';
+import { checkGuards, GUARDS, isGuarded } from './guards.js';
 import { measureLayouts } from './layouts.js';
 import { measureLoads, notifyLoads, plainLoads, SYSTEMS, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
@@ -76,13 +76,16 @@ async function main(): Promise<number> {
 
 /** Names the broken guards, and returns the exit code. */
 function reportGuards({ results, options }: Stage): number {
-  const guards = checkGuards(results, { requiresAll: options.isGuardRun });
+  const guards = checkGuards(results, { requiresAll: options.requiresAllGuards });
   const broken = guards.filter(({ holds }) => !holds);
   console.log('');
   for (const { measure, relation, bound, result } of broken) {
     const got = Number.isNaN(result) ? 'no measurement' : result.toPrecision(4);
     console.log(`BROKEN GUARD: ${measure} must be ${relation} ${bound}, got ${got}`);
+    printFinding('failed test', measure);
   }
+  const others = GUARDS.filter(({ measure }) => !guards.some((guard) => guard.measure === measure));
+  if (options.isGuardRun) for (const { measure } of others) printFinding('not covered', measure);
   console.log(closingLineOf({ passed: guards.length - broken.length, failed: broken.length, skipped: 0 }));
   return broken.length === 0 ? 0 : 1;
 }
@@ -95,7 +98,7 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
     if (name === '') continue;
     const [startMs, stolenBeforeMs] = [performance.now(), stolenMs()];
     await measure(stage).catch((error: unknown) => {
-      if (!interrupt.aborted) console.error(`${name} could not be measured: ${messageOf(error)}`);
+      if (!interrupt.aborted) printFinding('failed test', `${name} could not be measured: ${messageOf(error)}`);
       code = 1;
     });
     await stage.clear();

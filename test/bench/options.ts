@@ -22,8 +22,10 @@ export type Part = (typeof PARTS)[number];
 
 export interface BenchOptions {
   readonly parts: readonly Part[];
-  /** Measures only what the guards need, and fails unless every guard was measured. */
+  /** Measures only what the guards need. */
   readonly isGuardRun: boolean;
+  /** Fails unless every guard was measured. */
+  readonly requiresAllGuards: boolean;
   /** The sizes of cluster that the loads run on. */
   readonly allocs: readonly number[];
   /** Measures only the table that compares the small cluster with a spread one. */
@@ -59,7 +61,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
                      turns: the longest turn of an AllocSvr's event loop
                      connections, memory, growth: idle connections, a counter, ten times the size
-  --guards           all guards, and only the measurements that they need
+  --guards           all guards, and only the measurements that they need; with --only, those of its parts
   --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for loads and growth, else ${ROUNDS})
@@ -94,15 +96,16 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
   const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
-  if (values.guards && (values.small || (values.only ?? values.allocs) !== undefined))
-    throw new Error('--guards must not be combined with --only, --allocs or --small');
-  const parts = values.guards
-    ? PARTS.filter((part) => !UNGUARDED.includes(part))
-    : (values.only?.split(',').map(parsePart) ?? (values.small ? SMALL : values.quick ? SHAPES : PARTS));
+  if (values.guards && (values.small || values.allocs !== undefined))
+    throw new Error('--guards must not be combined with --allocs or --small');
+  const guarded = PARTS.filter((part) => !UNGUARDED.includes(part));
+  const usual = values.small ? SMALL : values.quick ? SHAPES : PARTS;
+  const parts = values.only?.split(',').map(parsePart) ?? (values.guards ? guarded : usual);
   const loadRounds = values.rounds === undefined && !values.quick ? LOAD_ROUNDS : rounds;
   return {
     parts,
     isGuardRun: values.guards,
+    requiresAllGuards: values.guards && values.only === undefined,
     isSmallRun: values.small,
     allocs,
     rounds,

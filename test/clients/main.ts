@@ -5,18 +5,22 @@ import Mocha from 'mocha';
 import { messageOf } from '../../src/base/errors.js';
 import { projectRoot } from '../harness/project-root.js';
 
-const USAGE = `npm run test:clients -- [--short | --only TEXT]
+const USAGE = `npm run test:clients -- [--short | --only TEXT] [--suite NAME]
 
 Runs real Redis libraries, and our libraries and examples in Go, Java and Python, against real clusters.
 A language is skipped if its toolchain or registry is absent.
   --short  all but the cases marked "(long)"
   --only   the cases whose titles contain this text
+  --suite  only the file NAME.suite.ts
   --help   this`;
 const LONG = '(long)';
 
 async function main(args: readonly string[]): Promise<number> {
   const flag = { type: 'boolean', default: false } as const;
-  const { values } = parseArgs({ args: [...args], options: { short: flag, only: { type: 'string' }, help: flag } });
+  const { values } = parseArgs({
+    args: [...args],
+    options: { short: flag, only: { type: 'string' }, suite: { type: 'string' }, help: flag },
+  });
   if (values.help) {
     console.log(USAGE);
     return 0;
@@ -31,7 +35,10 @@ async function main(args: readonly string[]): Promise<number> {
   // identity.suite.ts starts its cases ahead of their tests, so it must know which are selected.
   process.env['SEQSVR_CLIENTS_ONLY'] = values.only ?? '';
   const folder = join(projectRoot, 'dist/test/clients');
-  for (const name of readdirSync(folder).sort()) if (name.endsWith('.suite.js')) mocha.addFile(join(folder, name));
+  const suites = readdirSync(folder).flatMap((name) => /^(.+)\.suite\.js$/.exec(name)?.[1] ?? []);
+  const chosen = suites.filter((name) => name === (values.suite ?? name));
+  if (chosen.length === 0) throw new Error(`--suite must be one of ${suites.join(', ')}, got '${values.suite}'`);
+  for (const name of chosen.sort()) mocha.addFile(join(folder, `${name}.suite.js`));
   await mocha.loadFilesAsync();
   return new Promise((resolve) => void mocha.run((failures) => resolve(failures === 0 ? 0 : 1)));
 }

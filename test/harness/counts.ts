@@ -9,3 +9,14 @@ export interface Counts {
 export function closingLineOf({ passed, failed, skipped }: Counts): string {
   return `${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`;
 }
+
+/**
+ * What the release record reads from a job's output, besides its counts. `not covered` names something that the job
+ * leaves to the other jobs of its stage. The stage fails if all of them do so.
+ */
+export type Finding = 'failed test' | 'too slow' | 'skipped' | 'not covered';
+
+/** Suites that do not use Mocha's reporter call this as soon as they know, so that an interruption loses nothing. */
+export function printFinding(kind: Finding, text: string): void {
+  console.log(`${kind}: ${text}`);
+}

@@ -25,7 +25,9 @@ export default class CompatReporter extends Reporter {
     const earlier = existsSync(progress) ? readFileSync(progress, 'utf8').split('\n').slice(0, -1) : [];
     this.#earlierCount = earlier.length;
     this.#rows = earlier.map((title) => [title, 'passed', '', 'in an earlier run']);
-    runner.on(EVENT_TEST_PASS, (test) => appendFileSync(progress, `${test.fullTitle()}\n`));
+    runner.on(EVENT_TEST_PASS, (test) => {
+      if (!test.wasTooSlow) appendFileSync(progress, `${test.fullTitle()}\n`);
+    });
   }
 
   closingLines() {

@@ -1,8 +1,9 @@
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
-import { closingLineOf } from '../harness/counts.js';
+import { closingLineOf, printFinding } from '../harness/counts.js';
 import { SeededRandom } from '../harness/seeded-random.js';
+import { parseShard } from '../harness/shard.js';
 import { machineLimits, NEMESES } from './nemesis/all.js';
 import type { Nemesis } from './nemesis/nemesis.js';
 import { runOnce, type RunReport } from './run.js';
@@ -15,6 +16,7 @@ makes the exit code 1.
   --seed       of all choices; a campaign takes the N seeds from here on. Default: from the clock, and printed
   --seconds    how long faults go on in each run. Default 30
   --nemesis    names with commas between, or 'all': ${NEMESES.map(({ name }) => name).join(', ')}. Default all
+  --shard K/N  only every Nth run of the campaign, from the Kth on
   --combined   store-N and alloc-N share a process
   --loopback   no network namespaces, but proxies on loopback
   --help       this
@@ -43,6 +45,7 @@ async function main(args: readonly string[]): Promise<number> {
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => interruption.abort());
   const reports: RunReport[] = [];
   for (let number = 0; number < options.runs && !interruption.signal.aborted; number += 1) {
+    if (!options.isInShard(number)) continue;
     const seed = options.seed + number;
     const nemeses = options.isCampaign ? [able[number % able.length] as Nemesis] : able;
     const sizes = new SeededRandom(seed);
@@ -66,6 +69,7 @@ async function main(args: readonly string[]): Promise<number> {
     });
     reports.push(report);
     console.log(lineOf(report));
+    if (report.verdict !== 'valid') printFinding('failed test', `${report.nemeses.join()} with seed ${seed}`);
     for (const problem of report.problems) console.log(`    ${problem}`);
   }
   console.log(tableOf(reports));
@@ -83,6 +87,7 @@ function parse(args: readonly string[]) {
       seconds: { type: 'string', default: '30' },
       nemesis: { type: 'string', default: 'all' },
       campaign: { type: 'string' },
+      shard: { type: 'string' },
       stores: { type: 'string' },
       allocs: { type: 'string' },
       combined: { type: 'boolean', default: false },
@@ -117,6 +122,7 @@ function parse(args: readonly string[]) {
     runs: whole('campaign', values.campaign ?? '1', [1, 100_000]),
     stores: optional('stores', [1, 5]),
     allocs: optional('allocs', [1, 8]),
+    isInShard: parseShard(values.shard),
     isCombined: values.combined,
     isLoopback: values.loopback,
     out: values.out,

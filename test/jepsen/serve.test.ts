@@ -24,6 +24,7 @@ import { skip } from '../harness/skip.js';
 import { untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
+import { expectLatency } from '../harness/latency.js';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 /** What `docker stop` allows by default. */
@@ -93,7 +94,7 @@ describe('seqsvr serve', function () {
       await untilTrue(() => seqs.length > count);
       const beganMs = performance.now();
       expect(await node.stop(signal)).to.equal(signal === 'SIGKILL' ? signal : 0);
-      expect(performance.now() - beganMs).to.be.below(CONTAINER_STOP_MS / 2);
+      expectLatency('the stop', { ms: performance.now() - beganMs, limitMs: CONTAINER_STOP_MS / 2 });
       await calling;
       const repeated = seqs.filter((seq, index) => seq <= (seqs[index - 1] ?? 0n));
       expect(repeated, violation('numbers were repeated')).to.deep.equal([]);

@@ -18,7 +18,7 @@ import {
   untilReady,
   WAIT_LIMIT_MS,
 } from './operator.js';
-import { RELEASE_0_2, RELEASE_0_3 } from './settings.js';
+import { LAST_RELEASE, RELEASE_0_2, RELEASE_0_3 } from './settings.js';
 
 /** AllocSvrs of 0.2.0 do not hand over their open writes, so readers wait for the write timeout after a move. */
 const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], readerDelayMaxMs: 30_000 };
@@ -52,12 +52,14 @@ describe('kustomize:', function () {
     ).to.have.length(6);
   });
 
-  it(`upgrades ${RELEASE_0_3.version} by a server-side apply followed by rollout.sh`, async function () {
-    await install(this, RELEASE_0_3, 'kubectl apply --server-side');
-    const upgrade = 'kubectl apply --server-side -k deploy/k8s/base; deploy/rollout.sh seqsvr';
-    await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, () => cluster.run(upgrade));
-    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(RELEASE_0_3.version);
-  });
+  for (const release of [RELEASE_0_3, LAST_RELEASE]) {
+    it(`upgrades ${release.version} by a server-side apply followed by rollout.sh`, async function () {
+      await install(this, release, 'kubectl apply --server-side');
+      const upgrade = 'kubectl apply --server-side -k deploy/k8s/base; deploy/rollout.sh seqsvr';
+      await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, () => cluster.run(upgrade));
+      expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(release.version);
+    });
+  }
 
   it('runs the overlay with TLS, and its backup', async () => {
     await cluster.run(

@@ -8,14 +8,16 @@ import { passedCasesOf } from '../harness/passed-cases.js';
 import { releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
+import { parseShard } from '../harness/shard.js';
 import { exitCodeOf } from './cluster/container.js';
-import { LOGS_VARIABLE, RELEASE_0_2, RELEASE_0_3, SHORT_VARIABLE } from './settings.js';
+import { LOGS_VARIABLE, RELEASE_0_2, RELEASE_0_3, LAST_RELEASE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.js';
 
-const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--progress FILE] [--keep-logs]
+const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--shard K/N] [--progress FILE] [--keep-logs]
 
 Runs the procedures of the Kubernetes pages under load, on a real control plane whose pods are local processes.
   --only       the cases whose names contain this text; may be repeated. Default: all
   --short      only the installation, and a bad config with its rollback
+  --shard      every Nth case, from the Kth on
   --progress   records the passed cases in FILE, and leaves out those that it has
   --keep-logs  keep the logs after a success too
   --help       this`;
@@ -42,6 +44,7 @@ async function main(args: readonly string[]): Promise<number> {
     options: {
       only: { type: 'string', multiple: true },
       progress: { type: 'string' },
+      shard: { type: 'string' },
       short: flag,
       'keep-logs': flag,
       help: flag,
@@ -52,13 +55,15 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
+  parseShard(values.shard);
   const missing = whatIsMissing();
   if (missing !== undefined) {
     console.log(`skipped: the Kubernetes suite needs ${missing}`);
     return 0;
   }
   // The build needs a registry, which the suite cannot reach.
-  if (!values.short) for (const release of [RELEASE_0_2, RELEASE_0_3]) await releasedProgram(sourceOf(release));
+  if (!values.short)
+    for (const release of [RELEASE_0_2, RELEASE_0_3, LAST_RELEASE]) await releasedProgram(sourceOf(release));
 
   const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
   const texts = values.short ? SHORT_CASES : values.only;
@@ -71,12 +76,15 @@ async function main(args: readonly string[]): Promise<number> {
     '--enable-source-maps',
     'node_modules/mocha/bin/mocha.js',
     'dist/test/kubernetes/*.kube.js',
+    '--require',
+    './dist/test/kubernetes/shard-hook.js',
     ...flags,
   ];
   const env = {
     ...process.env,
     [LOGS_VARIABLE]: logs,
     [SHORT_VARIABLE]: `${values.short}`,
+    [SHARD_VARIABLE]: values.shard,
     SEQSVR_TEST_PROGRESS: values.progress,
   };
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...ISOLATION, ...mocha], {

@@ -7,6 +7,7 @@ import { need } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import { eventually, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { expectLatency } from '../harness/latency.js';
 import { buildImage, Container, type ContainerOptions, type Image } from './container.js';
 import { needDebianRoot } from './debian-root.js';
 import { ONE_NODE, scriptsOf, VERSION } from './manual.js';
@@ -124,7 +125,7 @@ describe('the image, built by buildah and run without a container engine', funct
     await until('a store leads', UNTIL_LIMIT_MS, () => containers.find(({ log }) => log.includes('"role":"leader"')));
     const electedAtMs = performance.now();
     expect((await next(1)) > last, violation('order')).to.equal(true);
-    expect(performance.now() - electedAtMs).to.be.below(RETURN_LIMIT_MS);
+    expectLatency('the return', { ms: performance.now() - electedAtMs, limitMs: RETURN_LIMIT_MS });
   });
 
   it('forms the cluster of six containers, in which hand-over.mjs transfers leadership', async () => {

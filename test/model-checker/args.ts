@@ -15,6 +15,7 @@ export const USAGE = `npm run model [-- OPTIONS]
   without options: every scope, then every mutant
   --scope NAME     one of ${Object.keys(SCOPES).join(', ')}, or whole
   --ceilings       only the own ceilings of keys: their scopes, then their mutants
+  --mutants        only the mutants of the first model
   --mutant NAME    one of ${MUTANTS.join(', ')}
   --KEY NUMBER     a bound of your own, of ${Object.keys(SMALL).join(', ')}; what is not said is smallest (booleans: \
 0 or 1)

@@ -1,9 +1,10 @@
 import { violation as mark } from '../harness/violation.js';
+import { printFinding } from '../harness/counts.js';
 import { parseArgs, USAGE } from './args.js';
 import { type Bounds, SMALL } from './bounds.js';
 import { CEILING_MUTANTS, CEILING_SCOPES, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
 import { type Exploration, explore } from './explore.js';
-import { boundsOf, type Mutant, withoutOf } from './mutants.js';
+import { boundsOf, type Mutant, MUTANTS, withoutOf } from './mutants.js';
 
 /** A line is printed this often while a scope is explored, in ms of processor time. */
 const TELL_EVERY_MS = 30_000;
@@ -18,6 +19,8 @@ try {
 
 function main(args: readonly string[]): number {
   if (args.length === 1 && args[0] === '--ceilings') return verdictOf(checkCeilings());
+  if (args.length === 1 && args[0] === '--mutants')
+    return verdictOf(MUTANTS.filter((mutant) => !tellMutant(mutant, boundsOf(mutant), false)).length);
   const wanted = parseArgs(args);
   if (wanted === undefined) {
     console.log(USAGE);
@@ -31,7 +34,7 @@ function main(args: readonly string[]): number {
     console.log(`${name}: ${wordsOf(bounds)}`);
     const { seconds, ...found } = timed(() => explore({ bounds, recoverEvery, onLevel: teller() }));
     stateCount += found.stateCount;
-    if (!found.isWhole || found.stuckCount > 0) failureCount += 1;
+    if (!found.isWhole || found.stuckCount > 0) failureCount += fail(`scope ${name}`);
     console.log(`  ${found.isWhole && found.stuckCount === 0 ? 'PASS' : 'FAIL'}  ${figuresOf(found, seconds)}`);
     console.log(
       `        ${found.stuckCount} stuck; ` +
@@ -54,7 +57,7 @@ function checkCeilings(): number {
       `own ceilings, ${name}: ${violation === undefined ? 'PASS' : 'FAIL'}, ${stateCount.toLocaleString('en')} states`,
     );
     tellViolation({ violation });
-    if (violation !== undefined) failureCount += 1;
+    if (violation !== undefined) failureCount += fail(`own ceilings, ${name}`);
   }
   for (const [mutant, without] of Object.entries(CEILING_MUTANTS)) {
     const { violation } = exploreCeilings(ceilingBoundsOf(mutant as CeilingMutant), mutant as CeilingMutant);
@@ -62,9 +65,15 @@ function checkCeilings(): number {
       `  ${mutant.padEnd(22)} ${violation === undefined ? 'NOT FOUND' : `found, ${violation.trace.length} steps`}: ` +
         without,
     );
-    if (violation === undefined) failureCount += 1;
+    if (violation === undefined) failureCount += fail(`mutant ${mutant}`);
   }
   return failureCount;
+}
+
+/** Names a failed check for the release record, and returns what it adds to the count. */
+function fail(name: string): 1 {
+  printFinding('failed test', name);
+  return 1;
 }
 
 /** Prints the verdict and returns the exit code. */
@@ -81,6 +90,7 @@ function tellMutant(mutant: Mutant, bounds: Bounds, isTold: boolean): boolean {
     `  ${mutant.padEnd(22)} ${outcome}, ${found.stateCount.toLocaleString('en')} states, ` +
       `${seconds.toFixed(1)} s: ${withoutOf(mutant)}`,
   );
+  if (found.violation === undefined) fail(`mutant ${mutant}`);
   if (isTold) tellViolation(found, { isPlanted: true });
   return found.violation !== undefined;
 }

@@ -1,5 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
+import { parseShard } from '../harness/shard.js';
+import { printFinding } from '../harness/counts.js';
 import { MUTANTS } from './catalogue.js';
 import { killAll } from './child.js';
 import type { Mutant } from './mutant.js';
@@ -12,6 +14,7 @@ import { Workbench } from './workbench.js';
 const USAGE = `npm run mutants                    seeds each bug into a copy of the build and runs the test that must \
 notice it
 npm run mutants -- --only NAME     those whose name has NAME in it
+npm run mutants -- --shard K/N     every Nth of them, from the Kth on
 npm run mutants -- --list          names and rules, and nothing is run
 npm run mutants -- --with-sim      asks the simulator too, for the bugs of the protocol (much longer)
                    --sim-seeds N   seeds for each of them (default ${SIM_SEEDS})
@@ -20,6 +23,7 @@ npm run mutants -- --with-sim      asks the simulator too, for the bugs of the p
 const { values } = parseArgs({
   options: {
     only: { type: 'string', default: '' },
+    shard: { type: 'string' },
     list: { type: 'boolean', default: false },
     'with-sim': { type: 'boolean', default: false },
     'sim-seeds': { type: 'string', default: String(SIM_SEEDS) },
@@ -30,7 +34,8 @@ const { values } = parseArgs({
 
 const simSeeds = Number(values['sim-seeds']) || SIM_SEEDS;
 const benches: Workbench[] = [];
-const chosen = MUTANTS.filter(({ name }) => name.includes(values.only));
+const isInShard = parseShard(values.shard);
+const chosen = MUTANTS.filter(({ name }) => name.includes(values.only)).filter((_, index) => isInShard(index));
 process.on('SIGINT', () => process.exit(130)).on('SIGTERM', () => process.exit(143));
 process.on('exit', () => {
   killAll();
@@ -62,6 +67,7 @@ async function run(): Promise<number> {
         const verdict = verdictOf(mutant, await runTests(bench, [mutant.test], { bail: true }));
         verdicts.set(mutant, verdict);
         console.error(`${verdict.type.padEnd(6)} ${mutant.name}: ${verdict.how}`);
+        if (verdict.type !== 'found') printFinding('failed test', mutant.name);
         if (values['with-sim'] && mutant.isForSim) {
           const found = await askSimulator(bench, simSeeds);
           bySim.set(mutant, found);
@@ -93,7 +99,7 @@ async function isSound(bench: Workbench): Promise<boolean> {
     const trouble = troubleWith(mutant, clean);
     return trouble === undefined ? [] : [`${mutant.name}: ${trouble}`];
   });
-  for (const trouble of troubles) console.error(trouble);
+  for (const trouble of troubles) printFinding('failed test', trouble);
   if (troubles.length > 0)
     console.error(
       `without any mutant ${troubles.length} detectors do not ` +

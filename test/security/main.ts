@@ -2,6 +2,8 @@ import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { PROTOCOLS } from '../harness/load/gateway-callers.js';
 import { addPassedCase, passedCasesOf } from '../harness/passed-cases.js';
+import { parseShard } from '../harness/shard.js';
+import { printFinding } from '../harness/counts.js';
 import type { Attack } from './attack.js';
 import { ATTACKS } from './attacks/all.js';
 import { type Front, playNeighbours } from './neighbours/neighbours.js';
@@ -23,6 +25,7 @@ ${boundsOf('gateway-1')}. The columns server, abuser and others are fractions of
 times say little. '${NEIGHBOURS}' makes valid but wrong calls in every protocol, and reports the good callers' p99.
   --only       names of attacks, with commas between
   --node ROLE  only 'alloc' or only 'gateway'
+  --shard K/N  only every Nth case, from the Kth on
   --seconds S  how long the good client is measured in each; ${SECONDS} unless given
   --seed N     the seed of the careless neighbour; random unless given
   --quick      ${QUICK_SECONDS} s each
@@ -36,6 +39,7 @@ async function main(args: readonly string[]): Promise<number> {
     args: [...args],
     options: {
       only: { type: 'string' },
+      shard: { type: 'string' },
       node: { type: 'string' },
       seed: { type: 'string', default: String(Math.floor(Math.random() * 1e6)) },
       seconds: { type: 'string' },
@@ -64,12 +68,17 @@ async function main(args: readonly string[]): Promise<number> {
   const startMs = performance.now();
   const hasNeighbours = values.only?.split(',').includes(NEIGHBOURS) ?? true;
   const earlier = passedCasesOf(values.progress);
-  let count = 0;
+  const isInShard = parseShard(values.shard);
+  let [index, count] = [0, 0];
   const attempt = async (name: string, run: () => Promise<boolean>): Promise<void> => {
+    if (!isInShard(index++)) return;
     count += 1;
     if (earlier.includes(name)) console.log(`${name} passed in an earlier run`);
     else if (await run()) addPassedCase(values.progress, name);
-    else failed.push(name);
+    else {
+      failed.push(name);
+      printFinding('failed test', name);
+    }
   };
   for (const [role, victim] of victims) {
     console.log(`\n${role}\n${HEAD}`);

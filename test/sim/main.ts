@@ -4,6 +4,7 @@ import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { projectRoot } from '../harness/project-root.js';
 import { violation } from '../harness/violation.js';
+import { printFinding } from '../harness/counts.js';
 import type { Fault } from './fault-kinds.js';
 import { drawOptions, MODES, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';
@@ -19,6 +20,7 @@ npm run sim -- --file FILE                                 a seed that was saved
 npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly] [--progress FILE]
                                                            many seeds; --nightly fails if a situation never arose,
                                                            and --progress continues the run that wrote FILE
+npm run sim -- --part ...                                  with --seeds: lists the situations left to other seeds
 npm run sim -- --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
 npm run sim -- --slow ...                                  with --seed or --seeds: disks and links that stay slow
 npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
@@ -65,6 +67,7 @@ const { values } = parseArgs({
     workers: { type: 'string' },
     file: { type: 'string' },
     progress: { type: 'string' },
+    part: { type: 'boolean', default: false },
     save: { type: 'string' },
     'no-shrink': { type: 'boolean', default: false },
     log: { type: 'boolean', default: false },
@@ -120,6 +123,7 @@ async function many(): Promise<number> {
       const { seed, failure } = summary;
       if (failure === undefined) return false;
       failed.push({ seed, failure });
+      printFinding('failed test', `seed ${seed} of ${mode}`);
       for (const { kind, why } of failure.violations.slice(0, 1))
         console.log(violation(`seed ${seed}: ${kind}: ${why.split('\n')[0]}`));
       return values['fail-fast'];
@@ -127,9 +131,10 @@ async function many(): Promise<number> {
   });
   console.log(tally.show(earlier.reduce((sum, { cpuMinutes }) => sum + cpuMinutes, usedCpuMinutes())));
   for (const [place, { failure }] of failed.slice(0, 3).entries()) await tell(failure, place === 0);
-  const missed = values.nightly
-    ? neverReached(tally.situations, { faults: SITUATIONS, mistakes: MISTAKE_SITUATIONS, slow: SLOW_SITUATIONS }[mode])
-    : [];
+  const situations = { faults: SITUATIONS, mistakes: MISTAKE_SITUATIONS, slow: SLOW_SITUATIONS }[mode];
+  const unreached = neverReached(tally.situations, situations);
+  if (values.part) for (const name of unreached) printFinding('not covered', name);
+  const missed = values.nightly ? unreached : [];
   for (const name of missed) console.log(`never reached: ${name}`);
   console.log(`${tally.runCount - failed.length} passed, ${failed.length} failed`);
   return failed.length === 0 && missed.length === 0 ? 0 : 1;

@@ -6,6 +6,7 @@ import { failedOf, type Skip } from '../history/history-figures.js';
 import { History } from '../history/history.js';
 import { pause, until } from '../until.js';
 import { markViolations, violation } from '../violation.js';
+import { expectLatency } from '../latency.js';
 import { CallLoad, EVERY_CLIENT, keysAsUids } from './call-load.js';
 import type { ClientModule } from './watched-client.js';
 
@@ -287,7 +288,7 @@ export function assertUndisturbed(report: LoadReport, { readerDelayMaxMs = READE
     jumps: jumps.slice(0, SHOWN_MAX),
   }).to.deep.equal({ failures: [], missed: [], jumps: [] });
   expect(Math.min(callCount, recordCount), 'calls and records').to.be.above(0);
-  expect(readerDelayMs, "the longest delay of a reader's cursor, in ms").to.be.below(readerDelayMaxMs);
+  expectLatency("the slowest advance of a reader's cursor", { ms: readerDelayMs, limitMs: readerDelayMaxMs });
 }
 
 export function showReport({

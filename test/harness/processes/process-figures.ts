@@ -22,6 +22,11 @@ export function cpuMicrosOf(pids: readonly number[]): number {
   return TELLS_OF_PROCESSES ? pids.reduce((sum, pid) => sum + cpuMicrosOfOne(pid), 0) : Number.NaN;
 }
 
+/** The CPU time of a process and all below it, including children that have ended. It is 0 except on Linux. */
+export function familyCpuSecondsOf(pid: number): number {
+  return familyOf(pid).reduce((sum, each) => sum + ticksOf(each, { withEnded: true }), 0) / TICKS_PER_SECOND;
+}
+
 /** How often the threads of these processes have gone to sleep since they began. */
 export function wakeupsOf(pids: readonly number[]): number {
   const threads = pids.flatMap((pid) => namesIn(`/proc/${pid}/task`).map((thread) => `${pid}/task/${thread}`));
@@ -47,11 +52,11 @@ function cpuMicrosOfOne(pid: number): number {
   return nanos / 1_000;
 }
 
-/** utime and stime: the 12th and 13th field after the name, which may itself have spaces and brackets. */
-function ticksOf(pid: number): number {
+/** utime, stime, cutime and cstime are fields 12 to 15 after the name, which may itself have spaces and brackets. */
+function ticksOf(pid: number, { withEnded = false } = {}): number {
   const text = textOf(`/proc/${pid}/stat`) ?? '';
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');
-  return Number(fields[11] ?? 0) + Number(fields[12] ?? 0);
+  return fields.slice(11, withEnded ? 15 : 13).reduce((sum, ticks) => sum + Number(ticks), 0);
 }
 
 /** Undefined: it is not there, or no longer; processes end while they are looked at. */

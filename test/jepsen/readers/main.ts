@@ -4,6 +4,7 @@ import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../..
 import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
 import { checkNoneMissed } from '../../harness/violation.js';
+import { printFinding } from '../../harness/counts.js';
 import { compareChats } from './chat.js';
 import { FULL_LOAD, LIGHT_LOAD } from './inboxes.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
@@ -173,7 +174,11 @@ async function main(): Promise<void> {
             measureStalls(rows, { ...settings, stableAfterMs, load }),
       ),
     );
-  for (const part of parts) if (!(await part(settings))) process.exitCode = 1;
+  for (const part of parts) {
+    if (await part(settings)) continue;
+    printFinding('failed test', Object.keys(PARTS).find((name) => PARTS[name] === part) ?? 'table');
+    process.exitCode = 1;
+  }
 }
 
 await main();

@@ -2,6 +2,7 @@ import { RolledBack, SeqClient, SeqError } from '../../../src/client/client.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { Proxy } from '../../harness/network/proxy.js';
 import { pause, until } from '../../harness/until.js';
+import { printFinding } from '../../harness/counts.js';
 import { atRate, type Delivery, inboxAt, Inboxes, type InboxLoad, uidBeside } from './inboxes.js';
 import { writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';
@@ -332,5 +333,7 @@ function printTimes(inboxes: Inboxes, name: string, timesMs: readonly number[]):
 function printRow(name: string, result: string, goal: string, isMet: boolean | undefined): void {
   if (isMet === undefined) return console.log(`| ${name} | ${result} | none at this load | |`);
   console.log(`| ${name} | ${result} | ${goal} | ${isMet ? 'met' : 'NOT MET'} |`);
-  if (!isMet) process.exitCode = 1;
+  if (isMet) return;
+  printFinding('failed test', name);
+  process.exitCode = 1;
 }
