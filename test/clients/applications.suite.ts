@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { stableAfterMsOf } from '../../src/model/stable.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { startBalancerOfAllPorts } from '../harness/cluster/fronted-clusters.js';
+import { startBalancerOfAllPorts } from '../harness/cluster/balancers.js';
 import { freePort, portOf } from '../harness/ports.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { GuardedProcess } from '../harness/processes/guarded-process.js';

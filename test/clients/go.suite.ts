@@ -11,6 +11,7 @@ import { run } from '../harness/processes/run.js';
 import { makeScratch } from '../harness/scratch.js';
 import { skip } from '../harness/skip.js';
 import { violation } from '../harness/violation.js';
+import { projectRoot } from '../harness/project-root.js';
 import { QUICK_GO } from './languages/go.js';
 import { FETCH_LIMIT_MS, HERE, LIBRARIES } from './languages/language.js';
 
@@ -28,7 +29,7 @@ describe('the Go library', function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
 
   it('has a README with the tested versions, and with the code that the GORM and pgx applications run', () => {
-    const page = readFileSync(join(LIBRARY, 'README.md'), 'utf8');
+    const page = readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8');
     const source = ['gorm.go', 'pgx.go'].map((file) => readFileSync(join(APPLICATION, file), 'utf8')).join('');
     expect(page.match(/^func .*?^}/gms)).to.have.members(source.match(/^func .*?^}/gms)!);
     for (const { go, goRedis } of VERSIONS)

@@ -9,8 +9,8 @@ import { type PostgresServer, startPostgresServer } from '../harness/processes/p
 import { run } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
 import { violation } from '../harness/violation.js';
+import { projectRoot } from '../harness/project-root.js';
 import { java, javaCommand } from './languages/java.js';
-import { LIBRARIES } from './languages/language.js';
 
 const LIMIT_MS = 900_000;
 const RIGHT_WRITES = ['plain', 'scope', 'Spring write', 'Spring settle'];
@@ -71,7 +71,7 @@ describe("the Java library's recipes on PostgreSQL", function () {
 });
 
 function programOfReadme(): string {
-  const page = readFileSync(join(LIBRARIES, 'java/README.md'), 'utf8');
+  const page = readFileSync(join(projectRoot, 'clients/java/README.md'), 'utf8');
   const blocks = [...page.matchAll(/```java\n(.*?)```/gs)].map((match) => match[1]!);
   const block = (text: string): string =>
     blocks.find((code) => code.includes(text)) ?? expect.fail(`the README has no block with ${text}`);

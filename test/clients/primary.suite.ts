@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { startPrimaryBalancer } from '../harness/cluster/fronted-clusters.js';
+import { startPrimaryBalancer } from '../harness/cluster/balancers.js';
 import { History } from '../harness/history/history.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { skip } from '../harness/skip.js';

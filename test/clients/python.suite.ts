@@ -65,7 +65,7 @@ describe('the Python library', function () {
 
 /** Runs a test with the README's fixture, which starts `seqsvr serve`. */
 async function runReadmeFixture(interpreter: string): Promise<void> {
-  const [fixture] = /^import json\n[^`]+/m.exec(readFileSync(join(SOURCE, 'README.md'), 'utf8'))!;
+  const [fixture] = /^import json\n[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/python/README.md'), 'utf8'))!;
   const cwd = mkdtempSync(join(tmpdir(), 'seqsvr-python-'));
   writeFileSync(join(cwd, 'test_it.py'), `${fixture}\ndef test_next(seq_client): assert seq_client.next("a") == 1\n`);
   const env = { PYTHONPATH: SOURCE, PATH: `${join(projectRoot, 'bin')}:${process.env['PATH']}` };

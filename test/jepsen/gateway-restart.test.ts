@@ -1,7 +1,8 @@
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { startBalancerOfAllPorts, untilReady } from '../harness/cluster/fronted-clusters.js';
+import { startBalancerOfAllPorts } from '../harness/cluster/balancers.js';
+import { untilReady } from '../harness/cluster/fronted-clusters.js';
 import { callDuring, CONNECTION_AGE_MS } from '../harness/load/gateway-callers.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { pause, until } from '../harness/until.js';

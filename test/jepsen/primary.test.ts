@@ -3,7 +3,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { keysOf, startPrimaryBalancer, untilReady } from '../harness/cluster/fronted-clusters.js';
+import { startPrimaryBalancer } from '../harness/cluster/balancers.js';
+import { keysOf, untilReady } from '../harness/cluster/fronted-clusters.js';
 import { RespClient } from '../harness/interfaces/resp.js';
 import { callDuring, post } from '../harness/load/gateway-callers.js';
 import { findProgram } from '../harness/processes/find-program.js';
@@ -125,10 +126,18 @@ describe('the small cluster behind HAProxy', function () {
 
   it('reports one active node everywhere, even if a standby owns a section', async () => {
     const active = await cluster.active();
-    await seqctl(`section move 7 --to ${othersThan(active)[0]} --yes`);
-    await expectActive([active]);
-    expect((await admin(cluster.machineOf(active), '/primary')).status, "the store's port").to.equal(503);
-    await seqctl(`section move 7 --to ${active} --yes`);
+    const standby = othersThan(active)[0]!;
+    // The arbiter would return the section automatically, perhaps before the checks.
+    await seqctl('arbiter pause --yes');
+    try {
+      await seqctl(`section move 7 --to ${standby} --yes`);
+      await expectActive([active]);
+      expect((await admin(cluster.machineOf(active), '/primary')).status, "the store's port").to.equal(503);
+      expect(await cluster.sectionsOf(standby, await cluster.leader())).to.deep.equal([7]);
+      await seqctl(`section move 7 --to ${active} --yes`);
+    } finally {
+      await seqctl('arbiter resume');
+    }
   });
 
   it('moves callers off a former primary that keeps running, and fails no call', async () => {

@@ -16,10 +16,11 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import type { FirstNumber } from '../harness/load/crowd-client.js';
 import { runCrowd } from '../harness/load/crowd.js';
 import { DEFAULT_SECTIONS, type LiveStop, liveStop, type StopOptions } from '../harness/cluster/planned-stop.js';
-import { plannedStop } from './planned-stop.js';
+import { plannedStop, type StopFigures } from './planned-stop.js';
 import { ScaledSet } from '../harness/fixtures/full-set.js';
 import { measureTurns, type Phase } from '../harness/load/turn-costs.js';
 import { isAtLeast, RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.js';
+import { printFinding } from '../harness/counts.js';
 
 const ALLOCS = 300;
 const RUNS = 21;
@@ -50,6 +51,7 @@ function line(what: string, value: string): void {
 
 function goal(what: string, isMet: boolean, value: string): void {
   goals.push(`${isMet ? 'PASS' : 'MISS'}  ${what}: ${value}`);
+  if (!isMet) printFinding('failed test', `${what}: ${value}`);
 }
 
 const bytes = (count: number): string => (count < 10_000 ? `${count} B` : `${(count / 1024).toFixed(1)} KiB`);
@@ -215,10 +217,11 @@ async function inProcess(): Promise<void> {
     [42_950, 10_000],
     [1_000_000, 1_000],
   ] as const) {
-    const { sections, usedSections, entries, entryBytes, workMs, longestMs } = await plannedStop({
-      sectionCount,
-      usedCount,
-    });
+    // A single run can meet a pause of the machine, whereas a slow step is slow in every run.
+    const runs: StopFigures[] = [];
+    while (runs.length < 3) runs.push(await plannedStop({ sectionCount, usedCount }));
+    runs.sort((one, other) => one.longestMs - other.longestMs);
+    const { sections, usedSections, entries, entryBytes, workMs, longestMs } = runs[1]!;
     line(
       `${sections} sections, ${usedSections} of its own in use`,
       `${entries} entries of ${bytes(entryBytes)} together; ${ms(workMs)} of work, the longest step ${ms(longestMs)}`,
@@ -226,7 +229,7 @@ async function inProcess(): Promise<void> {
     goal(
       `longest step of a planned stop, ${sections} sections and ${usedCount} in use`,
       longestMs < 50,
-      `${ms(longestMs)} (goal: under 50 ms)`,
+      `the median of ${runs.map((run) => ms(run.longestMs)).join(', ')} (goal: under 50 ms)`,
     );
   }
 }

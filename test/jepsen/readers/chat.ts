@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { TestCluster } from '../../harness/cluster/cluster.js';
-import { startBalancerOfAllPorts } from '../../harness/cluster/fronted-clusters.js';
+import { startBalancerOfAllPorts } from '../../harness/cluster/balancers.js';
 import { freePorts } from '../../harness/ports.js';
 import { findProgram } from '../../harness/processes/find-program.js';
 import { GuardedProcess } from '../../harness/processes/guarded-process.js';
