@@ -12,7 +12,7 @@ import {
   utimesSync,
   writeFileSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve as resolvePath } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { npmCommand } from './npm.mjs';
 
@@ -52,6 +52,8 @@ const LOCK_WAIT_LIMIT_MS = 600_000;
 
 /** Brings the build up to date with the lockfile and the sources. Exits the process on failure. */
 export async function build() {
+  // A job of a stage must test the build with which its run began, even if a file was edited since.
+  if (process.env['SEQSVR_TEST_KEEP_BUILD'] === resolvePath(root)) return;
   await withLock(async () => {
     await install();
     // Tests may be running from this build, and compiling again would replace its bundle under them.

@@ -7,6 +7,11 @@ import { delimiter, dirname, join } from 'node:path';
 import { npmCommand } from './npm.mjs';
 
 const MAJORS = [20, 22, 24, 26];
+/** These options select the units that read pages and source text, or all the others. */
+const PLANS = new Map([
+  ['--text', 'textUnits'],
+  ['--no-text', 'otherUnits'],
+]);
 const MAJOR = /^\d+$/;
 
 /**
@@ -15,7 +20,8 @@ const MAJOR = /^\d+$/;
  */
 export async function testMatrix(args) {
   const given = args.filter((arg) => MAJOR.test(arg)).map(Number);
-  const files = args.filter((arg) => !MAJOR.test(arg));
+  const plan = PLANS.get(args.find((arg) => PLANS.has(arg))) ?? 'units';
+  const files = args.filter((arg) => !MAJOR.test(arg) && !PLANS.has(arg));
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-matrix-'));
   const remove = () => rmSync(folder, { recursive: true, force: true });
   process.once('exit', remove);
@@ -25,7 +31,7 @@ export async function testMatrix(args) {
     const node = nodeOf(major, folder);
     const version = spawnSync(node, ['--version'], { encoding: 'utf8' }).stdout.trim();
     console.log(`\n=== Node ${version}`);
-    rows.push({ version, code: await run(node, files) });
+    rows.push({ version, code: await run(node, [plan, ...files]) });
   }
   console.log('');
   for (const { version, code } of rows) console.log(`Node ${version}: exit code ${code}`);
@@ -54,9 +60,9 @@ function nodeOf(major, folder) {
 }
 
 /** Puts `node` first in PATH, so that programs spawned by tests use the same version as process.execPath. */
-function run(node, files) {
+function run(node, args) {
   const env = { ...process.env, PATH: `${dirname(node)}${delimiter}${process.env['PATH']}` };
-  const child = spawn(node, [join('dist', 'test', 'stages', 'main.js'), 'units', ...files], { stdio: 'inherit', env });
+  const child = spawn(node, [join('dist', 'test', 'stages', 'main.js'), ...args], { stdio: 'inherit', env });
   process.once('exit', () => child.kill('SIGTERM'));
   return new Promise((resolve, reject) => child.once('error', reject).once('exit', (code) => resolve(code ?? 1)));
 }

@@ -1,53 +1,105 @@
-import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
-import { SAVED_PASSES_FILE } from './saved-passes.js';
-import type { Stage } from './stage.js';
+import { join, posix } from 'node:path';
+import { codeOf, MODULE } from './code.js';
+import type { Git } from './git.js';
+import { type Fingerprint, RECORD_FILE } from './ledger.js';
+import type { Inputs, Job, Stage } from './stage.js';
+import { TEST_FILE, testFilesOf } from './test-files.js';
 
 /**
- * The files that only some stages read. Every stage depends on all other files, so a new kind of file invalidates
- * results until it is listed here.
+ * The files that only some jobs read. Every job depends on all other files, so a new kind of file invalidates results
+ * until it is listed here.
  */
-const OPTIONAL = /^(?:test\/(?!harness\/)|(?:clients|deploy|docs|examples|tools|\.ci|\.github)\/)|\.md$/;
-const PAGE = /^docs\/|\.md$/;
+const OPTIONAL = /^(?:test\/(?!harness\/)|(?:clients|deploy|docs|examples|tools|\.ci|\.github)\/)|\.md$|\.test\.ts$/;
+export const PAGE = /^docs\/|\.md$/;
+/** A whole string, or the end of a template, that may be a file's path. Imports are such strings too. */
+const PATH = /(?<=["'`}])[\w./-]*\.\w+(?=["'`#])/g;
+/** Code that may run a module without naming it. */
+const UNNAMED_MODULE = /\bimport\((?!"[^"]+"\))|\bexecPath\b|\bcreateRequire\([^)]*\)(?!\.resolve\(|\("[^"]+"\))/;
 const HASH_LENGTH = 12;
 
-/** Identifies the contents of the files that a stage depends on. */
-export interface Fingerprint {
-  /** Covers all but the pages. A failure stays on record while this is unchanged. */
+interface Contents {
+  readonly hash: string;
   readonly code: string;
-  /** Also covers the pages and the stage's definition. A pass stays valid while this is unchanged. */
-  readonly all: string;
+  readonly codeHash: string;
+  readonly paths: readonly string[];
 }
 
-/** Reads the working tree of a Git clone, so uncommitted and untracked files count too. */
-export function fingerprintOf(stage: Stage, root: string): Fingerprint {
-  const [code, all] = [createHash('sha256'), createHash('sha256').update(JSON.stringify(stage))];
-  for (const file of projectFiles(root).filter((each) => dependsOn(stage, each))) {
-    const bytes = readFileSync(join(root, file));
-    for (const hash of PAGE.test(file) ? [all] : [all, code]) hash.update(`${file}\0${bytes.length}\0`).update(bytes);
+/** By a file's path and hash. A release looks at the tree around every job. */
+const parsed = new Map<string, Contents>();
+
+/** The working tree of a Git clone at one moment. Uncommitted and untracked files count too. */
+export class Tree {
+  readonly #files: ReadonlyMap<string, Contents>;
+  readonly #pages: readonly string[];
+
+  constructor(git: Git) {
+    const files = git.files().filter((file) => file !== RECORD_FILE);
+    this.#files = new Map(files.map((file) => [file, contentsOf(join(git.root, file))]));
+    this.#pages = files.filter((file) => PAGE.test(file));
   }
-  return { code: code.digest('hex').slice(0, HASH_LENGTH), all: all.digest('hex').slice(0, HASH_LENGTH) };
+
+  fingerprintOf(stage: Stage, job: Job): Fingerprint {
+    const { readsSource } = { ...stage, ...job };
+    const command = JSON.stringify([job.type === 'script' && job.args, testFilesOf(job)]);
+    const [code, all] = [createHash('sha256'), createHash('sha256').update(command)];
+    const isInput = this.inputsOf(stage, job);
+    for (const [file, { hash, codeHash }] of this.#files) {
+      if (!isInput(file)) continue;
+      all.update(`${file}\0${readsSource ? hash : codeHash}`);
+      if (!PAGE.test(file)) code.update(`${file}\0${codeHash}`);
+    }
+    return { code: code.digest('hex').slice(0, HASH_LENGTH), all: all.digest('hex').slice(0, HASH_LENGTH) };
+  }
+
+  /** Returns a function that says whether the job depends on a file, named by its path from the project's folder. */
+  inputsOf(stage: Stage, job: Job): (file: string) => boolean {
+    const { reads, readsSource, isOneProcess }: Inputs = { ...stage, ...job };
+    if (reads === undefined) return () => true;
+    const named = this.namedBy(stage, job);
+    const knowsModules =
+      isOneProcess && named.size > 0 && ![...named.values()].some((code) => UNNAMED_MODULE.test(code));
+    return (file) => {
+      if (named.has(file) || reads.includes(file)) return true;
+      if (knowsModules && /^(?:src|test)\//.test(file) && MODULE.test(file)) return false;
+      if (!OPTIONAL.test(file)) return true;
+      if (file.endsWith('/README.md') || (TEST_FILE.test(file) && !readsSource)) return false;
+      return reads.some((folder) => file.startsWith(folder));
+    };
+  }
+
+  /** Returns the job's program and tests, and every file that they import or name at any depth, each with its code. */
+  namedBy(stage: Stage, job: Job): ReadonlyMap<string, string> {
+    const found = new Map<string, string>();
+    const candidates = new Set([job.program ?? stage.program ?? '', ...testFilesOf(job)]);
+    for (const file of candidates) {
+      const contents = this.#files.get(file);
+      if (contents === undefined) continue;
+      found.set(file, contents.code);
+      for (const path of contents.paths) for (const target of this.#meaningsOf(path, { file })) candidates.add(target);
+    }
+    return found;
+  }
+
+  /** Tests compose a page's path from parts, so a string may mean any page that ends with it. `.md` means all. */
+  #meaningsOf(path: string, { file }: { readonly file: string }): string[] {
+    const exact = [posix.join(posix.dirname(file), path), path.replace(/^\/?(?:dist\/)?/, '')];
+    const pages = this.#pages.filter((page) => path.endsWith('.md') && `/${page}`.endsWith(path));
+    return [...exact, ...exact.map((each) => each.replace(/\.js$/, '.ts')), ...pages];
+  }
 }
 
-/** Whether a change of the file, named by its path from the project's folder, invalidates the stage's result. */
-export function dependsOn({ reads }: Stage, file: string): boolean {
-  if (file === SAVED_PASSES_FILE) return false;
-  if (reads === undefined || !OPTIONAL.test(file)) return true;
-  return reads.some((path) => file === path || (file.startsWith(path) && !file.endsWith('/README.md')));
-}
-
-/** Whether the file is code or data that the stage depends on, rather than a page. */
-export function isCodeOf(stage: Stage, file: string): boolean {
-  return dependsOn(stage, file) && !PAGE.test(file);
-}
-
-/** Returns the files of the working tree that Git does not ignore. */
-export function projectFiles(root: string): string[] {
-  const args = ['ls-files', '-z', '--cached', '--others', '--exclude-standard'];
-  return execFileSync('git', args, { cwd: root, encoding: 'utf8' })
-    .split('\0')
-    .filter((file) => statSync(join(root, file), { throwIfNoEntry: false })?.isFile())
-    .sort();
+function contentsOf(file: string): Contents {
+  const bytes = readFileSync(file);
+  const mode = statSync(file).mode & 0o100 ? 'executable' : 'plain';
+  const hashOf = (data: Buffer | string): string => createHash('sha256').update(mode).update(data).digest('hex');
+  const hash = hashOf(bytes);
+  if (!MODULE.test(file)) return { hash, codeHash: hash, code: '', paths: [] };
+  const known = parsed.get(file + hash);
+  if (known !== undefined) return known;
+  const code = codeOf(file, bytes.toString());
+  const contents = { hash, codeHash: hashOf(code), code, paths: [...new Set(code.match(PATH))] };
+  parsed.set(file + hash, contents);
+  return contents;
 }

@@ -1,55 +1,63 @@
 import { spawn } from 'node:child_process';
-import { closeSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { constants, setPriority } from 'node:os';
 import { join } from 'node:path';
+import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
-import type { Ledger } from './ledger.js';
 import { countsOf, type Result } from './result.js';
 import type { JobOptions } from './runner.js';
 import type { Job } from './stage.js';
-import { builtFilesByJob } from './test-files.js';
+import { builtFilesOf } from './test-files.js';
 
-const LIMIT_MINUTES = 30;
+/** A job should take about five minutes. This limit also suits a machine that is several times slower. */
+const LIMIT_MINUTES = 45;
 /** The time that a job has to stop its nodes after SIGTERM, before it is killed. */
 const STOP_LIMIT_MS = 30_000;
-const FILES = builtFilesByJob();
+/** The CPU time of a job lacks what it used after the last sample. */
+const SAMPLE_CPU_EVERY_MS = 1_000;
 
 /** Runs a job as a child process, whose output goes to the log file. */
-export async function runJobProcess(
-  job: Job,
-  options: JobOptions & { readonly ledger: Ledger; readonly signal: AbortSignal },
-): Promise<Result> {
-  const { ledger, signal, isLowPriority, logFile } = options;
-  const { needs, limitMinutes = LIMIT_MINUTES } = job.type === 'script' ? job : {};
+export async function runJobProcess(job: Job, options: JobOptions & { readonly signal: AbortSignal }): Promise<Result> {
+  const { signal, lane, logFile, progressFile } = options;
+  const { needs } = job.type === 'script' ? job : {};
   if (needs !== undefined && !hasTool(needs)) {
     writeFileSync(logFile, `skipped: ${needs} is not installed\n`);
-    return { passed: 0, failed: 0, skipped: 1, seconds: 0 };
+    return { passed: 0, failed: 0, skipped: 1, seconds: 0, cpuSeconds: 0 };
   }
 
   const startMs = performance.now();
-  const timesFile = ledger.fileOf(job, 'times');
-  rmSync(timesFile, { force: true });
   const log = openSync(logFile, 'w');
-  const [command, ...args] = commandOf(job, ledger);
-  const env = { ...process.env, SEQSVR_TEST_TIMES: timesFile };
+  const [command, ...args] = commandOf(job, progressFile);
+  const env = {
+    ...process.env,
+    SEQSVR_TEST_TIMES: `${logFile}.times`,
+    SEQSVR_TEST_LANE: lane,
+    SEQSVR_TEST_KEEP_BUILD: projectRoot,
+  };
   const child = spawn(command, args, { cwd: projectRoot, stdio: ['ignore', log, log], env });
   closeSync(log);
-  if (isLowPriority && child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW);
+  if (lane === 'spare' && child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW);
 
   const stop = (): void => {
     child.kill('SIGTERM');
     setTimeout(() => child.kill('SIGKILL'), STOP_LIMIT_MS).unref();
   };
-  const limit = setTimeout(stop, limitMinutes * 60_000);
+  const limit = setTimeout(stop, LIMIT_MINUTES * 60_000);
+  let cpuSeconds = 0;
+  const sampling = setInterval(() => {
+    cpuSeconds = Math.max(cpuSeconds, familyCpuSecondsOf(child.pid ?? 0));
+  }, SAMPLE_CPU_EVERY_MS).unref();
   signal.addEventListener('abort', stop);
   const code = await new Promise((resolve, reject) => child.once('error', reject).once('exit', resolve));
   clearTimeout(limit);
+  clearInterval(sampling);
   signal.removeEventListener('abort', stop);
 
-  if (child.killed && !signal.aborted) writeFileSync(logFile, `stopped after ${limitMinutes} minutes\n`, { flag: 'a' });
+  if (child.killed && !signal.aborted)
+    writeFileSync(logFile, `\nfailed test: the job was stopped after ${LIMIT_MINUTES} minutes\n`, { flag: 'a' });
   const counts = countsOf(readFileSync(logFile, 'utf8'), { isSuccess: code === 0 && !child.killed });
-  return { ...counts, seconds: (performance.now() - startMs) / 1_000 };
+  return { ...counts, seconds: Math.round(performance.now() - startMs) / 1_000, cpuSeconds };
 }
 
 /** Returns the command that runs built test files with the project's reporter. */
@@ -58,14 +66,10 @@ export function mochaCommandOf(args: readonly string[]): [string, ...string[]] {
   return [process.execPath, '--enable-source-maps', ...mocha, ...args];
 }
 
-export function filesOf(job: Job): readonly string[] {
-  return job.type === 'files' ? (FILES.get(job) ?? []) : [];
-}
-
-function commandOf(job: Job, ledger: Ledger): [string, ...string[]] {
-  if (job.type === 'files') return mochaCommandOf(filesOf(job));
+function commandOf(job: Job, progressFile: string): [string, ...string[]] {
+  if (job.type === 'files') return mochaCommandOf(builtFilesOf(job));
   const [script, ...args] = job.args;
-  const progress = job.isResumable ? ['--progress', ledger.fileOf(job, 'progress')] : [];
+  const progress = job.isResumable ? ['--progress', progressFile] : [];
   return [...scriptCommandOf(script), ...args, ...progress];
 }
 

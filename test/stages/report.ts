@@ -1,96 +1,132 @@
 import { existsSync, readFileSync } from 'node:fs';
-import type { Attempt, Ledger } from './ledger.js';
-import { type Result, skipReasonsOf, sumOf, type Verdict, verdictOf } from './result.js';
-import type { SavedPass } from './saved-passes.js';
-import { type Job, jobsOf, type Stage } from './stage.js';
-import type { RecordedViolation } from './violations.js';
+import type { Counts } from '../harness/counts.js';
+import { type Attempt, isFailure } from './ledger.js';
+import { sumOf, type Verdict, verdictOf } from './result.js';
+import { isSlow, type StageRecord } from './runner.js';
+import { type Job, jobsOf } from './stage.js';
+import type { Violation } from './violations.js';
 
 const SLOWEST_FILES_SHOWN = 10;
+const FINDINGS_SHOWN = 10;
 const LOG_LINES_SHOWN = 150;
 
-/** A stage with its ledger. */
-export interface StageRecord {
-  readonly stage: Stage;
-  readonly ledger: Ledger;
-  /** Whether a run of the stage on any version of the code violated a guarantee, and HEAD has no fix. */
-  readonly hasOpenViolation?: boolean;
-  /** Another clone's pass on the same files. It is present only if this clone has not run the stage on this code. */
-  readonly saved?: SavedPass | undefined;
+/** What the ledger says about a stage on the current files. */
+export interface Status extends Counts {
+  readonly name: string;
+  readonly verdict: Verdict | 'unfinished' | 'not run';
+  /** The result in words, such as "passed on attempt 2" or "passed, 16 skipped". */
+  readonly summary: string;
+  /** Both include retries. */
+  readonly seconds: number;
+  readonly cpuSeconds: number;
 }
 
-/** A stage has passed only if every one of its jobs has. */
-export function verdictOfStage(record: StageRecord): Verdict | 'unfinished' | 'not run' {
-  if (record.hasOpenViolation) return 'FAILED';
-  if (record.saved !== undefined) return 'passed';
-  const verdicts = resultsOf(record).map(verdictOf);
-  if (verdicts.length === 0 && record.ledger.seconds === 0) return 'not run';
-  if (verdicts.includes('FAILED')) return 'FAILED';
-  if (verdicts.length < jobsOf(record.stage).length) return 'unfinished';
-  return verdicts.includes('skipped') ? 'skipped' : 'passed';
+/** A stage has passed only if every one of its jobs has, and if it has no open violation. */
+export function statusOf(record: StageRecord, violations: readonly Violation[] = []): Status {
+  const { stage, ledger, taskOf } = record;
+  const tasks = jobsOf(stage).map(taskOf);
+  const byJob = tasks.map((task) => ledger.attemptsOf(task));
+  const last = lastAttemptsOf(record);
+  const results = last.flatMap((attempt) => (isSlow(attempt) ? [] : (attempt.result ?? [])));
+  const isViolated =
+    byJob.flat().some(({ findings }) => findings.violation !== undefined) ||
+    violations.some((each) => each.stage === stage.name && each.fix === undefined);
+  const { passed, skipped, ...sum } = sumOf(results);
+  const failed = Math.max(sum.failed + uncoveredOf(record).length, isViolated ? 1 : 0);
+  const spent = byJob.flatMap((attempts) =>
+    attempts.filter((each) => last.includes(each) || isFailure(each) || isSlow(each)),
+  );
+  const cpuSeconds = spent.reduce((total, { result }) => total + (result?.cpuSeconds ?? 0), 0);
+  const figures = { name: stage.name, passed, failed, skipped, seconds: elapsedSecondsOf(spent), cpuSeconds };
+  const status = (verdict: Status['verdict'], summary: string = verdict): Status => ({ ...figures, verdict, summary });
+
+  if (isViolated) return status('FAILED', 'FAILED: violated a guarantee');
+  if (failed > 0) return status('FAILED');
+  if (results.length < tasks.length) return status(last.length === 0 ? 'not run' : 'unfinished');
+  const number = 1 + Math.max(...byJob.map((attempts) => attempts.filter(isFailure).length));
+  const summary = number > 1 ? `passed on attempt ${number}` : 'passed';
+  if (!results.map(verdictOf).includes('skipped')) return status('passed', summary);
+  return passed > 0 && skipped > 0 ? status('skipped', `${summary}, ${skipped} skipped`) : status('skipped');
 }
 
-/** Returns the results of the jobs that have ended, or their saved sum. */
-export function resultsOf({ stage, ledger, saved }: StageRecord): Result[] {
-  return saved !== undefined ? [saved] : jobsOf(stage).flatMap((job) => ledger.resultOf(job) ?? []);
+function lastAttemptsOf({ stage, ledger, taskOf }: StageRecord): Attempt[] {
+  return jobsOf(stage).flatMap((job) => ledger.lastOf(taskOf(job)) ?? []);
 }
 
-/** Returns a stage's result in words, such as "passed on attempt 2" or "passed, 16 skipped". */
-export function summaryOf(record: StageRecord): string {
-  const { stage, ledger } = record;
-  if (record.hasOpenViolation || jobsOf(stage).some((job) => ledger.violationOf(job) !== undefined))
-    return 'FAILED: violated a guarantee';
-  if (record.saved !== undefined) return `${record.saved.summary} (saved)`;
-  const verdict = verdictOfStage(record);
-  const { passed, skipped } = sumOf(resultsOf(record));
-  const hasPassed = verdict === 'passed' || (verdict === 'skipped' && passed > 0 && skipped > 0);
-  if (!hasPassed) return verdict;
-  const attempt = 1 + Math.max(...jobsOf(stage).map((job) => ledger.attemptsOf(job).filter(isUnsuccessful).length));
-  return `passed${attempt > 1 ? ` on attempt ${attempt}` : ''}${skipped > 0 ? `, ${skipped} skipped` : ''}`;
+/** Returns what every job of a stage has left to the others, such as a situation that no seed reached. */
+function uncoveredOf(record: StageRecord): string[] {
+  const lists = lastAttemptsOf(record).map(({ findings }) => findings['not covered'] ?? []);
+  if (lists.length < jobsOf(record.stage).length) return [];
+  return (lists[0] ?? []).filter((name) => lists.every((list) => list.includes(name)));
 }
 
-/** Returns the lines below the table: the log of every unsuccessful attempt, and the reasons for skipped tests. */
-export function notesOf({ stage, ledger }: StageRecord): string[] {
-  const notes = jobsOf(stage).flatMap((job) => {
-    const attempts = ledger.attemptsOf(job);
-    const violating = ledger.violationOf(job)?.logFile;
-    const failures = attempts.flatMap((attempt) => {
-      const { logFile, result } = attempt;
-      if (logFile === violating) return `${job.name} violated a guarantee with the current code: ${logFile}`;
-      if (!isUnsuccessful(attempt)) return [];
-      return `${job.name} ${result === undefined ? 'is running or was interrupted' : 'failed'}: ${logFile}`;
-    });
-    const last = attempts.findLast(({ result }) => result !== undefined);
-    if (last === undefined || (ledger.resultOf(job)?.skipped ?? 0) === 0) return failures;
-    return [...failures, ...skipReasonsOf(readFileSync(last.logFile, 'utf8')).map((reason) => `skipped: ${reason}`)];
+/** Returns the time during which at least one of the attempts ran. */
+function elapsedSecondsOf(attempts: readonly Attempt[]): number {
+  let [elapsedMs, reachedMs] = [0, 0];
+  for (const { startedAt, result } of attempts.toSorted((one, other) => one.startedAt.localeCompare(other.startedAt))) {
+    const startMs = Date.parse(startedAt);
+    const endMs = Math.max(reachedMs, startMs + 1_000 * (result?.seconds ?? 0));
+    elapsedMs += endMs - Math.max(reachedMs, startMs);
+    reachedMs = endMs;
+  }
+  return elapsedMs / 1_000;
+}
+
+/**
+ * Returns the lines below the table: unsuccessful attempts with their tests, and the reasons for skipped tests.
+ * `withEarlierCode` adds the attempts on all earlier code of the same version.
+ */
+export function notesOf(record: StageRecord, { withEarlierCode = false } = {}): string[] {
+  const { stage, ledger, taskOf } = record;
+  const current = jobsOf(stage).flatMap((job) => ledger.attemptsOf(taskOf(job)));
+  const all = ledger.attempts.filter((each) => each.stage === stage.name && each.version === ledger.origin.version);
+  const attempts = (withEarlierCode ? all : current).flatMap((attempt) => {
+    if (!isFailure(attempt) && !isSlow(attempt)) return [];
+    const { job, result, node, log } = attempt;
+    const ending = isSlow(attempt) ? 'was too slow beside other jobs' : 'failed';
+    const what = result === undefined ? 'is running or was interrupted' : ending;
+    const where = `${current.includes(attempt) ? '' : 'earlier code, '}Node ${node}`;
+    return [`${job} ${what} (${where}): ${log}`, ...findingLinesOf(attempt)];
   });
-  return notes.length === 0 ? [] : [`${stage.name}:`, ...new Set(notes.map((note) => `  ${note}`))];
+  const reasons = new Set(lastAttemptsOf(record).flatMap(({ findings }) => findings.skipped ?? []));
+  const notes = [
+    ...attempts,
+    ...[...reasons].map((reason) => `skipped: ${reason}`),
+    ...uncoveredOf(record).map((name) => `no job covered: ${name}`),
+  ];
+  return notes.length === 0 ? [] : [`${stage.name}:`, ...notes.map((note) => `  ${note}`)];
 }
 
 /** Returns the lines that list violations with their fixes, and say how to clear the open ones. */
-export function violationNotesOf(violations: readonly RecordedViolation[]): string[] {
-  const lines = violations.map(({ logFile, fix, isOpen }) => {
-    if (fix === undefined) return `OPEN violation: ${logFile}`;
-    return isOpen
-      ? `OPEN violation, because HEAD lacks its fix ${fix}: ${logFile}`
-      : `Violation fixed by ${fix}: ${logFile}`;
+export function violationNotesOf(violations: readonly Violation[]): string[] {
+  const lines = violations.flatMap((violation) => {
+    const { log, fix, fixes = [] } = violation;
+    if (fix !== undefined) return `Violation fixed by ${fix}: ${log}`;
+    const reason = fixes.length === 0 ? '' : `, because HEAD lacks its fix ${fixes.at(-1)}`;
+    return [`OPEN violation${reason}: ${log}`, ...findingLinesOf(violation)];
   });
   const advice = 'Commit the fix, and then name it: npm run release -- --fixed-by COMMIT LOG...';
-  return violations.some(({ isOpen }) => isOpen) ? [...lines, advice] : lines;
+  return violations.some(({ fix }) => fix === undefined) ? [...lines, advice] : lines;
 }
 
-/** An interrupted attempt counts, because a test may have failed before the interruption. */
-function isUnsuccessful({ result }: Attempt): boolean {
-  return result === undefined || result.failed > 0;
+function findingLinesOf({ findings }: Attempt): string[] {
+  const kinds = ['failed test', 'too slow', 'violation'] as const;
+  return kinds.flatMap((kind) => (findings[kind] ?? []).slice(0, FINDINGS_SHOWN).map((text) => `  ${kind}: ${text}`));
 }
 
-/** Returns one row for each stage. */
-export function tableOf(records: readonly StageRecord[]): string {
-  const rows = records.map((record) => {
-    const { passed, failed, skipped } = sumOf(resultsOf(record));
-    const minutes = ((record.saved ?? record.ledger).seconds / 60).toFixed(1);
-    return [record.stage.name, summaryOf(record), `${passed}`, `${failed}`, `${skipped}`, minutes];
-  });
-  const columns = ['stage', 'result', 'passed', 'failed', 'skipped', 'minutes'];
+/** Returns one row for each stage, and one with their sums. */
+export function tableOf(stages: readonly Status[]): string {
+  const figuresOf = (some: readonly Status[]): string[] => {
+    const { passed, failed, skipped } = sumOf(some);
+    const minutesOf = (time: 'seconds' | 'cpuSeconds') =>
+      (some.reduce((sum, each) => sum + each[time], 0) / 60).toFixed(1);
+    return [`${passed}`, `${failed}`, `${skipped}`, minutesOf('seconds'), minutesOf('cpuSeconds')];
+  };
+  const rows = [
+    ...stages.map((each) => [each.name, each.summary, ...figuresOf([each])]),
+    ['all', '', ...figuresOf(stages)],
+  ];
+  const columns = ['stage', 'result', 'passed', 'failed', 'skipped', 'minutes', 'CPU minutes'];
   const widths = columns.map((_, at) => Math.max(...[columns, ...rows].map((row) => row[at]?.length ?? 0)));
   return [columns, widths.map((width) => '-'.repeat(width)), ...rows]
     .map((row) => `| ${row.map((cell, at) => cell.padEnd(widths[at] ?? 0)).join(' | ')} |`)
@@ -100,7 +136,7 @@ export function tableOf(records: readonly StageRecord[]): string {
 /** Returns lines for the test files that took longest, from what the reporter has written for each job. */
 export function slowestFilesOf(records: readonly StageRecord[]): string[] {
   return records
-    .flatMap(({ stage, ledger }) => jobsOf(stage).map((job) => ledger.fileOf(job, 'times')))
+    .flatMap((record) => lastAttemptsOf(record).map((attempt) => `${record.ledger.logFileOf(attempt)}.times`))
     .filter((file) => existsSync(file))
     .flatMap((file) => Object.entries(JSON.parse(readFileSync(file, 'utf8')) as Record<string, number>))
     .sort(([, one], [, other]) => other - one)

@@ -1,15 +1,22 @@
-import type { Counts } from '../harness/counts.js';
+import type { Counts, Finding } from '../harness/counts.js';
+import { projectRoot } from '../harness/project-root.js';
+import { VIOLATION_MARKER } from '../harness/violation.js';
 
 /** The line with which every suite ends. A suite that cannot run at all may print `skipped: REASON` instead. */
 const CLOSING_LINE = /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?/gm;
 const SKIPPED_LINE = /^skipped: /m;
-/** A skipped test prints the same line, indented. */
-const SKIP_REASON = /(?<=^ *skipped: ).+/gm;
+/** The record is committed, so it keeps only the beginning of a long line. */
+const FINDING_LENGTH_MAX = 300;
 
 /** How a job ended. */
 export interface Result extends Counts {
   readonly seconds: number;
+  /** The CPU time of all of the job's processes. It is 0 on systems other than Linux. */
+  readonly cpuSeconds: number;
 }
+
+/** What the record keeps of a job's output. */
+export type Findings = Partial<Record<Finding | 'violation', readonly string[]>>;
 
 export type Verdict = 'passed' | 'FAILED' | 'skipped';
 
@@ -26,8 +33,17 @@ export function countsOf(output: string, { isSuccess }: { readonly isSuccess: bo
   };
 }
 
-export function skipReasonsOf(output: string): string[] {
-  return output.match(SKIP_REASON) ?? [];
+/** Reads the lines of `printFinding` and the first violation from a job's output, which may be incomplete. */
+export function findingsOf(output: string): Findings {
+  const shorten = (text: string): string =>
+    text.replaceAll(projectRoot, '.').replaceAll(VIOLATION_MARKER, 'violation').slice(0, FINDING_LENGTH_MAX);
+  const findings: Findings = {};
+  for (const kind of ['failed test', 'too slow', 'skipped', 'not covered'] as const) {
+    const lines = [...output.matchAll(new RegExp(`^ *${kind}: (.+)`, 'gm'))].map(([, text = '']) => shorten(text));
+    if (lines.length > 0) findings[kind] = [...new Set(lines)];
+  }
+  const violation = new RegExp(`${VIOLATION_MARKER}:? *(.*)`).exec(output)?.[1];
+  return violation === undefined ? findings : { ...findings, violation: [shorten(violation)] };
 }
 
 /** The word for people. Tests that passed are reported as passed, even if others were skipped. */

@@ -1,50 +1,54 @@
-import { RELEASES } from '../harness/releases/released.js';
-import { files, script, type Stage } from './stage.js';
+import { hasKeys, isAtLeast, isNewestOfLevel, type Release, RELEASES } from '../harness/releases/released.js';
+import { files, type Job, jobsOf, script, type ScriptJob, type Stage } from './stage.js';
 
-/** The harness takes HAProxy's config and the steps of a rolling restart from these pages. */
-const CLUSTER_PAGES = [
-  'docs/gateway.md',
-  'docs/redis.md',
-  'docs/operations/changes.md',
-  'docs/operations/scaling.md',
-  'docs/operations/upgrade.md',
-];
-const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/', 'docs/migration.md', ...CLUSTER_PAGES];
+const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/'];
+const SUITES_WITH_UNITS = ['compat', 'conformance', 'linearizability', 'security', 'sim'];
 
-const UNIT: Stage = {
-  name: 'unit',
-  parallel: [
-    files('unit/cli/'),
-    files('unit/store/'),
-    files('unit/ (the rest)', 'unit/'),
-    ...['rpc', 'alloc', 'gateway', 'daemon', 'client', 'contract', 'raft'].map((name) => files(`unit/${name}/`)),
-    files(
-      "the suites' own units",
-      'harness/',
-      'stages/',
-      ...['compat', 'conformance', 'linearizability', 'mutants', 'security', 'sim'].map((suite) => `${suite}/unit/`),
+/** These units read pages or source files as text, so any edit can affect them. */
+const TEXT_UNITS = [
+  files(
+    'units that read pages and sources',
+    ...['docs', 'docs-commands', 'version', 'layers', 'line-width', 'console/overview', 'raft/tla-trace'].map(
+      (name) => `unit/${name}`,
     ),
-    // Ending a CPU profile discards V8's precise coverage for the whole process, so these files run apart.
-    files('units that take a CPU profile', 'unit/daemon/admin', 'unit/telemetry/debug-handler'),
-  ],
-};
+    'harness/layers',
+    'harness/interfaces/shape',
+    'compat/unit/formats',
+    'mutants/unit/',
+    'stages/',
+  ),
+  // Ending a CPU profile discards V8's precise coverage for the whole process, so these files run apart.
+  files('units that take a CPU profile', 'unit/daemon/admin', 'unit/telemetry/debug-handler'),
+];
+
+const OTHER_UNITS = [
+  files('unit/cli/'),
+  files('unit/store/'),
+  files('unit/ (the rest)', 'unit/'),
+  ...['rpc', 'alloc', 'gateway', 'daemon', 'client', 'contract', 'raft'].map((name) => files(`unit/${name}/`)),
+  files("the suites' own units", 'harness/', ...SUITES_WITH_UNITS.map((suite) => `${suite}/unit/`)),
+];
+
+const UNIT: Stage = { name: 'unit', readsSource: true, parallel: [...OTHER_UNITS, ...TEXT_UNITS] };
 
 const E2E: Stage = { name: 'e2e', serial: [files('jepsen/e2e')] };
 
+const LONG_UNITS = [
+  files('unit/store/storage/corruption-sweep'),
+  files('unit/store/storage/crash-sweep'),
+  files('unit/cli/dev/dev'),
+  files('unit/daemon/heap'),
+];
+const RUNNER_TEST: Job = { ...files('stages/main'), readsSource: true };
 const SLOW_UNITS: Stage = {
   name: 'slow-units',
   reads: ['test/unit/', 'test/stages/'],
-  parallel: [
-    files('unit/store/storage/corruption-sweep'),
-    files('unit/store/storage/crash-sweep'),
-    files('unit/cli/dev/dev'),
-    files('unit/daemon/heap'),
-    files('stages/main'),
-  ],
+  parallel: [RUNNER_TEST, ...LONG_UNITS],
 };
 
 const CHECK: Stage = {
   name: 'check',
+  readsSource: true,
   parallel: [
     files('clients/lint'),
     script('check'),
@@ -67,7 +71,7 @@ const GUARANTEES: Stage = {
     files('jepsen/keys'),
     files('jepsen/readers'),
     files('security/neighbours/'),
-    script('compat --short', { suffix: '.compat.ts' }),
+    script('compat --short', { readsSource: true }),
   ],
   parallel: [
     files('sim/sim'),
@@ -80,67 +84,141 @@ const GUARANTEES: Stage = {
 
 const LIVE: Stage = {
   name: 'live',
-  reads: [...JEPSEN_FILES, 'deploy/docker/', 'docs/readers.md', 'docs/operations/one-node.md'],
+  reads: [...JEPSEN_FILES, 'deploy/docker/'],
   serial: [
+    // These check limits on latency or CPU time.
+    'slow-disks',
+    'outages',
+    'dead-set',
+    'workers',
+    'planned-stop',
+    'forgotten-connections',
+    // These keep most of two cores busy.
+    'primary',
+    'gateway-restart',
+    'import',
+    'live',
     'backup',
     'combined',
-    'crowd',
-    'dead-set',
-    'empty-disk',
-    'faulty-disk',
-    'fence',
-    'forgotten-connections',
-    'gateway-restart',
-    'health',
-    'histories',
-    'identity',
-    'import',
-    'inbox-browser',
-    'inbox-sync',
-    'key-slots',
-    'live',
-    'local-subscribers',
-    'name-servers',
     'operators',
-    'outages',
-    'primary',
-    'planned-stop',
-    'reader-recipes',
-    'replaced-stores',
-    'restore',
-    'serve',
     'set-life-cycle',
-    'sets',
-    'slow-disks',
-    'surroundings',
-    'workers',
-  ].map((name) => files(`jepsen/${name}`)),
+    'crowd',
+  ].map(liveJob),
+  waiting: Object.entries({
+    'empty-disk': 0.9,
+    restore: 1.2,
+    surroundings: 1.2,
+    histories: 1.2,
+    'inbox-sync': 1.3,
+    sets: 1.2,
+    'key-slots': 1.3,
+    serve: 1.1,
+    'inbox-browser': 0.9,
+    health: 1.1,
+    'replaced-stores': 0.9,
+    identity: 0.9,
+    'local-subscribers': 1.1,
+    'name-servers': 0.7,
+    'reader-recipes': 1.1,
+    'faulty-disk': 1,
+    fence: 0.9,
+  }).map(([name, cores]) => ({ ...liveJob(name), cores })),
 };
 
 /** What users install, type and open. */
 const USAGE: Stage = {
   name: 'usage',
-  serial: ['cli/', 'package/', 'console/', 'plain-grpc/', 'bench/'].map((folder) => files(folder)),
+  serial: [
+    { ...files('cli/'), reads: ['test/cli/', 'deploy/'] },
+    { ...files('package/'), readsSource: true },
+    // One test limits the size of the page's files.
+    { ...files('console/'), reads: ['test/console/', 'docs/runbooks.md'], readsSource: true },
+    { ...files('plain-grpc/'), reads: ['test/plain-grpc/', 'test/unit/'], readsSource: true },
+    { ...files('bench/'), reads: ['test/bench/'] },
+  ],
 };
 
 const DEPLOY: Stage = {
   name: 'deploy',
-  serial: ['backup', 'procedures', 'runbooks-live'].map((name) => files(`deploy/${name}`)),
+  reads: ['test/deploy/', 'deploy/'],
+  serial: [
+    files('deploy/backup'),
+    files('deploy/procedures'),
+    // It follows the links of the runbooks to other pages.
+    { ...files('deploy/runbooks-live'), reads: ['test/deploy/', 'deploy/', 'docs/'], readsSource: true },
+  ],
 };
 
 /** The manual's commands on machines with real systemd, and the real image. No container engine runs. */
 const MACHINES: Stage = {
   name: 'machines',
-  reads: ['test/machines/', 'deploy/', 'docs/operations/', 'docs/runbooks.md', 'SECURITY.md'],
+  reads: ['test/machines/', 'deploy/', 'docs/operations/', 'docs/runbooks.md'],
   serial: [
     ...['one-node', 'three-machines', 'fleet', 'crash'].map((name) => files(`machines/${name}`)),
     files('machines/image (no container engine)', 'machines/image'),
   ],
 };
 
+const COMPAT: Stage = {
+  name: 'compat',
+  program: 'test/compat/main.ts',
+  reads: ['test/compat/', 'deploy/', 'tools/'],
+  serial: RELEASES.toReversed().flatMap((release) => [
+    { ...compatJob(release, 'surface-client,surface-nodes'), readsSource: true },
+    compatJob(release, 'data,dev,keys'),
+    ...(isNewestOfLevel(release) ? [compatJob(release, 'mixed,upgrade')] : []),
+  ]),
+  waiting: [
+    ...RELEASES.filter((release) => isAtLeast(release, '0.4.0')).map((release) => ({
+      ...compatJob(release, 'libraries'),
+      reads: ['test/compat/', 'clients/'],
+      cores: 0.6,
+    })),
+    ...RELEASES.toReversed().flatMap((release) => [
+      { ...compatJob(release, 'surface-chart,surface-commands,surface-config'), cores: 1 },
+      { ...compatJob(release, 'across,backup,hosts'), cores: 1.1 },
+    ]),
+  ],
+};
+
+const CLIENTS: Stage = {
+  name: 'clients',
+  program: 'test/clients/main.ts',
+  reads: ['test/clients/', 'clients/', 'examples/'],
+  serial: [
+    ...[
+      'clients',
+      'differences',
+      'go',
+      'identity',
+      'java',
+      'java-recipes',
+      'libraries',
+      'node',
+      'patterns',
+      'primary',
+      'python',
+      'several-nodes',
+    ].map(clientsJob),
+    // These compile recipes against the client's typings.
+    ...['applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),
+  ],
+};
+
+const MATRIX: Stage = {
+  name: 'matrix',
+  serial: [20, 22, 24, 26].flatMap((major) => [
+    script(`test:matrix ${major} --text`, { readsSource: true }),
+    script(`test:matrix ${major} --no-text`, {
+      paths: [...OTHER_UNITS, ...LONG_UNITS].flatMap(({ paths }) => paths),
+      reads: [...['unit', ...SUITES_WITH_UNITS].map((suite) => `test/${suite}/`), 'deploy/', 'examples/'],
+    }),
+  ]),
+};
+
 const GATE = [CHECK, UNIT, E2E, GUARANTEES];
 
-/** The tests that are too slow for the gate. */
+/** The tests that are too slow for the gate. Each job should take about five minutes at most. */
 const RELEASE: readonly Stage[] = [
   SLOW_UNITS,
   { name: 'fuzz', reads: ['test/fuzz/', 'deploy/config/'], parallel: [files('fuzz/')] },
@@ -148,92 +226,87 @@ const RELEASE: readonly Stage[] = [
   USAGE,
   DEPLOY,
   MACHINES,
-  {
-    name: 'compat',
-    reads: [
-      'test/compat/',
-      'clients/',
-      'deploy/',
-      'tools/',
-      'docs/runbooks.md',
-      'docs/openapi.json',
-      'docs/reference/',
-      ...CLUSTER_PAGES,
-    ],
-    serial: RELEASES.map(({ version }) => script(`compat --release ${version}`)),
-  },
-  {
-    name: 'clients',
-    reads: [
-      'test/clients/',
-      'clients/',
-      'examples/',
-      'clients/go/README.md',
-      'clients/java/README.md',
-      'clients/python/README.md',
-      'docs/grpc.md',
-      'docs/transactions.md',
-      ...CLUSTER_PAGES,
-    ],
-    serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 90 })],
-  },
+  COMPAT,
+  CLIENTS,
   {
     name: 'procedures',
-    reads: ['test/deploy/', 'deploy/', 'docs/'],
-    serial: [script('test:procedures', { suffix: '.long.ts', limitMinutes: 60 })],
+    reads: ['test/deploy/', 'deploy/'],
+    serial: [
+      String.raw`--grep ^\d+\.\d+\.\d+: --invert`,
+      ...RELEASES.filter(hasKeys).map(({ version }) => `--fgrep ${version}:`),
+    ].map((flags) => script(`test:procedures ${flags}`, { paths: ['deploy/procedures.long.ts'] })),
   },
   {
     name: 'kubernetes',
-    reads: ['test/kubernetes/', 'deploy/', 'docs/operations/kubernetes.md', ...CLUSTER_PAGES],
-    serial: [script('test:kubernetes', { suffix: '.kube.ts', isResumable: true, limitMinutes: 90 })],
+    program: 'test/kubernetes/main.ts',
+    reads: ['test/kubernetes/', 'deploy/'],
+    waiting: shards('test:kubernetes', 12).map((job) => ({
+      ...job,
+      paths: ['kubernetes/chart.kube.ts', 'kubernetes/kustomize.kube.ts'],
+      isResumable: true,
+      cores: 0.5,
+    })),
   },
   {
     name: 'security',
-    reads: ['test/security/', ...CLUSTER_PAGES],
-    serial: ['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`, { isResumable: true })),
+    program: 'test/security/main.ts',
+    reads: ['test/security/'],
+    serial: shards('test:security', 4).map((job) => ({ ...job, isResumable: true })),
   },
-  { name: 'matrix', serial: [20, 22, 24, 26].map((major) => script(`test:matrix ${major}`)) },
+  MATRIX,
   {
     name: 'mutants',
+    program: 'test/mutants/main.ts',
     reads: ['test/', 'deploy/', 'examples/', 'docs/runbooks.md', 'docs/openapi.json'],
-    serial: [script('mutants', { limitMinutes: 120 })],
+    readsSource: true,
+    serial: shards('mutants', 4),
   },
   {
     name: 'jepsen',
+    program: 'test/jepsen/main.ts',
     reads: JEPSEN_FILES,
-    serial: ['', ' --combined --seconds 10'].map((flags) =>
-      script(`jepsen --campaign 23${flags}`, { limitMinutes: 60 }),
-    ),
+    serial: [...shards('jepsen --campaign 23', 4), ...shards('jepsen --campaign 23 --combined --seconds 10', 2)],
   },
   {
     name: 'readers',
+    program: 'test/jepsen/readers/main.ts',
     reads: JEPSEN_FILES,
-    serial: ['table --load light', 'table --load full', 'load,control', 'trail,sends,chat,cost'].map((parts) =>
+    serial: ['table --load light', 'table --load full', 'load,control', 'trail,sends,cost', 'chat'].map((parts) =>
       script(`readers --only ${parts}`),
     ),
   },
   {
     name: 'scale',
-    reads: ['test/scale/', 'deploy/systemd/', ...CLUSTER_PAGES],
-    serial: [script('scale'), script('scale:sets', { limitMinutes: 60 })],
-  },
-  { name: 'guards', reads: ['test/bench/', ...CLUSTER_PAGES], serial: [script('bench --guards', { needs: 'wrk' })] },
-  { name: 'model', reads: ['test/model-checker/'], serial: [script('model', { limitMinutes: 180 })] },
-  {
-    name: 'mistakes',
-    reads: ['test/sim/'],
-    serial: [script('sim --mistakes --seeds 500 --nightly', { isResumable: true, limitMinutes: 120 })],
+    reads: ['test/scale/', 'deploy/systemd/'],
+    serial: [
+      script('scale', { program: 'test/scale/main.ts' }),
+      script('scale:sets', { program: 'test/scale/two-sets.ts' }),
+    ],
   },
   {
-    name: 'slow-seeds',
-    reads: ['test/sim/'],
-    serial: [script('sim --slow --seeds 300 --nightly', { isResumable: true, limitMinutes: 60 })],
+    name: 'guards',
+    program: 'test/bench/main.ts',
+    reads: ['test/bench/'],
+    serial: ['rest,connections,memory', '1x1,50x1,1x256,write', 'redis,http', 'growth'].map((parts) =>
+      script(`bench --guards --only ${parts}`, { needs: 'wrk' }),
+    ),
   },
   {
-    name: 'seeds',
-    reads: ['test/sim/'],
-    serial: [script('sim --seeds 2000 --nightly', { isResumable: true, limitMinutes: 360 })],
+    name: 'model',
+    program: 'test/model-checker/main.ts',
+    reads: [],
+    isOneProcess: true,
+    parallel: [
+      ...['takeovers', 'moves', 'leases', 'handoffs', 'returns', 'raises', 'runs', 'stops', 'settings'].map((scope) =>
+        script(`model --scope ${scope}`),
+      ),
+      script('model --ceilings'),
+      script('model --mutants'),
+    ],
   },
+  simulation('mistakes', { command: 'sim --mistakes', seedCount: 500, seedsPerJob: 125 }),
+  simulation('slow-seeds', { command: 'sim --slow', seedCount: 300, seedsPerJob: 300 }),
+  simulation('seeds', { command: 'sim', seedCount: 2_000, seedsPerJob: 200 }),
 ];
 
 /** Every stage once. Each test file belongs to one of their jobs. */
@@ -248,14 +321,47 @@ export const PLANS = {
   full: STAGES.filter((stage) => stage !== UNIT && stage !== E2E).flatMap(withFilesOnly),
   /** What `test:matrix` runs on each version of Node. */
   units: [UNIT, SLOW_UNITS],
+  textUnits: [{ name: 'unit', parallel: [RUNNER_TEST, ...TEXT_UNITS] }],
+  otherUnits: [{ name: 'unit', parallel: [...LONG_UNITS, ...OTHER_UNITS] }],
 } as const satisfies Record<string, readonly Stage[]>;
 
+/** The recipes for readers are compiled against the client's typings. */
+function liveJob(name: string): Job {
+  return { ...files(`jepsen/${name}`), readsSource: name === 'reader-recipes' };
+}
+
+function compatJob({ version }: Release, names: string): Job {
+  const paths = names.split(',').map((name) => `compat/${name}.compat.ts`);
+  return script(`compat --release ${version} --files ${names}`, { paths });
+}
+
+function clientsJob(name: string): Job {
+  return script(`test:clients --suite ${name}`, { paths: [`clients/${name}.suite.ts`] });
+}
+
+function shards(command: string, count: number): ScriptJob[] {
+  return Array.from({ length: count }, (_, at) => script(`${command} --shard ${at + 1}/${count}`));
+}
+
+/** Each job uses all cores. The stage fails if a situation arose in none of them. */
+function simulation(
+  name: string,
+  { command, seedCount, seedsPerJob }: { command: string; seedCount: number; seedsPerJob: number },
+): Stage {
+  const serial = Array.from({ length: Math.ceil(seedCount / seedsPerJob) }, (_, at) =>
+    script(`${command} --first ${1 + at * seedsPerJob} --seeds ${seedsPerJob} --part`, { isResumable: true }),
+  );
+  return { name, program: 'test/sim/main.ts', reads: [], isOneProcess: true, serial };
+}
+
 /** Returns the stage without its scripts, or nothing if it has only scripts. */
-function withFilesOnly({ name, serial = [], parallel = [] }: Stage): Stage[] {
+function withFilesOnly({ name, serial = [], parallel = [], waiting = [] }: Stage): Stage[] {
+  const isFiles = ({ type }: Job): boolean => type === 'files';
   const stage = {
     name,
-    serial: serial.filter(({ type }) => type === 'files'),
-    parallel: parallel.filter(({ type }) => type === 'files'),
+    serial: serial.filter(isFiles),
+    parallel: parallel.filter(isFiles),
+    waiting: waiting.filter(isFiles),
   };
-  return stage.serial.length + stage.parallel.length === 0 ? [] : [stage];
+  return jobsOf(stage).length === 0 ? [] : [stage];
 }

@@ -7,7 +7,7 @@ const COLUMNS_MAX = 120;
 const FOLDERS = ['.ci', 'bin', 'deploy', 'examples', 'scripts', 'src', 'test', 'tools'];
 /** Prose, data and what a tool has written. */
 const NOT_CODE = [
-  /\.(md|json|svg|png)$/,
+  /\.(md|jsonl?|svg|png)$/,
   /(^|\/)(node_modules|__pycache__|go\.sum)$/,
   /^src\/rpc\/gen$/,
   /^test\/conformance\/scenarios$/,

@@ -6,12 +6,13 @@ import type { Counts } from '../../harness/counts.js';
 import { violation } from '../../harness/violation.js';
 import { runJobProcess } from '../job-process.js';
 import { Ledger } from '../ledger.js';
-import { notesOf, summaryOf, tableOf, verdictOfStage } from '../report.js';
+import { notesOf, statusOf, tableOf } from '../report.js';
 import { countsOf, verdictOf } from '../result.js';
-import { runStage } from '../runner.js';
-import { files, script, type Stage } from '../stage.js';
+import { type RunnerOptions, runStage } from '../runner.js';
+import { files, type Job, script, type Stage } from '../stage.js';
 
-const PASSED = { passed: 1, failed: 0, skipped: 0 };
+const PASSED = { passed: 1, failed: 0, skipped: 0, seconds: 60, cpuSeconds: 30 };
+const OPTIONS = { coreCount: 2, signal: new AbortController().signal, print: () => undefined };
 const STAGE: Stage = { name: 'stage', serial: [files('a'), files('b'), files('c')] };
 
 describe('countsOf and verdictOf', () => {
@@ -38,32 +39,40 @@ describe('a stage', () => {
   beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-ledger-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  const record = () => ({ stage: STAGE, ledger: new Ledger(folder) });
+  /** Reads the record as a new process would. */
+  const record = ({ stage = STAGE, code = 'code', all = 'current' } = {}) => ({
+    stage,
+    ledger: new Ledger(folder, { origin: { node: '20' } }),
+    taskOf: ({ name }: Job) => ({ stage: stage.name, job: name, fingerprint: { code, all } }),
+  });
 
-  /** Runs the stage as a new process would, and returns the jobs that began and the verdict. */
+  function run(stage: Stage, runJob: RunnerOptions['runJob'], options: Partial<RunnerOptions> = {}) {
+    return runStage(record({ stage }), { ...OPTIONS, runJob, ...options });
+  }
+
+  /** Runs the stage, and returns the jobs that began and the summary. The jobs in `results` print the output. */
   async function attempt(
     results: Record<string, Counts | 'interrupt'> = {},
-    { output = '', revision = 'current' } = {},
+    { output = '', revision = 'current', isForced = false } = {},
   ) {
-    const [ledger, interruption, begun] = [new Ledger(folder, revision), new AbortController(), [] as string[]];
-    await runStage(STAGE, {
-      ledger,
-      laneCount: 2,
+    const [interruption, begun] = [new AbortController(), [] as string[]];
+    await runStage(record({ all: revision }), {
+      ...OPTIONS,
+      isForced,
       signal: interruption.signal,
-      print: () => undefined,
       runJob: async ({ name }, { logFile }) => {
         begun.push(name);
         if (name in results) writeFileSync(logFile, output);
         const result = results[name] ?? PASSED;
         if (result === 'interrupt') interruption.abort();
-        return { ...(result === 'interrupt' ? PASSED : result), seconds: 1 };
+        return { ...PASSED, ...(result !== 'interrupt' && result) };
       },
     });
-    return [begun.join(''), summaryOf({ stage: STAGE, ledger })];
+    return [begun.join(''), statusOf(record({ all: revision })).summary];
   }
 
   it('is not run again once it has passed', async () => {
-    expect(verdictOfStage(record())).to.equal('not run');
+    expect(statusOf(record()).verdict).to.equal('not run');
     expect(await attempt()).to.deep.equal(['abc', 'passed']);
     expect(await attempt()).to.deep.equal(['', 'passed']);
   });
@@ -74,13 +83,18 @@ describe('a stage', () => {
   });
 
   it('keeps and names the log of a failed attempt after a rerun has passed, also with --again', async () => {
-    await attempt({ a: { ...PASSED, failed: 1 } }, { output: 'too slow' });
+    await attempt({ a: { ...PASSED, failed: 1 } }, { output: '  failed test: a node starts' });
     await attempt();
-    record().ledger.forgetResults();
-    expect(await attempt()).to.deep.equal(['abc', 'passed on attempt 2']);
-    expect(tableOf([record()])).to.include('| stage | passed on attempt 2 | 3 ');
-    expect(notesOf(record())).to.deep.equal(['stage:', `  a failed: ${join(folder, 'a.1.log')}`]);
-    expect(readFileSync(join(folder, 'a.1.log'), 'utf8')).to.equal('too slow');
+    expect(await attempt({}, { isForced: true })).to.deep.equal(['abc', 'passed on attempt 2']);
+    expect(tableOf([statusOf(record())])).to.include('| stage | passed on attempt 2 | 3 ');
+    const { log } = record().ledger.attempts.find(({ job }) => job === 'a')!;
+    expect(notesOf(record())).to.deep.equal([
+      'stage:',
+      `  a failed (Node 20): ${log}`,
+      '    failed test: a node starts',
+    ]);
+    expect(readFileSync(join(folder, log), 'utf8')).to.include('a node starts');
+    expect(notesOf(record({ code: 'edited' }), { withEarlierCode: true })[1]).to.include('a failed (earlier code');
   });
 
   it('runs again at another revision of its inputs, but not after a return to the first', async () => {
@@ -98,11 +112,10 @@ describe('a stage', () => {
       const summary = 'FAILED: violated a guarantee';
       expect(await attempt({ a: result }, { output: violation('7 was repeated') })).to.include(summary);
       expect(await attempt()).to.include(summary);
-      record().ledger.forgetResults();
-      expect(await attempt()).to.include(summary);
+      expect(await attempt({}, { isForced: true })).to.include(summary);
       expect(await attempt({}, { revision: 'other' })).to.include(summary);
-      expect(verdictOfStage(record())).to.equal('FAILED');
-      expect(notesOf(record())[1]).to.match(/a violated a guarantee.*a\.1\.log$/);
+      expect(statusOf(record()).verdict).to.equal('FAILED');
+      expect(notesOf(record())[2]).to.equal('    violation: 7 was repeated');
     });
   }
 
@@ -110,7 +123,7 @@ describe('a stage', () => {
     const output = '      skipped: helm is not installed\n'.repeat(16);
     expect(await attempt({ b: { ...PASSED, skipped: 16 } }, { output })).to.deep.equal(['abc', 'passed, 16 skipped']);
     expect(notesOf(record())).to.deep.equal(['stage:', '  skipped: helm is not installed']);
-    expect(verdictOfStage(record())).to.equal('skipped');
+    expect(statusOf(record()).verdict).to.equal('skipped');
     expect(await attempt()).to.deep.equal(['b', 'passed']);
     expect(notesOf(record())).to.deep.equal([]);
   });
@@ -120,41 +133,94 @@ describe('a stage', () => {
     expect(await attempt()).to.deep.equal(['bc', 'passed on attempt 2']);
   });
 
-  it('is unfinished after an interruption of its first job', () => {
-    new Ledger(folder).addSeconds(5);
-    expect(verdictOfStage(record())).to.equal('unfinished');
+  it('is unfinished after a killed runner, and keeps what the job had printed', () => {
+    const { ledger, taskOf } = record();
+    writeFileSync(ledger.logFileOf(ledger.begin(taskOf(files('a')))), 'failed test: a node starts');
+    expect(statusOf(record()).verdict).to.equal('unfinished');
+    expect(notesOf(record())[2]).to.include('a node starts');
+  });
+
+  it('fails if all of its jobs have left the same thing to the others', async () => {
+    const options = { output: 'not covered: a lost vote', isForced: true };
+    expect(await attempt({ a: PASSED, b: PASSED }, options)).to.include('passed');
+    expect(await attempt({ a: PASSED, b: PASSED, c: PASSED }, options)).to.include('FAILED');
+    expect(notesOf(record())).to.include('  no job covered: a lost vote');
+  });
+
+  it('discards the result of a job whose files changed meanwhile, and continues with unaffected jobs', async () => {
+    const begun: string[] = [];
+    const isUnchanged = ({ name }: Job) => name === 'c' || begun.length === 0;
+    await run(STAGE, async ({ name }) => ({ ...PASSED, passed: begun.push(name) }), { isUnchanged });
+    expect(begun).to.deep.equal(['a', 'c']);
+    expect(await attempt()).to.deep.equal(['ab', 'passed']);
+  });
+
+  it('counts the time of overlapping jobs once, and adds their CPU times', () => {
+    const { ledger, taskOf } = record();
+    for (const [name, second] of [
+      ['a', 0],
+      ['b', 30],
+      ['c', 600],
+    ] as const)
+      ledger.end({ ...ledger.begin(taskOf(files(name))), startedAt: new Date(1_000 * second).toISOString() }, PASSED);
+    expect(statusOf(record())).to.include({ seconds: 150, cpuSeconds: 90 });
+  });
+
+  it('has failed if two clones ran a job unaware of each other, and one failed', () => {
+    const [first, second] = [record(), record()];
+    first.ledger.end(first.ledger.begin(first.taskOf(files('a'))), { ...PASSED, failed: 1 });
+    second.ledger.end(second.ledger.begin(second.taskOf(files('a'))), PASSED);
+    expect(statusOf(record()).verdict).to.equal('FAILED');
+  });
+
+  /** Returns the lane of each job that starts, and the jobs that run at that moment. Job `x` prints the output. */
+  async function momentsOf(stage: Stage, { output = '', failed = 0 } = {}): Promise<string[]> {
+    const [running, moments] = [new Set<string>(), [] as string[]];
+    await run(stage, async ({ name }, { lane, logFile }) => {
+      moments.push(`${lane} ${[...running.add(name)].sort().join('')}`);
+      await new Promise(setImmediate);
+      running.delete(name);
+      if (name === 'x' && lane === 'waiting') writeFileSync(logFile, output);
+      return { ...PASSED, failed: name === 'x' ? failed : 0 };
+    });
+    return moments;
+  }
+  const waitingOf = (jobs: Record<string, number>): Stage => ({
+    name: 'stage',
+    waiting: Object.entries(jobs).map(([name, cores]) => ({ ...files(name), cores })),
   });
 
   it('runs one serial job at a time, beside a limited number of parallel ones at low priority', async () => {
-    const running = new Set<string>();
-    const moments: string[] = [];
-    await runStage(
-      { name: 'stage', serial: [files('A'), files('B')], parallel: [files('x'), files('y'), files('z')] },
-      {
-        ledger: new Ledger(folder),
-        laneCount: 2,
-        signal: new AbortController().signal,
-        print: () => undefined,
-        runJob: async ({ name }, { isLowPriority }) => {
-          expect(isLowPriority).to.equal(name === name.toLowerCase());
-          moments.push([...running.add(name)].sort().join(''));
-          await new Promise(setImmediate);
-          running.delete(name);
-          return { ...PASSED, seconds: 1 };
-        },
-      },
-    );
-    expect(moments).to.include('Axy');
-    expect(moments.filter((names) => /AB|xyz/.test(names))).to.deep.equal([]);
+    const parallel = ['w', 'x', 'y', 'z'].map((name) => files(name));
+    const moments = await momentsOf({ name: 'stage', serial: [files('A'), files('B')], parallel });
+    expect(moments).to.deep.equal(['normal A', 'spare Aw', 'spare Awx', 'spare Awxy', 'normal Bwxy', 'spare Bxyz']);
+  });
+
+  it('runs waiting jobs together as far as the cores allow, and never beside a serial job', async () => {
+    const moments = await momentsOf({ ...waitingOf({ w: 1.5, x: 1.5, y: 0.5, z: 3 }), serial: [files('A')] });
+    expect(moments).to.deep.equal(['normal A', 'waiting w', 'waiting wy', 'waiting xy', 'waiting z']);
+  });
+
+  it('repeats a job alone if it missed a limit on latency beside others, and records that', async () => {
+    const stage = waitingOf({ x: 0.5, y: 0.5 });
+    const moments = await momentsOf(stage, { output: 'too slow: a stop' });
+    expect(moments).to.deep.equal(['waiting x', 'waiting xy', 'normal x']);
+    expect(statusOf(record({ stage }))).to.include({ summary: 'passed', passed: 2 });
+    expect(notesOf(record({ stage })).join()).to.match(/x was too slow beside other jobs.*too slow: a stop/);
+  });
+
+  it('has not passed while a job has only missed its limit on latency', async () => {
+    expect(await attempt({ a: PASSED }, { output: 'too slow: a stop' })).to.deep.equal(['abc', 'unfinished']);
+  });
+
+  it('never repeats a failed waiting job automatically, and runs it alone the next time', async () => {
+    const stage = waitingOf({ x: 0.5, y: 0.5 });
+    expect(await momentsOf(stage, { output: 'too slow: a stop', failed: 1 })).to.have.length(2);
+    expect(await momentsOf(stage)).to.deep.equal(['normal x']);
   });
 
   it('skips a job whose program is not installed', async () => {
-    const options = {
-      ledger: new Ledger(folder),
-      signal: new AbortController().signal,
-      isLowPriority: false,
-      logFile: join(folder, 'log'),
-    };
+    const options = { ...OPTIONS, lane: 'normal', logFile: join(folder, 'log'), progressFile: '' } as const;
     const result = await runJobProcess(script('check:image', { needs: 'no-such-program' }), options);
     expect(verdictOf(result)).to.equal('skipped');
   });

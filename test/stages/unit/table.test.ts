@@ -1,5 +1,8 @@
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { basename } from 'node:path';
 import { expect } from 'chai';
+import { RELEASES } from '../../harness/releases/released.js';
 import { scriptCommandOf } from '../job-process.js';
 import { isAt, jobOf, jobsOf } from '../stage.js';
 import { PLANS, STAGES } from '../table.js';
@@ -26,9 +29,44 @@ describe('the table of stages', () => {
   });
 
   it('names only files and scripts that exist', () => {
-    expect(paths.filter((path) => !files.some((file) => isAt(file, path)))).to.deep.equal([]);
+    const named = jobs.flatMap((job) => job.paths ?? []);
+    expect(named.filter((path) => !files.some((file) => isAt(file, path)))).to.deep.equal([]);
     for (const job of jobs) if (job.type === 'script') expect(() => scriptCommandOf(job.args[0])).not.to.throw();
     expect(() => scriptCommandOf('docs')).to.throw('must run one Node program');
+  });
+
+  it('runs every shard of a command, every seed, and every scope of the model', () => {
+    const lines = jobs.map(({ name }) => name);
+    for (const [, command, count] of lines.flatMap((line) => [...line.matchAll(/(.+) --shard 1\/(\d+)/g)]))
+      expect(lines.filter((line) => line.startsWith(`${command} --shard`))).to.have.length(Number(count));
+    for (const [command, seedCount] of [
+      ['sim', 2_000],
+      ['sim --mistakes', 500],
+      ['sim --slow', 300],
+    ] as const) {
+      let next = 1;
+      for (const line of lines.filter((each) => each.startsWith(`${command} --first`)))
+        next += Number(new RegExp(`--first ${next} --seeds (\\d+) --part`).exec(line)?.[1]);
+      expect(next - 1, command).to.equal(seedCount);
+    }
+    const help = execFileSync(process.execPath, ['dist/test/model-checker/main.js', '--help'], { encoding: 'utf8' });
+    const scopes = /one of (.+), or whole/.exec(help)![1]!.split(', ');
+    expect(lines).to.include.members(scopes.map((scope) => `model --scope ${scope}`));
+  });
+
+  it('checks API, commands and data of every release, and mixed clusters of the newest at each level', () => {
+    const versions = RELEASES.map(({ version }) => version);
+    const newest = ['0.1.0', '0.2.0', versions.at(-1)!];
+    // The libraries began with 0.4.0.
+    const expected: Record<string, string[]> = { mixed: newest, upgrade: newest, libraries: versions.slice(3) };
+    for (const file of files.filter((each) => each.endsWith('.compat.ts'))) {
+      const tested = jobs.filter((job) => job.paths?.includes(file)).map(({ name }) => name.split(' ')[2]);
+      expect(tested, file).to.have.members(expected[basename(file, '.compat.ts')] ?? versions);
+    }
+  });
+
+  it('runs every unit in one of the two parts of the matrix', () => {
+    expect([...PLANS.textUnits, ...PLANS.otherUnits].flatMap(jobsOf)).to.have.members(PLANS.units.flatMap(jobsOf));
   });
 
   it('names each stage, job and path once', () => {
