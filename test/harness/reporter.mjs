@@ -17,7 +17,7 @@ export default class Reporter extends Mocha.reporters.Spec {
     // Mocha prints errors only at the end, so an interrupted run would lose them.
     runner.on(Mocha.Runner.constants.EVENT_TEST_FAIL, (test, error) => {
       Mocha.reporters.Base.consoleLog('      failed test: %s', test.fullTitle());
-      const actual = inspect(error.actual ?? '', { breakLength: Number.POSITIVE_INFINITY });
+      const actual = error.actual === undefined ? '' : inspect(error.actual, { breakLength: Number.POSITIVE_INFINITY });
       Mocha.reporters.Base.consoleLog('      %s', `${error.message} ${actual}`.slice(0, EARLY_ERROR_LENGTH));
     });
     if (process.env['SEQSVR_TEST_LANE'] === 'waiting') reportMissedLimits(runner);

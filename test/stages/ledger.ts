@@ -81,9 +81,11 @@ export class Ledger {
     );
   }
 
-  /** Returns the attempt that decides the job's result. */
+  /** Returns the attempt that decides the job's result. An interruption withdraws a pass, but not a failure. */
   lastOf(task: Task): Attempt | undefined {
-    return this.attemptsOf(task).findLast(({ fingerprint }) => fingerprint.all === task.fingerprint.all);
+    const attempts = this.attemptsOf(task).filter(({ fingerprint }) => fingerprint.all === task.fingerprint.all);
+    const finished = attempts.findLast(({ result }) => result !== undefined);
+    return finished !== undefined && isFailure(finished) ? finished : attempts.at(-1);
   }
 
   /** Call it BEFORE the job starts, so that the attempt survives a killed runner. */

@@ -53,7 +53,9 @@ describe('the release record, with the built runner in a small clone', function 
     expectRun(['release', '--fixed-by', fix, second], 0, /fixed by/);
     expectRun(['release', '--status'], 3, /long +\| not run/);
     expectRun(['release'], 0, new RegExp(`fixed by ${fix}`));
-    git('checkout', 'HEAD~');
+    write('code.js', 'bug');
+    expectRun(['release', '--status'], 1, /restore its fix/);
+    git('checkout', '--force', 'HEAD~');
     commit('code.js', 'another branch');
     expectRun(['release'], 1, /HEAD lacks its fix/);
     expectRun(['release', '--fixed-by', fix, first], 2, /must name a commit in the history of HEAD/);

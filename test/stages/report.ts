@@ -84,9 +84,15 @@ export function notesOf(record: StageRecord, { withEarlierCode = false } = {}): 
     if (!isFailure(attempt) && !isSlow(attempt)) return [];
     const { job, result, node, log } = attempt;
     const ending = isSlow(attempt) ? 'was too slow beside other jobs' : 'failed';
-    const what = result === undefined ? 'is running or was interrupted' : ending;
+    const what = result === undefined ? 'did not finish' : ending;
     const where = `${current.includes(attempt) ? '' : 'earlier code, '}Node ${node}`;
-    return [`${job} ${what} (${where}): ${log}`, ...findingLinesOf(attempt)];
+    const place = existsSync(ledger.logFileOf(attempt)) ? '' : ', in another clone';
+    const isUndone = attempt.fixes !== undefined && current.includes(attempt);
+    return [
+      `${job} ${what} (${where}${place}): ${log}`,
+      ...findingLinesOf(attempt),
+      ...(isUndone ? ['  The current code is the same as in that run: restore its fix'] : []),
+    ];
   });
   const reasons = new Set(lastAttemptsOf(record).flatMap(({ findings }) => findings.skipped ?? []));
   const notes = [
@@ -100,10 +106,10 @@ export function notesOf(record: StageRecord, { withEarlierCode = false } = {}): 
 /** Returns the lines that list violations with their fixes, and say how to clear the open ones. */
 export function violationNotesOf(violations: readonly Violation[]): string[] {
   const lines = violations.flatMap((violation) => {
-    const { log, fix, fixes = [] } = violation;
+    const { log, fix, fixes = [], commit = 'unknown', startedAt } = violation;
     if (fix !== undefined) return `Violation fixed by ${fix}: ${log}`;
     const reason = fixes.length === 0 ? '' : `, because HEAD lacks its fix ${fixes.at(-1)}`;
-    return [`OPEN violation${reason}: ${log}`, ...findingLinesOf(violation)];
+    return [`OPEN violation${reason}: ${log}`, `  commit ${commit}, at ${startedAt}`, ...findingLinesOf(violation)];
   });
   const advice = 'Commit the fix, and then name it: npm run release -- --fixed-by COMMIT LOG...';
   return violations.some(({ fix }) => fix === undefined) ? [...lines, advice] : lines;

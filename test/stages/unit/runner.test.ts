@@ -133,6 +133,11 @@ describe('a stage', () => {
     expect(await attempt()).to.deep.equal(['bc', 'passed on attempt 2']);
   });
 
+  it('stays failed if the retry is interrupted', async () => {
+    await attempt({ a: { ...PASSED, failed: 1 } });
+    expect(await attempt({ a: 'interrupt' })).to.deep.equal(['a', 'FAILED']);
+  });
+
   it('is unfinished after a killed runner, and keeps what the job had printed', () => {
     const { ledger, taskOf } = record();
     writeFileSync(ledger.logFileOf(ledger.begin(taskOf(files('a')))), 'failed test: a node starts');
