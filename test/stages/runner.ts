@@ -118,6 +118,7 @@ async function attempt(job: Job, options: StageRecord & RunnerOptions & Pick<Job
   }
   if (signal.aborted) return;
   const outcome = isFailure(ended) ? 'FAILED' : isSlow(ended) ? 'slow' : outcomeOf(result);
-  const cost = `${result.seconds.toFixed(0).padStart(4)} s ${(result.cpuSeconds / result.seconds || 0).toFixed(1)} cores`;
-  print(`  ${outcome.padEnd(7)} ${cost}  ${job.name} (${closingLineOf(result)})`);
+  const seconds = result.seconds.toFixed(0).padStart(4);
+  const cores = (result.cpuSeconds / result.seconds || 0).toFixed(1);
+  print(`  ${outcome.padEnd(7)} ${seconds} s ${cores} cores  ${job.name} (${closingLineOf(result)})`);
 }

@@ -172,7 +172,7 @@ const COMPAT: Stage = {
     ...RELEASES.filter((release) => isAtLeast(release, '0.4.0')).map((release) => ({
       ...compatJob(release, 'libraries'),
       reads: ['test/compat/', 'clients/'],
-      cores: 0.9,
+      cores: 0.6,
     })),
     ...RELEASES.toReversed().flatMap((release) => [
       { ...compatJob(release, 'surface-chart,surface-commands,surface-config'), cores: 1 },
