@@ -50,6 +50,10 @@ describe('the small cluster behind HAProxy', function () {
     return JSON.parse(ran.stdout);
   }
 
+  async function whilePaused(...commands: readonly string[]): Promise<void> {
+    for (const command of ['arbiter pause --yes', ...commands, 'arbiter resume']) await seqctl(command);
+  }
+
   async function metricOf(name: string, metric: string): Promise<number> {
     const lines = (await (await admin(name, '/metrics')).text()).split('\n').filter((line) => line.startsWith(metric));
     expect(lines, metric).not.to.deep.equal([]);
@@ -127,16 +131,15 @@ describe('the small cluster behind HAProxy', function () {
   it('reports one active node everywhere, even if a standby owns a section', async () => {
     const active = await cluster.active();
     const standby = othersThan(active)[0]!;
-    // The arbiter would return the section automatically, perhaps before the checks.
-    await seqctl('arbiter pause --yes');
+    // The leadership leaves the active machine at some point, and the new leader would return an unpinned section.
+    await whilePaused(`section move 7 --to ${standby} --yes`, 'section pin 7');
     try {
-      await seqctl(`section move 7 --to ${standby} --yes`);
+      await eventually('the leader changes', () => seqctl('leader transfer'));
       await expectActive([active]);
       expect((await admin(cluster.machineOf(active), '/primary')).status, "the store's port").to.equal(503);
       expect(await cluster.sectionsOf(standby, await cluster.leader())).to.deep.equal([7]);
-      await seqctl(`section move 7 --to ${active} --yes`);
     } finally {
-      await seqctl('arbiter resume');
+      await whilePaused('section unpin 7', `section move 7 --to ${active} --yes`);
     }
   });
 
