@@ -1,0 +1,67 @@
+import { existsSync, mkdtempSync } from 'node:fs';
+import { userInfo } from 'node:os';
+import { join } from 'node:path';
+import { freePorts } from '../ports.js';
+import { projectRoot } from '../project-root.js';
+import { until } from '../until.js';
+import { findProgram } from './find-program.js';
+import { GuardedProcess } from './guarded-process.js';
+import { type Command, run } from './run.js';
+
+const START_LIMIT_MS = 60_000;
+/** `.ci/install` puts MySQL here. The PATH is no help, because Debian's `mysqld` and `mysql` are MariaDB's. */
+const MYSQL_FOLDER = join(projectRoot, 'node_modules', '.cache', 'mysql', 'bin');
+
+export interface MySqlPrograms {
+  readonly server: string;
+  readonly client: string;
+  /** Creates a data folder whose root account has no password. */
+  readonly initialize: Command;
+}
+
+export interface MySqlServer {
+  readonly port: number;
+  /** The flags with which the command-line client logs in as root, which has no password. */
+  readonly connection: readonly string[];
+  /** Runs statements as root, and returns what the client prints. */
+  readonly run: (sql: string) => Promise<string>;
+  readonly stop: () => Promise<void>;
+}
+
+/** Returns undefined if the product is not installed. */
+export function findMySql(product: 'MySQL' | 'MariaDB'): MySqlPrograms | undefined {
+  if (product === 'MySQL') {
+    const [server, client] = [join(MYSQL_FOLDER, 'mysqld'), join(MYSQL_FOLDER, 'mysql')];
+    if (!existsSync(server) || !existsSync(client)) return undefined;
+    return { server, client, initialize: [server, '--no-defaults', '--initialize-insecure'] };
+  }
+  const [server, client, installer] = ['mariadbd', 'mariadb', 'mariadb-install-db'].map(findProgram);
+  if (server === undefined || client === undefined || installer === undefined) return undefined;
+  const flags = ['--no-defaults', '--auth-root-authentication-method=normal', '--skip-test-db'];
+  return { server, client, initialize: [installer, ...flags] };
+}
+
+/** Starts an empty MySQL or MariaDB with default settings on loopback, with its data below `folder`. */
+export async function startMySql({ server, client, initialize }: MySqlPrograms, folder: string): Promise<MySqlServer> {
+  const home = mkdtempSync(join(folder, 'mysql-'));
+  const storage = [`--datadir=${join(home, 'data')}`, ...(userInfo().uid === 0 ? ['--user=root'] : [])];
+  await run([...initialize, ...storage]);
+  const [port = 0] = await freePorts(1);
+  // MySQL's X protocol would listen on a fixed port of every interface.
+  const network = [`--port=${port}`, '--bind-address=127.0.0.1', `--socket=${home}/socket`, '--loose-mysqlx=OFF'];
+  const process = new GuardedProcess({
+    program: server,
+    args: ['--no-defaults', ...storage, ...network],
+    logFile: join(home, 'log'),
+  });
+  const connection = ['--no-defaults', '--host=127.0.0.1', `--port=${port}`, '--user=root'];
+  const runSql = (sql: string): Promise<string> => run([client, ...connection, '-e', sql]);
+  try {
+    await until(`${server} answers on port ${port}`, START_LIMIT_MS, () => runSql('SELECT 1'));
+  } catch (error) {
+    console.error(process.lastWords());
+    await process.stop();
+    throw error;
+  }
+  return { port, connection, run: runSql, stop: () => process.stop() };
+}
