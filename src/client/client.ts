@@ -8,7 +8,6 @@ import { ClientCore, type VisibilityCheck } from './core.js';
 import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.js';
 import { closedError } from './errors.js';
 import { type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { LateCommit } from './late-commit.js';
 import { type SeqClientMetrics } from './metrics.js';
 import {
   type AdvanceOptions,
@@ -33,6 +32,7 @@ import {
 import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reader.js';
 import { ensureTable, retry } from './retry.js';
 import type { Scope } from './scope.js';
+import { type Begin, runScope, Transaction, type Work } from './transaction.js';
 import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.js';
 import { type Reservations, type StoreRecords } from './writer.js';
 
@@ -41,9 +41,10 @@ export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.j
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
 export type { Counter, Stability } from './counter.js';
-export { RolledBack } from './errors.js';
+export { Expired, RolledBack } from './errors.js';
 export { LateCommit } from './late-commit.js';
 export type { Scope } from './scope.js';
+export type { Begin, Work } from './transaction.js';
 export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writer.js';
 export type { EarlyRange, StableRange, Subscription } from './reader.js';
 export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
@@ -118,7 +119,7 @@ export interface SeqClientStatus {
  * uid. Gaps are allowed, so differences are not counts. A client is safe to share; one per process is enough.
  *
  * Every method rejects with a SeqError: INVALID_ARGUMENT, OUT_OF_RANGE, UNAVAILABLE, TIMEOUT, ABORTED,
- * RESOURCE_EXHAUSTED, PROTOCOL or CLOSED (see docs/reference/errors.md). Retrying is safe, except for scope().
+ * RESOURCE_EXHAUSTED, PROTOCOL or CLOSED (see docs/reference/errors.md). Retrying is safe if `retryable` is true.
  * If `maybeAllocated` is true, a number may have been allocated and lost, which causes a gap but never a duplicate.
  */
 export class SeqClient {
@@ -224,7 +225,27 @@ export class SeqClient {
   }
 
   /**
-   * Wraps one transaction, and settles the writes inside it afterwards: `client.scope(() => db.transaction(work))`.
+   * Runs `work` in a transaction of your database library, and settles the writes of every client in it after the
+   * commit: `client.transaction((run) => db.transaction(run), work)`. Resolves with the result of `work`.
+   *
+   * Before the commit it awaits running writes, and calls `tx.flush()` if that exists. It rolls back with Expired if a
+   * number has under a tenth of its time left. Once `work` has failed, its writes reject with ABORTED instead of
+   * storing. After a rollback the numbers are freed, and the call rejects with the error of `work`. After a failed
+   * COMMIT or ROLLBACK, readers wait for the write timeout, except after SQLSTATE 40001 or 40P01.
+   *
+   * If the COMMIT itself was late, the call rejects with a LateCommit: do NOT repeat the transaction then. It rejects
+   * with INVALID_ARGUMENT if `begin` does not await `run`. Nesting, limits and CLOSED are as in scope().
+   */
+  async transaction<Tx, Result>(
+    begin: Begin<Tx, Result>,
+    work: Work<Tx, Result>,
+    options: ScopeOptions = {},
+  ): Promise<Result> {
+    return new Transaction(this.#core, work).run(begin, options);
+  }
+
+  /**
+   * Only delays the settles of this client: `client.scope(() => db.transaction(work))`. Prefer transaction().
    * `work` must resolve only after the COMMIT, so this is no request middleware. Resolves with the result of `work`.
    *
    * If `work` throws a RolledBack, the numbers are freed and the call rejects with its `cause`. If it throws anything
@@ -238,10 +259,7 @@ export class SeqClient {
     work: (scope: Scope) => Result | PromiseLike<Result>,
     options: ScopeOptions = {},
   ): Promise<Result> {
-    const { result, late } = await this.#core.writer.scope(work, options);
-    if (late.length === 0) return result;
-    const records = late.map(({ target, seq }) => ({ counter: new CounterHandle(this.#core, target), seq }));
-    throw new LateCommit({ result, late: records });
+    return runScope(this.#core, work, options);
   }
 
   /**
@@ -366,7 +384,8 @@ export class SeqClient {
   /**
    * Rejects all calls in flight with CLOSED, ends all follows and watches, and aborts the signal of each running
    * `store`. It then waits up to 5 s for those writes and for scopes that hold numbers, settles those that finish, so
-   * that no reader stalls, and closes the connections. Idempotent.
+   * that no reader stalls, and closes the connections. A running transaction cannot write any more, so call it after
+   * your requests have ended. Idempotent.
    */
   close(): Promise<void> {
     return this.#core.close();

@@ -37,7 +37,7 @@ export class ClientCore implements CounterHost {
   readonly sets: SetConnections;
   readonly calls: Calls;
   readonly subscriptions: Subscriptions;
-  readonly writer: Writer;
+  readonly writer: Writer<Counter>;
   readonly reader: Reader;
   readonly #isVisible: VisibilityCheck | undefined;
   readonly #warning: StartupWarning;
@@ -105,14 +105,16 @@ export class ClientCore implements CounterHost {
   }
 
   /** Returns a further writer. Its ids say nothing about those of another, and close() does not wait for it. */
-  newWriter(onWait?: WaitListener): Writer {
+  newWriter(onWait?: WaitListener): Writer<Counter> {
     const { clock, random, onWarning } = this.config;
     const isVisible = this.#isVisible;
+    const handleOf = (target: Target): Counter => new CounterHandle(this, target);
     return new Writer({
+      handleOf,
       clock,
       random,
       onWarning,
-      isVisible: isVisible && (({ target, seq }) => isVisible(new CounterHandle(this, target), seq)),
+      isVisible: isVisible && (({ target, seq }) => isVisible(handleOf(target), seq)),
       closing: this.#closing,
       calls: onWait === undefined ? this.calls : this.calls.reportingTo(onWait),
       waitingCount: () => this.calls.waitingCount,

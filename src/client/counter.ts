@@ -80,8 +80,8 @@ export interface Counter {
    * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns a generator, which nothing runs, the
    * call rejects with INVALID_ARGUMENT.
    *
-   * If the transaction begins OUTSIDE `store`, wrap it in SeqClient.scope(). There `store` runs once and is never
-   * limited. If it returns late, the call rejects with TIMEOUT, so that the transaction can roll back.
+   * If the transaction begins OUTSIDE `store`, run it with SeqClient.transaction(). There `store` runs once and is
+   * never limited. If it returns late, the call rejects with TIMEOUT, so that the transaction can roll back.
    */
   write(store: StoreRecord, options?: WriteOptions): Promise<bigint>;
   /**
@@ -123,7 +123,7 @@ export interface Counter {
 /** What a counter needs from its client. */
 export interface CounterHost {
   readonly calls: Calls;
-  readonly writer: Writer;
+  readonly writer: Writer<Counter>;
   readonly reader: Reader;
 }
 

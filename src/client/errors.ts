@@ -11,6 +11,7 @@ const WARN_AFTER_MS = 500;
 
 /** Marks a RolledBack in every copy of this package. A name would also match an application's own class. */
 const ROLLED_BACK = Symbol.for('seqsvr.RolledBack');
+const EXPIRED = Symbol.for('seqsvr.Expired');
 
 /**
  * Thrown by the `store` of a write to say that nothing was or will be committed. The write frees its numbers, so that
@@ -29,6 +30,33 @@ export class RolledBack extends Error {
   static is(error: unknown): error is RolledBack {
     return typeof error === 'object' && error !== null && ROLLED_BACK in error;
   }
+}
+
+/** The TIMEOUT of a transaction that was too slow to commit in time. It did not commit, so it may be repeated. */
+export class Expired extends SeqError {
+  constructor({ name, lastsMs }: { readonly name: string; readonly lastsMs: number }) {
+    const rule = `a record of ${name} must be committed within ${lastsMs} ms`;
+    super('TIMEOUT', `${rule}, and too little of that time is left: repeat the transaction`, { definite: true });
+    Object.defineProperty(this, EXPIRED, { value: true });
+  }
+
+  /** Unlike `instanceof`, this also recognises the errors of other copies of this package, which bundlers make. */
+  static override is(error: unknown): error is Expired {
+    return typeof error === 'object' && error !== null && EXPIRED in error;
+  }
+}
+
+/** An error that follows the commit of the application's records. */
+export class ErrorAfterCommit extends SeqError {
+  /** Always false, because a retry would commit the transaction twice. */
+  override get retryable(): boolean {
+    return false;
+  }
+}
+
+/** Unwraps a RolledBack, which says nothing about the scopes that it would pass on its way out. */
+export function causeOf(error: unknown): unknown {
+  return RolledBack.is(error) ? causeOf(error.cause) : error;
 }
 
 /** Translates an error from a server or the network into what it means for the client. */

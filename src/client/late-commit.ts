@@ -1,37 +1,34 @@
-import { SeqError } from '../base/errors.js';
-import { type Counter, targetOf } from './counter.js';
-import { showTarget } from './routing/table.js';
+import type { Counter } from './counter.js';
+import { ErrorAfterCommit } from './errors.js';
+import { showTarget, type Target } from './routing/table.js';
 
 /** Marks a LateCommit in every copy of this package. */
 const LATE_COMMIT = Symbol.for('seqsvr.LateCommit');
 
 /**
- * The TIMEOUT of a scope whose transaction COMMITTED, but so late that readers may have passed some of its records. Do
+ * The TIMEOUT of a transaction that COMMITTED, but so late that readers may have passed some of its records. Do
  * not repeat the transaction. Give each record in `late` a new number with another write, and go on with `result`.
  */
-export class LateCommit extends SeqError {
+export class LateCommit extends ErrorAfterCommit {
   /** The counter of each late record, and the number under which it is stored. */
   readonly late: readonly { readonly counter: Counter; readonly seq: bigint }[];
-  /** What the scope's function resolved with. */
+  /** What the work of the transaction or scope resolved with. */
   readonly result: unknown;
 
   constructor({ late, result }: Pick<LateCommit, 'late' | 'result'>) {
     const [first] = late;
+    // The counter may belong to another copy of this package.
+    const target = (first?.counter.key ?? first?.counter.uid) as Target;
     super(
       'TIMEOUT',
       `the transaction committed, but so late that readers may miss ${late.length} of its records, starting with ` +
-        `${first?.seq} of ${first && showTarget(targetOf(first.counter))}: renumber those, and do not repeat it`,
+        `${first?.seq} of ${first && showTarget(target)}: renumber those, and do not repeat it`,
     );
     this.late = late;
     this.result = result;
     // A logger must neither fail on a bigint nor print the application's data.
     Object.defineProperties(this, { late: { enumerable: false }, result: { enumerable: false } });
     Object.defineProperty(this, LATE_COMMIT, { value: true });
-  }
-
-  /** Always false, because a retry would commit the transaction twice. */
-  override get retryable(): boolean {
-    return false;
   }
 
   /** Unlike `instanceof`, this also recognises the errors of other copies of this package, which bundlers make. */

@@ -1,5 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { invalid, SeqError, show } from '../base/errors.js';
+import type { Attempt } from './attempt.js';
+import { RolledBack } from './errors.js';
 
 /** The maximum number of reservations in a scope, including those of nested scopes. */
 export const SCOPE_RESERVATIONS_MAX = 10_000;
@@ -13,6 +15,9 @@ export interface Scope {
 /** How a `store` or the function of a scope ended. After `failed`, its records may still be committed. */
 export type WorkOutcome = 'succeeded' | 'failed' | 'rolledBack';
 
+/** A `plain` scope is that of scope(). transaction() has one around `begin`, and one for each attempt of its work. */
+export type ScopeKind = 'plain' | 'begin' | Attempt;
+
 /** A write whose `store` has ended, and whose reservations wait for scopes. */
 interface HeldWrite<Write> {
   readonly write: Write;
@@ -22,14 +27,24 @@ interface HeldWrite<Write> {
 
 /** Holds writes until this scope, and all that were open around it when it began, have ended. */
 export class WriteScope<Write> implements Scope {
+  /** Whether the scope is part of a transaction(), and so holds the writes of every client. */
+  readonly isShared: boolean;
+  readonly #kind: ScopeKind;
   /** This scope and those around it, innermost first. */
   readonly #chain: readonly WriteScope<Write>[];
   readonly #held: HeldWrite<Write>[] = [];
   #outcome: WorkOutcome | undefined;
   #reservationCount = 0;
 
-  constructor(outer: WriteScope<Write> | undefined) {
+  constructor(outer: WriteScope<Write> | undefined, kind: ScopeKind) {
+    this.#kind = kind;
     this.#chain = outer === undefined ? [this] : [this, ...outer.#chain.filter((scope) => scope.isOpen)];
+    this.isShared = this.#chain.some((scope) => scope.#kind !== 'plain');
+  }
+
+  /** The attempts that this scope is part of, innermost first. */
+  get attempts(): Attempt[] {
+    return this.#chain.map((scope) => scope.#kind).filter((kind) => typeof kind === 'object');
   }
 
   get isOpen(): boolean {
@@ -89,26 +104,44 @@ export class WriteScope<Write> implements Scope {
   }
 }
 
+/** What all clients of a process share. The first copy of this package that is loaded supplies it to the others. */
+interface ProcessScopes<Write> {
+  readonly WriteScope: typeof WriteScope<Write>;
+  /** It is never disabled, because a transaction can outlive the client that began it. */
+  readonly innermost: AsyncLocalStorage<WriteScope<Write>>;
+}
+
+/** Raise its number with any change to the public members of WriteScope, Attempt or the held writes. */
+const PROCESS_SCOPES = Symbol.for('seqsvr.scopes.1');
+
 /** The scopes of one client, and which of them the running code has inherited. */
 export class Scopes<Write> {
   /** Before Node 24 this slows every promise of the process, but only from the first scope on. */
   readonly #context = new AsyncLocalStorage<WriteScope<Write>>();
   readonly #own = new WeakSet<Scope>();
+  readonly #process = processScopes<Write>();
 
-  get inherited(): WriteScope<Write> | undefined {
-    return this.#context.getStore();
+  /** The innermost scope of any client. */
+  get innermost(): WriteScope<Write> | undefined {
+    return this.#process.innermost.getStore();
   }
 
-  /** Returns the scope that the options select. Throws INVALID_ARGUMENT unless it belongs to this client. */
+  get inherited(): WriteScope<Write> | undefined {
+    const { innermost } = this;
+    return innermost?.isShared ? innermost : this.#context.getStore();
+  }
+
+  /** Returns the scope that the options select. Throws INVALID_ARGUMENT unless this client can join it. */
   select(choice: Scope | 'independent' | undefined): WriteScope<Write> | undefined {
     if (choice === undefined) return this.inherited;
     if (choice === 'independent') return undefined;
-    if (this.#own.has(choice)) return choice as WriteScope<Write>;
+    const isShared = choice instanceof this.#process.WriteScope && choice.isShared;
+    if (isShared || this.#own.has(choice)) return choice as WriteScope<Write>;
     throw invalid(`scope must come from scope() of the same client, got ${show(choice)}`);
   }
 
-  open(outer: WriteScope<Write> | undefined): WriteScope<Write> {
-    const scope = new WriteScope(outer);
+  open(outer: WriteScope<Write> | undefined, kind: ScopeKind): WriteScope<Write> {
+    const scope = new this.#process.WriteScope(outer, kind);
     this.#own.add(scope);
     return scope;
   }
@@ -116,11 +149,20 @@ export class Scopes<Write> {
   /** Calls `work` so that the writes inside it inherit the scope. */
   within<Result>(scope: WriteScope<Write>, work: () => Result | PromiseLike<Result>): Promise<Result> {
     // A query builder starts its work only when it is awaited, so that must happen inside too.
-    return this.#context.run(scope, async () => await work());
+    return this.#process.innermost.run(scope, () => this.#context.run(scope, async () => await work()));
   }
 
   /** Stops the inheritance. While writes can begin, it must last, so that they notice a scope that has ended. */
   close(): void {
     this.#context.disable();
   }
+}
+
+export function outcomeOf(error: unknown): WorkOutcome {
+  return RolledBack.is(error) ? 'rolledBack' : 'failed';
+}
+
+function processScopes<Write>(): ProcessScopes<Write> {
+  const globals = globalThis as { [PROCESS_SCOPES]?: ProcessScopes<Write> };
+  return (globals[PROCESS_SCOPES] ??= { WriteScope, innermost: new AsyncLocalStorage() });
 }

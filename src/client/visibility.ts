@@ -1,6 +1,7 @@
 import type { Clock } from '../base/clock.js';
-import { type ErrorCode, messageOf, SeqError, show } from '../base/errors.js';
+import { type ErrorCode, messageOf, show } from '../base/errors.js';
 import { afterReading } from '../rpc/client/keepalive.js';
+import { ErrorAfterCommit } from './errors.js';
 import { showTarget, type Target } from './routing/table.js';
 
 /** The time limit of one call of `isVisible`. */
@@ -20,7 +21,7 @@ interface VisibilityOptions {
 
 /**
  * Resolves if the application sees every record on another connection. Rejects at the first failure: INVALID_ARGUMENT
- * unless the answer is true, TIMEOUT without an answer, and UNAVAILABLE if `isVisible` throws.
+ * unless the answer is true, TIMEOUT without an answer, and UNAVAILABLE if `isVisible` throws. None is retryable.
  */
 export async function checkVisible(records: readonly StoredRecord[], options: VisibilityOptions): Promise<void> {
   for (let at = 0; at < records.length; at += VISIBILITY_CHECKS_MAX)
@@ -31,7 +32,7 @@ function checkOne(record: StoredRecord, { clock, isVisible }: VisibilityOptions)
   return new Promise((resolve, reject) => {
     const fail = (code: ErrorCode, problem: string, cause?: unknown): void => {
       const message = `record ${record.seq} of ${showTarget(record.target)} ${problem}`;
-      reject(new SeqError(code, message, { definite: false, cause }));
+      reject(new ErrorAfterCommit(code, message, { definite: false, cause }));
     };
     const onAnswer = (answer: unknown): void => {
       if (answer === true) return resolve();
@@ -39,7 +40,7 @@ function checkOne(record: StoredRecord, { clock, isVisible }: VisibilityOptions)
         'INVALID_ARGUMENT',
         answer === false
           ? 'is not visible to another connection, so its write was not settled. Likely causes: a transaction around ' +
-              'the write without client.scope(), a task that was only queued, or a query that never ran'
+              'the write without client.transaction(), a task that was only queued, or a query that never ran'
           : `may be committed, but isVisible must return true or false, got ${show(answer)}`,
       );
     };

@@ -1,27 +1,26 @@
-import { setMaxListeners } from 'node:events';
-import { type CancelSignal, onAbort } from '../base/cancellation.js';
+import type { CancelSignal } from '../base/cancellation.js';
 import type { Clock, Instant } from '../base/clock.js';
 import { messageOf, optional, SeqError } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import type { UnderWay } from '../base/under-way.js';
 import { longestMs } from '../model/lease.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../model/stable.js';
+import { type StoreTime, WatchedWrite } from './attempt.js';
 import type { Calls } from './calls.js';
-import { abortedError, busyError, closedError, RolledBack } from './errors.js';
+import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from './errors.js';
 import {
   type CallOptions,
   checkFunction,
   parseReserveOptions,
-  parseScopeOptions,
   type ReserveOptions,
-  type ScopeOptions,
   SET_CALLS_IN_FLIGHT_MAX,
   splitWriteOptions,
   type UidCallOptions,
   type WriteOptions,
 } from './options.js';
 import { showTarget, type Target } from './routing/table.js';
-import { type WorkOutcome, type Scope, Scopes, type WriteScope } from './scope.js';
+import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.js';
+import { StoreDeadline } from './store-deadline.js';
 import { pendingWorkOf } from './store-result.js';
 import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from './transport/operations.js';
 import { checkVisible, type StoredRecord } from './visibility.js';
@@ -61,16 +60,14 @@ export const WRITE_ROUNDS_MAX = 5;
 export const CLOSE_GRACE_MS = 5_000;
 /** The timeout of a cancel. It covers a planned move and one lost attempt. After a crash, readers wait in any case. */
 const CANCEL_TIMEOUT_MS = 2_000;
-/** The maximum number of writes that share a StoreDeadline. It bounds the listeners of one AbortSignal. */
-const DEADLINE_SHARERS_MAX = 128;
-/** How much too early a shared StoreDeadline may fire. */
-const DEADLINE_SLACK_MS = 5;
 /** How many reservation ids share their random part. V8 caches the text of so few numbers. */
 const IDS_PER_PREFIX = 1_000;
 /** How often a client warns of writes that it will not settle. */
 const UNSETTLED_WARNING_EVERY_MS = 60_000;
 
-interface WriterOptions {
+interface WriterOptions<Handle> {
+  /** Returns the object by which the application knows a counter. */
+  readonly handleOf: (target: Target) => Handle;
   readonly calls: Pick<Calls, 'one' | 'termsOf'>;
   /** The number of calls that wait for an unavailable owner. They leave their room to other writes. */
   readonly waitingCount: () => number;
@@ -116,17 +113,24 @@ interface WriteRound {
   permit?: Permit;
 }
 
+interface ScopedRequest {
+  readonly claims: readonly WriteClaim[];
+  readonly options: UidCallOptions | undefined;
+  readonly watched: WatchedWrite;
+}
+
 /** A write that its scope settles. */
-interface ScopedWrite {
+export interface ScopedWrite<Handle> {
+  readonly writer: Pick<Writer<Handle>, 'finish'>;
   readonly round: WriteRound;
   readonly options: CallOptions | undefined;
 }
 
 /** Carries out the writes of one client: reserve, store, settle, and all of it again for the records that were late. */
-export class Writer {
-  readonly #options: WriterOptions;
+export class Writer<Handle> {
+  readonly scopes = new Scopes<ScopedWrite<Handle>>();
+  readonly #options: WriterOptions<Handle>;
   readonly #limiter: WriteLimiter;
-  readonly #scopes = new Scopes<ScopedWrite>();
   /** The keys are a few constant messages. */
   readonly #quietUntilMs = new Map<string, number>();
   #idPrefix = '';
@@ -136,7 +140,7 @@ export class Writer {
   #busyCount = 0;
   #onIdle: (() => void) | undefined;
 
-  constructor(options: WriterOptions) {
+  constructor(options: WriterOptions<Handle>) {
     this.#options = options;
     this.#limiter = new WriteLimiter(options);
   }
@@ -153,31 +157,9 @@ export class Writer {
     return this.#run(this.#admit(targets), store, options);
   }
 
-  /** Does SeqClient.scope(), but returns the late records instead of throwing. */
-  async scope<Result>(
-    work: (scope: Scope) => Result | PromiseLike<Result>,
-    options: ScopeOptions,
-  ): Promise<{ result: Result; late: StoredRecord[] }> {
-    checkFunction(work, 'the argument of scope');
-    const outer = this.#scopes.select(parseScopeOptions(options));
-    if (this.#options.closing.aborted && !outer?.isInTransaction) throw closedError();
-    const scope = this.#scopes.open(outer);
-    let result: Result;
-    try {
-      result = await this.#scopes.within(scope, () => work(scope));
-    } catch (error) {
-      await this.#finish(scope.end(outcomeOf(error)));
-      throw causeOf(error);
-    }
-    const due = scope.end('succeeded');
-    if (scope.hasFailed && due.failed.length + due.rolledBack.length > 0)
-      this.#warnOfUnsettled('a scope outlived a scope around it that failed');
-    return { result, late: (await this.#finish(due)).map(recordOf) };
-  }
-
   /** Warns if the caller of Counter.settle() is in an open scope. It needs the verdict, so the settle cannot wait. */
   warnOfEarlySettle(): void {
-    if (this.#scopes.inherited?.isInTransaction)
+    if (this.scopes.inherited?.isInTransaction)
       this.#warn(
         'settle() was called inside a scope, and does not wait for it. Readers may miss the record unless its ' +
           'transaction has committed: call settle() after the scope, or use write()',
@@ -221,7 +203,7 @@ export class Writer {
   /** Calls `onDrained` as soon as no write is running, possibly at once, and at the latest after CLOSE_GRACE_MS. */
   drain(onDrained: () => void): void {
     const onIdle = (): void => {
-      this.#scopes.close();
+      this.scopes.close();
       onDrained();
     };
     if (this.#busyCount === 0) return onIdle();
@@ -254,13 +236,21 @@ export class Writer {
   ): Promise<Seqs> {
     checkFunction(store, 'store');
     const { choice, others: options } = splitWriteOptions(given);
-    const scope = this.#scopes.select(choice);
+    const scope = this.scopes.select(choice);
+    if (choice === undefined && !scope?.isInTransaction) this.#warnOfForeignScope();
     if (scope !== undefined) {
-      await this.#runScoped(scope, { claims, options }, (signal) => store(seqsOf(claims), signal));
+      const watched = new WatchedWrite(scope.attempts);
+      try {
+        await this.#runScoped(scope, { claims, options, watched }, (signal) => store(seqsOf(claims), signal));
+      } catch (error) {
+        watched.end({ error });
+        throw error;
+      }
+      watched.end();
       return seqsOf(claims);
     }
     const limiter = this.#limiter;
-    const isNested = limiter.isInsideStore || this.#scopes.inherited?.isInTransaction;
+    const isNested = limiter.isInsideStore || this.scopes.inherited?.isInTransaction;
     let late = claims;
     this.#busyCount += claims.length;
     try {
@@ -312,51 +302,59 @@ export class Writer {
 
   /** Stores once and takes no permit, because the open transaction may hold locks that other writes need. */
   async #runScoped(
-    scope: WriteScope<ScopedWrite>,
-    { claims, options }: { readonly claims: readonly WriteClaim[]; readonly options: UidCallOptions | undefined },
+    scope: WriteScope<ScopedWrite<Handle>>,
+    { claims, options, watched }: ScopedRequest,
     store: (signal: AbortSignal) => unknown,
   ): Promise<void> {
+    watched.checkAllowed();
     scope.count(claims.length);
     this.#busyCount += claims.length;
-    const round = await this.#beginRound(claims, options).catch((error: unknown) => {
+    let round: WriteRound | undefined;
+    try {
+      round = await this.#beginRound(claims, options);
+      watched.checkAllowed();
+    } catch (error) {
+      if (round !== undefined) void this.#cancel(round);
       scope.count(-claims.length);
       this.#leave(claims.length);
       throw error;
-    });
+    }
+    const { askedAt } = round;
     const lastsMs = leastMsOf(claims);
-    const storing = this.#beginStoring(round.askedAt.monoMs + lastsMs, options?.signal);
+    const leftMs = (): number => lastsMs - longestMs(askedAt, this.#options.clock.now());
+    const time = { name: showClaims(claims), lastsMs, leftMs };
+    watched.beginStore(time);
+    const storing = this.#beginStoring(askedAt.monoMs + lastsMs, options?.signal);
     let stored: WorkOutcome = 'succeeded';
     try {
-      await this.#scopes.within(scope, async () => pendingWorkOf(await store(storing.signal), this.#warn));
-      if (longestMs(round.askedAt, this.#options.clock.now()) >= lastsMs)
-        throw new SeqError(
-          'TIMEOUT',
-          `a record of ${showClaims(claims)} was not stored within ${lastsMs} ms: roll the transaction back`,
-        );
+      await this.scopes.within(scope, async () => pendingWorkOf(await store(storing.signal), this.#warn));
+      if (leftMs() <= 0) throw scope.isOpen && watched.attempts.length > 0 ? new Expired(time) : lateStoreError(time);
     } catch (error) {
       stored = outcomeOf(error);
       throw causeOf(error);
     } finally {
       storing.leave();
-      if (!scope.tryHold({ round, options }, stored)) {
-        this.#warnOfUnsettled('a write started or was still running after its scope had ended');
+      if (!scope.tryHold({ writer: this, round, options }, stored)) {
+        this.warnOfUnsettled('a write started or was still running after its scope had ended');
         this.#leave(claims.length);
       }
     }
   }
 
-  /** Ends the writes of scopes that are over, and returns the late claims. Failed writes are left to expire. */
-  async #finish({ succeeded, failed, rolledBack }: Record<WorkOutcome, ScopedWrite[]>): Promise<WriteClaim[]> {
+  /** Ends the writes of scopes that are over, and returns the late records. Failed writes are left to expire. */
+  async finish(writes: Record<WorkOutcome, ScopedWrite<Handle>[]>): Promise<{ counter: Handle; seq: bigint }[]> {
+    const { succeeded, failed, rolledBack } = writes;
     const committedAt = this.#options.clock.now();
     const cancels = rolledBack.map(({ round }) => this.#cancel(round));
-    const settle = async ({ round, options }: ScopedWrite): Promise<WriteClaim[]> => {
+    const settle = async ({ round, options }: ScopedWrite<Handle>): Promise<WriteClaim[]> => {
       const outcomes = await Promise.all(this.#settleAll(round, options));
       return round.claims.filter((claim, at) => !isInTime(claim, outcomes[at], longestMs(round.askedAt, committedAt)));
     };
     try {
       await this.#checkVisible(succeeded.flatMap(({ round }) => round.claims));
       // The streams divide the settles into frames, and a dead owner delays none for the others.
-      return (await Promise.all(succeeded.map(settle))).flat();
+      const late = (await Promise.all(succeeded.map(settle))).flat();
+      return late.map(recordOf).map(({ target, seq }) => ({ counter: this.#options.handleOf(target), seq }));
     } finally {
       await Promise.all(cancels);
       for (const { round } of [...succeeded, ...failed, ...rolledBack]) this.#leave(round.claims.length);
@@ -368,7 +366,16 @@ export class Writer {
     if (isVisible !== undefined) await checkVisible(claims.map(recordOf), { clock, isVisible });
   }
 
-  #warnOfUnsettled(reason: string): void {
+  /** The write does not join that scope, because a released program may rely on its late records being stored again. */
+  #warnOfForeignScope(): void {
+    if (this.scopes.innermost?.isInTransaction)
+      this.#warn(
+        'a write inside a scope of another client does not wait for that scope, so readers may miss its record. ' +
+          'Use transaction(), which holds the writes of every client, or pass { independent: true }',
+      );
+  }
+
+  warnOfUnsettled(reason: string): void {
     this.#warn(
       `${reason}, so its numbers are not settled and readers may be delayed. A scope must wrap one transaction ` +
         'and await its writes. For background work, pass { independent: true } to the write or to its own scope',
@@ -550,17 +557,12 @@ function leastMsOf(claims: readonly WriteClaim[]): number {
   return claims.reduce((leastMs, { lastsMs }) => Math.min(leastMs, lastsMs), Number.POSITIVE_INFINITY);
 }
 
-function outcomeOf(error: unknown): WorkOutcome {
-  return RolledBack.is(error) ? 'rolledBack' : 'failed';
-}
-
-/** Unwraps a RolledBack, which says nothing about the scopes that it would pass on its way out. */
-function causeOf(error: unknown): unknown {
-  return RolledBack.is(error) ? causeOf(error.cause) : error;
-}
-
 function isDefinite(error: unknown): boolean {
   return error instanceof SeqError && error.definite;
+}
+
+function lateStoreError({ name, lastsMs }: StoreTime): SeqError {
+  return new SeqError('TIMEOUT', `a record of ${name} was not stored within ${lastsMs} ms: roll the transaction back`);
 }
 
 /** The error for a failed round after one that committed. Its `cause` alone would say that nothing is stored. */
@@ -575,50 +577,4 @@ function lateRecordError(late: readonly WriteClaim[], cause: unknown): SeqError 
 
 function showClaims([first, ...others]: readonly WriteClaim[]): string {
   return `${first && showTarget(first.target)}${others.length === 0 ? '' : ` and of ${others.length} more counters`}`;
-}
-
-/**
- * The AbortSignal and the timer for storing a record. They cost more than the rest of a write, so concurrent writes
- * with nearly the same deadline share them. The signal is a courtesy: it never decides whether a record was late.
- */
-class StoreDeadline {
-  readonly signal: AbortSignal;
-  readonly #atMs: number;
-  readonly #callerSignal: AbortSignal | undefined;
-  readonly #cancelTimer: () => void;
-  readonly #detach: () => void;
-  #joinedCount = 1;
-  #leftCount = 0;
-
-  constructor(atMs: number, callerSignal: AbortSignal | undefined, { clock, closing }: WriterOptions) {
-    const controller = new AbortController();
-    this.signal = controller.signal;
-    setMaxListeners(0, this.signal);
-    // Half of the slack admits writes whose deadline is slightly earlier than this one.
-    this.#atMs = atMs - DEADLINE_SLACK_MS / 2;
-    this.#callerSignal = callerSignal;
-    this.#cancelTimer = clock.after(Math.max(0, Math.floor(this.#atMs - clock.nowMs())), () =>
-      controller.abort(new SeqError('TIMEOUT', 'the record was not stored within the write timeout')),
-    );
-    const abort = (): void => {
-      this.#cancelTimer();
-      controller.abort(closing.aborted ? closing.reason : callerSignal?.reason);
-    };
-    this.#detach = onAbort([closing, callerSignal], abort);
-    if (closing.aborted || callerSignal?.aborted) abort();
-  }
-
-  tryJoin(atMs: number, callerSignal: AbortSignal | undefined): boolean {
-    const isOpen = this.#leftCount < this.#joinedCount && this.#joinedCount < DEADLINE_SHARERS_MAX;
-    if (!isOpen || callerSignal !== this.#callerSignal || atMs < this.#atMs || atMs > this.#atMs + DEADLINE_SLACK_MS)
-      return false;
-    this.#joinedCount += 1;
-    return true;
-  }
-
-  leave(): void {
-    if (++this.#leftCount < this.#joinedCount) return;
-    this.#cancelTimer();
-    this.#detach();
-  }
 }

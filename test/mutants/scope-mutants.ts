@@ -1,6 +1,6 @@
 import { type Mutant, mutant } from './mutant.js';
 
-/** Bugs in scopes and the visibility check. */
+/** Bugs in transactions, scopes and the visibility check. */
 export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-scope-is-ignored', {
     rule: 'a write in a scope waits for the commit',
@@ -60,7 +60,7 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-scope-rollback-spreads', {
     rule: 'RolledBack cancels only what first threw it',
-    file: 'client/writer.ts',
+    file: 'client/errors.ts',
     from: '? causeOf(error.cause)',
     to: '? error',
     test: ['client/scope.test.ts', 'only the scope that threw'],
@@ -82,8 +82,8 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-scope-accepts-a-late-store', {
     rule: 'a late store fails before the commit',
     file: 'client/writer.ts',
-    from: '>= lastsMs',
-    to: '>= Infinity',
+    from: 'leftMs() <= 0',
+    to: 'false',
     test: ['client/scope.test.ts', 'fails a late store'],
   }),
   mutant('client-scope-hides-a-late-commit', {
@@ -96,7 +96,7 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-scope-waits-for-a-permit', {
     rule: 'a write in a transaction never waits',
     file: 'client/writer.ts',
-    from: '|| this.#scopes.inherited?.isInTransaction',
+    from: '|| this.scopes.inherited?.isInTransaction',
     to: '',
     test: ['client/scope.test.ts', 'bypasses the write limiter'],
   }),
@@ -134,5 +134,61 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
     from: 'round.askedAt, committedAt',
     to: 'round.askedAt, this.#options.clock.now()',
     test: ['client/visibility.test.ts', 'as lateness in a scope'],
+  }),
+  mutant('client-transaction-stores-after-a-failure', {
+    rule: 'no store starts after the work has failed',
+    file: 'client/writer.ts',
+    from: 'watched.checkAllowed(); } catch',
+    to: '} catch',
+    test: ['client/transaction.test.ts', 'starts no store'],
+  }),
+  mutant('client-transaction-rolls-back-under-a-store', {
+    rule: 'the rollback waits for running stores',
+    file: 'client/transaction.ts',
+    from: 'await attempt.awaitStores();',
+    to: '',
+    test: ['client/transaction.test.ts', 'waits for a running store'],
+  }),
+  mutant('client-transaction-commits-late', {
+    rule: 'a tenth of the time is left for the commit',
+    file: 'client/attempt.ts',
+    from: '- COMMIT_SHARE * time.lastsMs',
+    to: '',
+    test: ['client/transaction.test.ts', 'refuses to commit'],
+  }),
+  mutant('client-transaction-skips-the-flush', {
+    rule: 'the time is checked after the flush',
+    file: 'client/transaction.ts',
+    from: 'if (canFlush(tx))',
+    to: 'if (false)',
+    test: ['client/transaction.test.ts', 'refuses to commit'],
+  }),
+  mutant('client-transaction-ignores-running-writes', {
+    rule: 'the commit waits for running writes',
+    file: 'client/attempt.ts',
+    from: 'awaited.size === 0',
+    to: 'true',
+    test: ['client/transaction.test.ts', 'awaits its writes'],
+  }),
+  mutant('client-transaction-trusts-a-wrapped-error', {
+    rule: 'a failed ROLLBACK frees nothing',
+    file: 'client/transaction.ts',
+    from: '&& next !== ofWork?.error',
+    to: '',
+    test: ['client/transaction.test.ts', 'if the ROLLBACK fails'],
+  }),
+  mutant('client-transaction-settles-a-failed-commit', {
+    rule: 'an attempt whose COMMIT failed expires',
+    file: 'client/transaction.ts',
+    from: "? 'failed' : 'rolledBack'",
+    to: "? 'succeeded' : 'rolledBack'",
+    test: ['client/transaction.test.ts', 'whose COMMIT was retried'],
+  }),
+  mutant('client-transaction-ignores-other-clients', {
+    rule: 'a transaction holds the writes of every client',
+    file: 'client/scope.ts',
+    from: 'innermost?.isShared',
+    to: 'false',
+    test: ['client/transaction.test.ts', 'holds its writes'],
   }),
 ];

@@ -80,7 +80,7 @@ describe('client/scope', () => {
     prototype.run = new Proxy(run, { apply: (...call) => (runCount++, Reflect.apply(...call)) });
     try {
       expect([await cluster.after(cluster.write()), runCount]).to.deep.equal([1n, 0]);
-      expect(await client.scope(() => runCount)).to.equal(1);
+      expect(await client.scope(() => runCount)).to.equal(2);
     } finally {
       prototype.run = run;
     }

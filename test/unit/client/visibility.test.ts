@@ -26,7 +26,7 @@ describe('client/visibility', () => {
     'in a scope': (work) => cluster.client.scope(work),
   })) {
     for (const [what, check, code, text] of [
-      ['returns false', () => false, 'INVALID_ARGUMENT', 'without client.scope()'],
+      ['returns false', () => false, 'INVALID_ARGUMENT', 'without client.transaction()'],
       ['returns rows', () => [], 'INVALID_ARGUMENT', 'true or false'],
       ['throws', () => expect.fail('no connection'), 'UNAVAILABLE', 'no connection'],
       ['hangs', () => new Promise(() => undefined), 'TIMEOUT', 'within 2000 ms'],
@@ -37,7 +37,7 @@ describe('client/visibility', () => {
           run(() => cluster.writeGroup(3)),
           VISIBILITY_TIMEOUT_MS,
         );
-        expect(error).to.include({ code, definite: false });
+        expect(error).to.include({ code, definite: false, retryable: false });
         expect(String(error)).to.include('record 2 of uid 2').and.include(text);
         expect(cluster.ended).to.deep.equal([]);
       });

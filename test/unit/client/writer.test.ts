@@ -200,6 +200,7 @@ describe('client/writer', () => {
       const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
       const { clock } = cluster;
       const writer = new Writer({
+        handleOf: (target) => target,
         waitingCount: () => 0,
         calls,
         closingCalls: calls,

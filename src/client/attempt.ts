@@ -1,0 +1,129 @@
+import type { Clock } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
+import { Expired } from './errors.js';
+
+/** The part of a number's time that must be left for the COMMIT. */
+export const COMMIT_SHARE = 0.1;
+
+/** The numbers under which a `store` runs. */
+export interface StoreTime {
+  /** Names their counters in an error. */
+  readonly name: string;
+  readonly lastsMs: number;
+  readonly leftMs: () => number;
+}
+
+/** A thrown value, which may itself be `undefined`. */
+export interface Failure {
+  readonly error: unknown;
+}
+
+/** Watches the writes in one run of a transaction's work, including those of nested scopes and of other clients. */
+export class Attempt {
+  readonly #clock: Clock;
+  readonly #running = new Set<WatchedWrite>();
+  /** The numbers whose time for the commit ends first. */
+  #mostUrgent: StoreTime | undefined;
+  #isStopped = false;
+  #onChange: (() => void) | undefined;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
+  /** Takes note of a write that has begun, has got its numbers, or has ended. */
+  update(write: WatchedWrite): void {
+    if (write.hasEnded) this.#running.delete(write);
+    else this.#running.add(write);
+    if (spareMsOf(write.time) < spareMsOf(this.#mostUrgent)) this.#mostUrgent = write.time;
+    this.#onChange?.();
+  }
+
+  /** Resolves once the work may commit. Rejects with the error of a write that was still running, or with Expired. */
+  async awaitWrites(): Promise<void> {
+    const awaited = new Set<WatchedWrite>();
+    for (;;) {
+      // A nested transaction awaits its own writes, which may be waiting for the locks of this one.
+      for (const write of this.#running) if (write.attempts[0] === this) awaited.add(write);
+      for (const write of awaited) {
+        if (write.failure !== undefined) throw write.failure.error;
+        if (write.hasEnded) awaited.delete(write);
+      }
+      const spareMs = spareMsOf(this.#mostUrgent);
+      if (this.#mostUrgent !== undefined && spareMs <= 0) throw new Expired(this.#mostUrgent);
+      if (awaited.size === 0) return;
+      await this.#awaitChange(spareMs);
+    }
+  }
+
+  /** Refuses every further `store`, which could commit by itself after the ROLLBACK. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  /** Waits for the running stores, at most until their numbers have expired. */
+  async awaitStores(): Promise<void> {
+    for (const write of this.#running)
+      while (!write.hasEnded && write.time !== undefined && write.time.leftMs() > 0)
+        await this.#awaitChange(write.time.leftMs());
+  }
+
+  /** The limit is infinite while no write has a number. Their own timeouts then end the wait. */
+  #awaitChange(limitMs: number): Promise<void> {
+    return new Promise((resolve) => {
+      const cancelTimer = Number.isFinite(limitMs) ? this.#clock.after(Math.max(1, limitMs), resolve) : undefined;
+      this.#onChange = () => {
+        cancelTimer?.();
+        resolve();
+      };
+    });
+  }
+}
+
+/** Reports the steps of one write to the attempts around it. */
+export class WatchedWrite {
+  /** Innermost first. */
+  readonly attempts: readonly Attempt[];
+  time: StoreTime | undefined;
+  failure: Failure | undefined;
+  hasEnded = false;
+
+  constructor(attempts: readonly Attempt[]) {
+    this.attempts = attempts;
+    this.#report();
+  }
+
+  /** Throws ABORTED if the work of a transaction around the write has failed. */
+  checkAllowed(): void {
+    if (this.attempts.some(({ isStopped }) => isStopped))
+      throw new SeqError(
+        'ABORTED',
+        'nothing was stored, because the transaction of this write has failed. ' +
+          'For work that commits by itself, pass { independent: true }',
+        { definite: true },
+      );
+  }
+
+  beginStore(time: StoreTime): void {
+    this.time = time;
+    this.#report();
+  }
+
+  end(failure?: Failure): void {
+    this.hasEnded = true;
+    this.failure = failure;
+    this.#report();
+  }
+
+  #report(): void {
+    for (const attempt of this.attempts) attempt.update(this);
+  }
+}
+
+function spareMsOf(time: StoreTime | undefined): number {
+  return time === undefined ? Number.POSITIVE_INFINITY : time.leftMs() - COMMIT_SHARE * time.lastsMs;
+}

@@ -1,0 +1,59 @@
+import { setMaxListeners } from 'node:events';
+import { type CancelSignal, onAbort } from '../base/cancellation.js';
+import type { Clock } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
+
+/** The maximum number of writes that share a StoreDeadline. It bounds the listeners of one AbortSignal. */
+const DEADLINE_SHARERS_MAX = 128;
+/** How much too early a shared StoreDeadline may fire. */
+const DEADLINE_SLACK_MS = 5;
+
+/**
+ * The AbortSignal and the timer for storing a record. They cost more than the rest of a write, so concurrent writes
+ * with nearly the same deadline share them. The signal is a courtesy: it never decides whether a record was late.
+ */
+export class StoreDeadline {
+  readonly signal: AbortSignal;
+  readonly #atMs: number;
+  readonly #callerSignal: AbortSignal | undefined;
+  readonly #cancelTimer: () => void;
+  readonly #detach: () => void;
+  #joinedCount = 1;
+  #leftCount = 0;
+
+  constructor(
+    atMs: number,
+    callerSignal: AbortSignal | undefined,
+    { clock, closing }: { readonly clock: Clock; readonly closing: CancelSignal },
+  ) {
+    const controller = new AbortController();
+    this.signal = controller.signal;
+    setMaxListeners(0, this.signal);
+    // Half of the slack admits writes whose deadline is slightly earlier than this one.
+    this.#atMs = atMs - DEADLINE_SLACK_MS / 2;
+    this.#callerSignal = callerSignal;
+    this.#cancelTimer = clock.after(Math.max(0, Math.floor(this.#atMs - clock.nowMs())), () =>
+      controller.abort(new SeqError('TIMEOUT', 'the record was not stored within the write timeout')),
+    );
+    const abort = (): void => {
+      this.#cancelTimer();
+      controller.abort(closing.aborted ? closing.reason : callerSignal?.reason);
+    };
+    this.#detach = onAbort([closing, callerSignal], abort);
+    if (closing.aborted || callerSignal?.aborted) abort();
+  }
+
+  tryJoin(atMs: number, callerSignal: AbortSignal | undefined): boolean {
+    const isOpen = this.#leftCount < this.#joinedCount && this.#joinedCount < DEADLINE_SHARERS_MAX;
+    if (!isOpen || callerSignal !== this.#callerSignal || atMs < this.#atMs || atMs > this.#atMs + DEADLINE_SLACK_MS)
+      return false;
+    this.#joinedCount += 1;
+    return true;
+  }
+
+  leave(): void {
+    if (++this.#leftCount < this.#joinedCount) return;
+    this.#cancelTimer();
+    this.#detach();
+  }
+}

@@ -1,0 +1,175 @@
+import { SeqError } from '../base/errors.js';
+import { Attempt, type Failure } from './attempt.js';
+import type { ClientCore } from './core.js';
+import type { Counter } from './counter.js';
+import { causeOf, closedError, RolledBack } from './errors.js';
+import { LateCommit } from './late-commit.js';
+import { checkFunction, parseScopeOptions, type ScopeOptions } from './options.js';
+import { outcomeOf, type Scope, type WorkOutcome, type WriteScope } from './scope.js';
+import type { ScopedWrite } from './writer.js';
+
+/** A serialization failure and a deadlock. With these, the database says that it did not commit. */
+const ROLLBACK_STATES: ReadonlySet<unknown> = new Set(['40001', '40P01']);
+/** How many wrapped errors are searched for a SQLSTATE. */
+const CAUSES_MAX = 8;
+
+/** The statements of a transaction. `tx` is what the database library passes to its own callback. */
+export type Work<Tx, Result> = (tx: Tx) => Result | PromiseLike<Result>;
+
+/**
+ * Runs a transaction of the database library. It must commit only after `run` has resolved. If `run` rejects, it must
+ * roll back, and then reject with the same error or call `run` again.
+ */
+export type Begin<Tx, Result = unknown> = (run: (tx: Tx) => Promise<Result>) => PromiseLike<unknown>;
+
+type ClientScope = WriteScope<ScopedWrite<Counter>>;
+
+/** One call of `run`. Its scope stays open until `begin` shows what became of it. */
+interface Run<Result> {
+  readonly attempt: Attempt;
+  readonly scope: ClientScope;
+  success?: { readonly result: Result };
+  failure?: Failure;
+}
+
+/** Does SeqClient.scope(). */
+export async function runScope<Result>(
+  core: ClientCore,
+  work: Work<Scope, Result>,
+  options: ScopeOptions,
+): Promise<Result> {
+  checkFunction(work, 'the argument of scope');
+  const { scopes } = core.writer;
+  const scope = open(core, scopes.select(parseScopeOptions(options)), 'plain');
+  return runIn(core, scope, () => work(scope));
+}
+
+/** Does SeqClient.transaction(). */
+export class Transaction<Tx, Result> {
+  readonly #core: ClientCore;
+  readonly #work: Work<Tx, Result>;
+  #last: Run<Result> | undefined;
+  #hasEnded = false;
+
+  constructor(core: ClientCore, work: Work<Tx, Result>) {
+    checkFunction(work, 'work');
+    this.#core = core;
+    this.#work = work;
+  }
+
+  run(begin: Begin<Tx, Result>, options: ScopeOptions): Promise<Result> {
+    checkFunction(begin, 'begin');
+    const { scopes } = this.#core.writer;
+    const choice = parseScopeOptions(options);
+    const scope = open(this.#core, choice === undefined ? scopes.innermost : scopes.select(choice), 'begin');
+    return runIn(this.#core, scope, () => this.#begin(begin, scope));
+  }
+
+  /** Rejects with a RolledBack only if the transaction certainly did not commit. */
+  async #begin(begin: Begin<Tx, Result>, scope: ClientScope): Promise<Result> {
+    try {
+      await begin((tx) => this.#attempt(tx, scope));
+    } catch (error) {
+      const isRolledBack = provesRollback(error, this.#last?.failure);
+      this.#endLast(isRolledBack ? 'rolledBack' : 'failed');
+      throw isRolledBack ? new RolledBack(reportOf(error)) : reportOf(error);
+    } finally {
+      this.#hasEnded = true;
+    }
+    const { success, failure } = this.#last ?? {};
+    this.#endLast(success === undefined ? 'failed' : 'succeeded');
+    if (success !== undefined) return success.result;
+    throw failure === undefined ? unawaitedRunError() : reportOf(failure.error);
+  }
+
+  async #attempt(tx: Tx, outer: ClientScope): Promise<Result> {
+    if (this.#hasEnded) throw unawaitedRunError();
+    // If work that succeeded runs again, its COMMIT has failed, and may still take effect.
+    this.#endLast(this.#last?.failure === undefined ? 'failed' : 'rolledBack');
+    const { scopes } = this.#core.writer;
+    const attempt = new Attempt(this.#core.config.clock);
+    const run: Run<Result> = { attempt, scope: scopes.open(outer, attempt) };
+    this.#last = run;
+    try {
+      const result = await scopes.within(run.scope, () => this.#work(tx));
+      await attempt.awaitWrites();
+      if (canFlush(tx)) {
+        await scopes.within(run.scope, () => tx.flush());
+        await attempt.awaitWrites();
+      }
+      if (attempt.isStopped) throw unawaitedRunError();
+      run.success = { result };
+      return result;
+    } catch (error) {
+      attempt.stop();
+      await attempt.awaitStores();
+      run.failure = { error };
+      throw error;
+    }
+  }
+
+  /** The scope around `begin` is still open, and takes the writes over. */
+  #endLast(outcome: WorkOutcome): void {
+    if (outcome !== 'succeeded') this.#last?.attempt.stop();
+    this.#last?.scope.end(outcome);
+  }
+}
+
+function open(core: ClientCore, outer: ClientScope | undefined, kind: 'plain' | 'begin'): ClientScope {
+  if (core.isClosed && !outer?.isInTransaction) throw closedError();
+  return core.writer.scopes.open(outer, kind);
+}
+
+async function runIn<Result>({ writer }: ClientCore, scope: ClientScope, work: Work<void, Result>): Promise<Result> {
+  let result: Result;
+  try {
+    result = await writer.scopes.within(scope, work);
+  } catch (error) {
+    await finish(scope.end(outcomeOf(error)));
+    throw causeOf(error);
+  }
+  const due = scope.end('succeeded');
+  if (scope.hasFailed && due.failed.length + due.rolledBack.length > 0)
+    writer.warnOfUnsettled('a scope outlived a scope around it that failed');
+  const late = await finish(due);
+  if (late.length > 0) throw new LateCommit({ result, late });
+  return result;
+}
+
+/** Has each client end its own writes, and returns the late records. */
+async function finish(due: Record<WorkOutcome, ScopedWrite<Counter>[]>): Promise<LateCommit['late']> {
+  const writers = new Set(Object.values(due).flatMap((writes) => writes.map(({ writer }) => writer)));
+  const ends = [...writers].map((writer) => {
+    const own = (outcome: WorkOutcome): ScopedWrite<Counter>[] => due[outcome].filter((it) => it.writer === writer);
+    return writer.finish({ succeeded: own('succeeded'), failed: own('failed'), rolledBack: own('rolledBack') });
+  });
+  return (await Promise.all(ends)).flat();
+}
+
+/** An error that only wraps that of the work proves nothing, because it may report a failed ROLLBACK. */
+function provesRollback(error: unknown, ofWork: Failure | undefined): boolean {
+  if (RolledBack.is(error) || (ofWork !== undefined && error === ofWork.error)) return true;
+  let next = error;
+  for (let depth = 0; depth < CAUSES_MAX && next !== ofWork?.error; depth++) {
+    const { code, sqlState, originalCode, cause, original } = (next ?? {}) as Record<string, unknown>;
+    if ([code, sqlState, originalCode].some((state) => ROLLBACK_STATES.has(state))) return true;
+    next = cause ?? original;
+  }
+  return false;
+}
+
+/** The LateCommit of an independent transaction inside the work would claim that this one has committed. */
+function reportOf(error: unknown): unknown {
+  const cause = causeOf(error);
+  if (!LateCommit.is(cause)) return cause;
+  return new SeqError('ABORTED', 'the transaction failed, because another one inside it committed late', { cause });
+}
+
+function canFlush(tx: unknown): tx is { flush(): unknown } {
+  return typeof (tx as { flush?: unknown } | undefined)?.flush === 'function';
+}
+
+function unawaitedRunError(): SeqError {
+  const rule = 'begin must call run, and end only after it, as in (run) => db.transaction(run)';
+  return new SeqError('INVALID_ARGUMENT', rule, { definite: false });
+}
