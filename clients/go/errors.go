@@ -21,7 +21,7 @@ var (
 	ErrRolledBack = errors.New("rolled back")
 	// ErrLate says that a record is committed, but that readers may have passed it. Write it again.
 	ErrLate = withCode("TIMEOUT", errors.New("seqsvr: the record was committed too late"))
-	// ErrExpired says that a store function in a scope returned too late. Roll the transaction back, and try it again.
+	// ErrExpired says that a transaction is too slow to commit in time. Try it again after its rollback.
 	ErrExpired = withCode("TIMEOUT", errors.New("seqsvr: the reservation expired before the commit; roll back"))
 	// ErrNotVisible says that Config.IsVisible did not find a record, or failed. Nothing was settled.
 	ErrNotVisible = withCode("INVALID_ARGUMENT", errors.New("seqsvr: the visibility check did not find the record"))
@@ -32,6 +32,12 @@ var (
 	// ErrSlowDatabase refuses a write while earlier ones come back late. Try it again later.
 	ErrSlowDatabase = withCode("RESOURCE_EXHAUSTED",
 		errors.New("seqsvr: the database is slow, so writes are limited; nothing was reserved or stored"))
+
+	errTransactionFailed = withCode("ABORTED", errors.New("seqsvr: nothing was stored, because the transaction of "+
+		"this write has failed; give work that commits by itself an Independent context"))
+	errUnawaitedRun   = withCode("INVALID_ARGUMENT", errors.New("seqsvr: begin must call run, and return only after it"))
+	errNoReturn       = errors.New("seqsvr: the function did not return")
+	errUnknownOutcome = errors.New("seqsvr: the transaction may still commit")
 )
 
 // LateError is the ErrLate of [Reservation.Settle]. Store the record again under new numbers of these counters.
@@ -42,8 +48,8 @@ func (e *LateError) Error() string {
 }
 func (e *LateError) Unwrap() error { return ErrLate }
 
-// LateCommitError is the ErrLate of [Client.Scope], and wraps a [*LateError]. The transaction IS committed, so do not
-// repeat it. Give the record that has Seqs[i] in Counters[i] a new number, with Write.
+// LateCommitError is the ErrLate of [Transaction] and [Client.Scope], and wraps a [*LateError]. The transaction IS
+// committed, so do not repeat it. Give its records in Counters new numbers with Write. Seqs has the late ones.
 type LateCommitError struct {
 	Counters []Counter
 	Seqs     []int64

@@ -123,6 +123,8 @@ func (r *Reservation) numbers(yield func(Counter, int64) bool) {
 	}
 }
 
+func (r *Reservation) timeLeft() time.Duration { return r.lasts - r.elapsedAt(time.Now()) }
+
 func (r *Reservation) elapsedAt(now time.Time) time.Duration {
 	// Round(0) selects the wall clock, which also runs while the machine is suspended.
 	return max(now.Sub(r.start), now.Sub(r.start.Round(0)))

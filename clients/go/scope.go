@@ -18,14 +18,16 @@ const scopeReservationsMax = 10_000
 //
 // If run fails or panics, the numbers expire. If run itself wraps ErrRolledBack, they are freed when the outermost
 // scope ends. Scope returns the error of run, or after a commit a [*LateCommitError] or ErrNotVisible.
+//
+// Prefer [Transaction], which also refuses a late commit and recognizes a rollback.
 func (c *Client) Scope(ctx context.Context, run func(ctx context.Context) error) error {
-	outer := scopesOf(ctx)
-	chain := scopeChain{&scope{}}
-	if outer.isJoined {
-		chain = append(chain, outer.chain.open()...)
-	}
-	defer chain.end(errors.New("the function did not return"))
-	err := run(context.WithValue(ctx, scopesKey{}, scopes{chain, true}))
+	return runScope(ctx, run)
+}
+
+func runScope(ctx context.Context, run func(ctx context.Context) error) error {
+	inner, chain := openScope(ctx, nil)
+	defer chain.end(errNoReturn)
+	err := run(inner)
 	endedAt := time.Now()
 	writes, maySettle := chain.end(err)
 	if maySettle {
@@ -34,9 +36,17 @@ func (c *Client) Scope(ctx context.Context, run func(ctx context.Context) error)
 		}
 	}
 	if err != nil {
-		return outer.handled(err)
+		return scopesOf(ctx).handled(err)
 	}
 	return lateCommitOf(writes, endedAt)
+}
+
+func openScope(ctx context.Context, attempt *attempt) (context.Context, scopeChain) {
+	chain := scopeChain{&scope{attempt: attempt}}
+	if outer := scopesOf(ctx); outer.isJoined {
+		chain = append(chain, outer.chain.open()...)
+	}
+	return context.WithValue(ctx, scopesKey{}, scopes{chain, true}), chain
 }
 
 // Independent returns a context whose writes and scopes do not join the scope of ctx. Use it for background work, and
@@ -60,6 +70,8 @@ type scopeChain []*scope
 var scopeLock sync.Mutex
 
 type scope struct {
+	// attempt is nil unless the scope runs the work of a Transaction. It never changes.
+	attempt            *attempt
 	isEnded, hasFailed bool
 	reservationCount   int
 	// writes has only those whose store function has returned.
@@ -91,6 +103,15 @@ func (chain scopeChain) open() scopeChain {
 	scopeLock.Lock()
 	defer scopeLock.Unlock()
 	return slices.DeleteFunc(slices.Clone(chain), func(it *scope) bool { return it.isEnded })
+}
+
+func (chain scopeChain) attempts() (attempts []*attempt) {
+	for _, it := range chain {
+		if it.attempt != nil {
+			attempts = append(attempts, it.attempt)
+		}
+	}
+	return attempts
 }
 
 // count adds to the reservations of each open scope, unless one would exceed its limit.
@@ -129,7 +150,7 @@ func (chain scopeChain) end(err error) (writes []*scopedWrite, maySettle bool) {
 		return nil, false
 	}
 	writes = own.writes
-	*own = scope{isEnded: true, hasFailed: err != nil}
+	own.writes, own.isEnded, own.hasFailed = nil, true, err != nil
 	if isUnknown {
 		return nil, false // The commit may still land, even with the records of a block that reported a rollback.
 	}

@@ -34,7 +34,7 @@ func (c *Client) Write(ctx context.Context, counter Counter, store func(seq int6
 // While store functions outlast the write timeout, the Client runs only a few at once. A new write then waits up to
 // 5 s for its turn, or fails with ErrSlowDatabase.
 //
-// If ctx comes from [Client.Scope], store runs once, without waiting for a turn, and leaves the commit to the scope.
+// If ctx comes from [Transaction] or [Client.Scope], store runs once, without waiting for a turn, and does not commit.
 // If it returns late, the error is ErrExpired. A write that outlasts its scope is never settled, and logs a warning.
 //
 // ctx ends every wait except those for store and Config.IsVisible. The reservation is settled or cancelled even if ctx
@@ -51,16 +51,29 @@ func (c *Client) WriteMany(ctx context.Context, counters []Counter, store func(s
 	return seqs, scopes.handled(err)
 }
 
-func (c *Client) writeInScope(ctx context.Context, counters []Counter, store func([]int64) error) ([]int64, error) {
+func (c *Client) writeInScope(
+	ctx context.Context, counters []Counter, store func([]int64) error,
+) (seqs []int64, err error) {
 	chain := scopesOf(ctx).chain
+	watched := &watchedWrite{attempts: chain.attempts()}
+	if err := watched.admit(nil); err != nil {
+		return nil, err
+	}
+	defer func() { watched.end(err) }()
 	if err := chain.count(len(counters)); err != nil {
 		return nil, err
 	}
 	reservation, err := c.Reserve(ctx, counters...)
+	if err == nil {
+		if err = watched.admit(reservation); err != nil {
+			_ = reservation.Cancel(ctx) // It logs its failure.
+		}
+	}
 	if err != nil {
 		_ = chain.count(-len(counters)) // A decrease cannot exceed the limit.
 		return nil, err
 	}
+	err = errNoReturn // This remains if store panics.
 	if err = runStore(reservation, store).err; err == nil && reservation.lateByClock(time.Now()) != nil {
 		err = ErrExpired
 	}

@@ -1,10 +1,11 @@
 """Takes numbers, writes records and follows counters through seqsvr's Redis port."""
 
 from . import asyncio as asyncio
-from ._client import Client, Reservation, Scope
+from ._client import Client, Reservation, Scope, Transaction
 from ._commands import Counter
 from ._errors import (
     CursorAheadError,
+    ExpiredError,
     LateCommitError,
     LateError,
     NotVisibleError,
@@ -19,6 +20,7 @@ __all__ = [
     "Client",
     "Counter",
     "CursorAheadError",
+    "ExpiredError",
     "Follower",
     "LateCommitError",
     "LateError",
@@ -29,5 +31,6 @@ __all__ = [
     "RolledBack",
     "Scope",
     "SeqError",
+    "Transaction",
     "UsageError",
 ]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, overload
+from contextlib import AbstractContextManager
+from typing import Any, Generic, cast, overload
 
 import redis.asyncio
 from redis import Redis
@@ -17,6 +18,7 @@ from ._guard import Guard
 from ._io import PerProcess, T
 from ._limiter import Limiter
 from ._scope import BaseScope
+from ._transaction import BaseTransaction
 from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve
 
@@ -122,8 +124,8 @@ class Client:
         HIGHER NUMBER. `RolledBack` frees the numbers. After any other error of this call, the
         record may exist without reaching readers: write it again.
 
-        In a scope, `store` runs once and does not commit. If it is late, LateError asks you to roll
-        back. `scope` overrides the inherited scope. Inside a Django transaction, the numbers are
+        In `transaction` or a scope, `store` runs once and does not commit, and a late one raises
+        LateError. `scope` overrides the inherited one. Inside a Django transaction, the numbers are
         settled after its commit, which raises LateCommitError if it came too late. Pass
         `independent` if `store` commits by itself inside either.
 
@@ -137,12 +139,29 @@ class Client:
         )
         return run(write.run())
 
+    def transaction(
+        self, begin: AbstractContextManager[T], *, independent: bool = False
+    ) -> Transaction[T]:
+        """Runs a block in your database's transaction, and settles its writes after the commit.
+
+        Use `with client.transaction(Session.begin()) as session:`. Only `begin` may commit. Before
+        it does, running writes are awaited, and the session is flushed if it can be. ExpiredError
+        rolls back if a number has under a tenth of its time left.
+
+        After an error in the block, no `store` starts, and the rollback frees the numbers. After a
+        failed COMMIT or ROLLBACK they expire, except with SQLSTATE 40001 or 40P01. Raises
+        LateCommitError if the COMMIT itself was late: do NOT repeat the transaction then.
+
+        It joins a transaction or scope around it, unless `independent`. It has a scope's limits.
+        """
+        return Transaction(self._commands, begin, independent=independent, can_await=False)
+
     @overload
     def scope(self) -> Scope: ...
     @overload
     def scope(self, work: Callable[[Scope], T]) -> T: ...
     def scope(self, work: Callable[[Scope], object] | None = None) -> object:
-        """Wraps ONE transaction, and settles its writes after the commit.
+        """Wraps ONE transaction, and settles its writes after the commit. Prefer `transaction`.
 
         Use `with client.scope():` around the transaction, or pass a function and get its result.
         `RolledBack` frees the numbers, and any other error lets them expire. A write beyond 10,000
@@ -173,6 +192,16 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class Transaction(BaseTransaction, Generic[T]):
+    """The context manager of `Client.transaction`. Other threads pass it to writes as `scope`."""
+
+    def __enter__(self) -> T:
+        return cast(T, run(self._begin()))
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        run(self._end(error))
 
 
 class Scope(BaseScope):

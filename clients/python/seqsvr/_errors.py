@@ -24,11 +24,21 @@ class SeqError(Exception):
 
     code = "PROTOCOL"
 
+    @property
+    def retryable(self) -> bool:
+        """Whether the call may be repeated. It is false after a transaction has committed."""
+        is_committed = isinstance(self, LateCommitError | NotVisibleError)
+        return self.code in RETRYABLE_CODES and not is_committed
+
 
 class LateError(SeqError):
     """Readers may have passed a stored record. Write it again, or in a scope, roll back."""
 
     code = "TIMEOUT"
+
+
+class ExpiredError(LateError):
+    """The transaction was too slow to commit in time. It did not commit, so it may be repeated."""
 
 
 class LateCommitError(LateError):
@@ -50,6 +60,10 @@ class CursorAheadError(SeqError):
     """A cursor is above its counter, so its reader would skip new records. Start it from 0."""
 
     code = "OUT_OF_RANGE"
+
+
+class AbortedError(SeqError):
+    code = "ABORTED"
 
 
 class ClosedError(SeqError):

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from . import _django
+from ._attempt import Attempt, WatchedWrite
 from ._callbacks import value_of
 from ._commands import Commands
 from ._commit import end_after_django, end_all
@@ -28,6 +29,8 @@ class BaseScope:
         self._lock = threading.Lock()
         self._chain: list[BaseScope] = []  # This scope, then those that were open around it.
         self._previous: BaseScope | None = None
+        self._attempt: Attempt | None = None  # Only a transaction has one.
+        self._is_independent = False
         self._is_open = False
         self._has_failed = False
         self._count = 0
@@ -39,7 +42,8 @@ class BaseScope:
         if self._chain:
             raise UsageError("a scope must be entered only once: make one for each transaction")
         self._previous = current_scope.get()
-        around = [it for it in self._previous._chain if it._is_open] if self._previous else []
+        outer = None if self._is_independent else self._previous
+        around = [it for it in outer._chain if it._is_open] if outer else []
         self._chain, self._is_open = [self, *around], True
         self._lock = self._chain[-1]._lock
         current_scope.set(self)
@@ -56,6 +60,9 @@ class BaseScope:
             raise
         await self._exit(None, result)
         return result
+
+    def _watch(self) -> WatchedWrite:
+        return WatchedWrite([it._attempt for it in self._chain if it._attempt])
 
     def _admit(self, count: int) -> None:
         with self._lock:
@@ -91,7 +98,7 @@ class BaseScope:
         if not tickets:
             return
         io = self._commands.io
-        if await io.in_django_thread(_django.is_in_transaction):
+        if not self._is_independent and await io.in_django_thread(_django.is_in_transaction):
             await io.in_django_thread(lambda: end_after_django(tickets, result))
         else:
             await io.shield(end_all(io.run_on, tickets, result))
@@ -130,7 +137,7 @@ def scope_of(scope: BaseScope | None, *, independent: bool) -> BaseScope | None:
     if scope is None:
         return None if independent else current_scope.get()
     if not isinstance(scope, BaseScope) or not scope._chain:
-        raise UsageError(f"scope must be an entered client.scope(), got {scope!r}")
+        raise UsageError(f"scope must be an entered transaction or scope, got {scope!r}")
     if independent:
         raise UsageError("a write must not have both scope and independent")
     return scope

@@ -6,10 +6,11 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 
 from . import _django
+from ._attempt import WatchedWrite
 from ._callbacks import finish
 from ._commands import Commands, Counter
 from ._commit import end_after_django
-from ._errors import ArgumentError, LateError, RolledBack
+from ._errors import AbortedError, ArgumentError, ExpiredError, LateError, RolledBack
 from ._limiter import NEW_WAIT_MAX_S, REPEAT_WAIT_MAX_S, Limiter, Round
 from ._scope import BaseScope, current_scope, scope_of
 from ._ticket import Ticket, names_of
@@ -54,9 +55,10 @@ class Write:
         self._seqs: dict[str, int] = {}
 
     async def run(self) -> list[int]:
-        await self._commands.migrate(self._counters)
         if self._scope:
-            return await self._run_in(self._scope)
+            with self._scope._watch() as watched:
+                return await self._run_in(self._scope, watched)
+        await self._commands.migrate(self._counters)
         late = await self._round(self._names, is_repeat=False)
         for _ in range(ROUNDS_MAX - 1):
             try:
@@ -68,16 +70,24 @@ class Write:
             raise LateError(f"the record of {late} was late {ROUNDS_MAX} times")
         return [self._seqs[name] for name in self._names]
 
-    async def _run_in(self, scope: BaseScope) -> list[int]:
+    async def _run_in(self, scope: BaseScope, watched: WatchedWrite) -> list[int]:
         """Stores once and without a permit, because the transaction may hold locks."""
+        await self._commands.migrate(self._counters)
         scope._admit(len(set(self._names)))
         ticket = Ticket(self._commands, self._kind, self._names, self._check)
         await ticket.reserve()
+        try:
+            watched.announce(ticket)
+            watched.check_allowed()
+        except AbortedError:
+            await self._io.shield(ticket.cancel())
+            raise
         token = current_scope.set(scope)
         try:
             await self._store_under(ticket, Round())
             if ticket.has_expired():
-                raise LateError(f"the store of {ticket.names} was late: roll the transaction back")
+                kind = ExpiredError if watched.attempts and scope._is_open else LateError
+                raise kind(f"the store of {ticket.names} was late: roll the transaction back")
         except BaseException as error:
             scope._hold(ticket, error)
             raise
@@ -162,6 +172,7 @@ class BaseReservation:
         scope = scope_of(None, independent=independent)
         if scope and scope._is_open:
             scope._admit(len(self._ticket.names))
+            scope._watch().announce(self._ticket)
             scope._hold(self._ticket)
         elif late := await _settle(self._ticket, independent=independent):
             raise LateError(f"the record of {late} was late")

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, overload
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from typing import Any, Generic, cast, overload
 
 import redis.asyncio
 
@@ -19,10 +20,11 @@ from ._io import PerProcess, T, Work
 from ._limiter import Limiter
 from ._scope import BaseScope
 from ._subscriptions import Range, Subscriber, Subscriptions
+from ._transaction import BaseTransaction
 from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve
 
-__all__ = ["Client", "Reader", "Reservation", "Scope"]
+__all__ = ["Client", "Reader", "Reservation", "Scope", "Transaction"]
 
 
 class Client:
@@ -117,6 +119,19 @@ class Client:
         )
         return await write.run()
 
+    def transaction(
+        self,
+        begin: AbstractAsyncContextManager[T] | AbstractContextManager[T],
+        *,
+        independent: bool = False,
+    ) -> Transaction[T]:
+        """Does `seqsvr.Client.transaction`, with `async with`.
+
+        A cancellation in the block rolls back and frees the numbers. One during the COMMIT lets
+        them expire, and one after it still settles.
+        """
+        return Transaction(self._commands, begin, independent=independent, can_await=True)
+
     @overload
     def scope(self) -> Scope: ...
     @overload
@@ -170,6 +185,16 @@ class Client:
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
+
+
+class Transaction(BaseTransaction, Generic[T]):
+    """The context manager of `Client.transaction`. Tasks that start inside it inherit it."""
+
+    async def __aenter__(self) -> T:
+        return cast(T, await self._begin())
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        await self._end(error)
 
 
 class Scope(BaseScope):

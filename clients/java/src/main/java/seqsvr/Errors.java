@@ -16,8 +16,7 @@ final class Errors {
   private static final Pattern CODE = Pattern.compile("[A-Z]+ ([A-Z_]+):");
   private static final Pattern REDIS_REFUSAL =
       Pattern.compile("(NOAUTH|WRONGPASS|NOPERM|DENIED) (?![A-Z_]+:)|ERR unknown command .INFO");
-  private static final Set<String> TRANSIENT_CODES =
-      Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
+  static final Set<String> TRANSIENT_CODES = Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
 
   private Errors() {}
 
@@ -64,7 +63,7 @@ final class Errors {
     return code.lookingAt() ? code.group(1) : "PROTOCOL";
   }
 
-  static final class Failed extends RedisException implements SeqError {
+  static class Failed extends RedisException implements SeqError {
     private static final long serialVersionUID = 1;
     private final String code;
 
@@ -76,6 +75,15 @@ final class Errors {
     @Override
     public String code() {
       return code;
+    }
+  }
+
+  /** The visibility check gave no answer, and the records may be committed. */
+  static final class FailedCheck extends Failed {
+    private static final long serialVersionUID = 1;
+
+    FailedCheck(String code, String message, Throwable cause) {
+      super(code, message, cause);
     }
   }
 

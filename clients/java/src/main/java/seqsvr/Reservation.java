@@ -99,7 +99,9 @@ public final class Reservation {
     var pending = new Pending(this, isOverdue() ? Outcome.FAILED : Outcome.SUCCEEDED);
     if (scope == null) SpringTransaction.holdSettle(pending);
     else scope.hold(pending);
-    if (!pending.isStored()) throw SeqClient.LateException.beforeCommit(numbers());
+    if (pending.isStored()) return;
+    if (scope != null && scope.isInOpenTransaction()) throw new SeqClient.ExpiredException(this);
+    throw SeqClient.LateException.beforeCommit(numbers());
   }
 
   /** Returns the counters that were late. The visibility check does not count as elapsed time. */

@@ -27,12 +27,25 @@ final class Scope {
   /** It is null while the scope is open. */
   private volatile Outcome outcome;
 
+  /** The attempts of transactions that this scope is part of, innermost first. */
+  final List<Attempt> attempts = new ArrayList<>();
+
   Scope(SeqClient client) {
+    this(client, client.isIndependent ? null : of(client));
+  }
+
+  private Scope(SeqClient client, Scope outer) {
     this.client = client;
-    Scope outer = client.isIndependent ? null : of(client);
     while (outer != null && outer.outcome != null) outer = outer.parent;
     parent = outer;
     reservedCount = parent == null ? new AtomicInteger() : parent.reservedCount;
+    if (parent != null) attempts.addAll(parent.attempts);
+  }
+
+  Scope nest(Attempt attempt) {
+    var inner = new Scope(client, this);
+    inner.attempts.add(0, attempt);
+    return inner;
   }
 
   /**
@@ -47,21 +60,32 @@ final class Scope {
 
   <Result, Failure extends Exception> Result run(SeqClient.Work<Result, Failure> work)
       throws Failure, InterruptedException {
-    Scope before = CURRENT.get();
     Result result;
-    CURRENT.set(this);
     try {
-      result = work.run();
+      result = within(work);
     } catch (Throwable error) {
       finish(Outcome.of(error), null);
       throw error;
-    } finally {
-      CURRENT.set(before);
     }
     boolean isUnfinished = isUnfinished(result);
     if (isUnfinished) Pending.warnOfExpiry("a scope returned a future that has not succeeded");
     finish(isUnfinished ? Outcome.FAILED : Outcome.SUCCEEDED, result);
     return result;
+  }
+
+  <Result, Failure extends Exception> Result within(SeqClient.Work<Result, Failure> work)
+      throws Failure, InterruptedException {
+    Scope before = CURRENT.get();
+    CURRENT.set(this);
+    try {
+      return work.run();
+    } finally {
+      CURRENT.set(before);
+    }
+  }
+
+  boolean isInOpenTransaction() {
+    return outcome == null && !attempts.isEmpty();
   }
 
   /** Counts reservations BEFORE they are made, and throws if they would exceed the limit. */
@@ -74,6 +98,7 @@ final class Scope {
   }
 
   synchronized void hold(Pending pending) {
+    for (Attempt attempt : attempts) attempt.add(pending.reservation());
     if (outcome == null) held.add(pending);
     else
       Pending.warnOfExpiry("a write to " + pending.reservation().counters + " outlived its scope");
@@ -87,7 +112,7 @@ final class Scope {
     return result instanceof Future<?> future && (!future.isDone() || future.isCancelled());
   }
 
-  private void finish(Outcome ended, Object result) {
+  void finish(Outcome ended, Object result) {
     List<Pending> due = end(ended);
     if (due.isEmpty()) return;
     if (client.waitsForSpring()) SpringTransaction.holdWrites(due);

@@ -12,6 +12,7 @@ import java.util.Objects;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import seqsvr.Connection.Command;
 
@@ -56,6 +57,17 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
+  /** The transaction was too slow to commit in time. It did not commit, so it may be repeated. */
+  public static final class ExpiredException extends LateException {
+    private static final long serialVersionUID = 1;
+    private static final String TEXT =
+        "%s must be committed within %d ms, and too little time is left; repeat the transaction";
+
+    ExpiredException(Reservation reservation) {
+      super(TEXT.formatted(reservation.numbers().get(0), reservation.lastsMs), null);
+    }
+  }
+
   /** The transaction HAS COMMITTED. Do not repeat it, but give the late records new numbers. */
   public static final class LateCommitException extends LateException {
     private static final long serialVersionUID = 1;
@@ -73,7 +85,7 @@ public final class SeqClient implements AutoCloseable {
       return late;
     }
 
-    /** Returns the result of the scope that threw this, or null if Spring or settle() threw it. */
+    /** Returns the result of the work, or null if Spring or settle() threw this. */
     public Object result() {
       return result;
     }
@@ -98,6 +110,21 @@ public final class SeqClient implements AutoCloseable {
   @FunctionalInterface
   public interface Store<Seqs, Failure extends Exception> extends Serializable {
     void store(Seqs seqs) throws Failure;
+  }
+
+  /**
+   * Runs a transaction of your database library. It must commit only after {@code run} has
+   * returned. If that throws, it must roll back, and then throw the SAME exception or run it again.
+   */
+  @FunctionalInterface
+  public interface Begin<Tx, Failure extends Exception> {
+    void around(Consumer<Tx> run) throws Failure;
+  }
+
+  /** The statements of a transaction. It gets what {@link Begin} has passed to {@code run}. */
+  @FunctionalInterface
+  public interface TxWork<Tx, Result, Failure extends Exception> {
+    Result run(Tx tx) throws Failure, InterruptedException;
   }
 
   /** Runs one transaction, and returns only AFTER its commit. */
@@ -322,9 +349,29 @@ public final class SeqClient implements AutoCloseable {
   }
 
   /**
+   * Runs the work in a transaction, settles the writes of this thread after the commit, and returns
+   * the work's result: {@code client.transaction(template::executeWithoutResult, work)}.
+   *
+   * <p>Before the commit it awaits running writes, and calls {@code flush()} on the work's argument
+   * if that has one. After any exception of the work, checked ones included, no store starts, and
+   * the rollback frees the numbers. After a failed COMMIT or ROLLBACK they expire, except with
+   * SQLSTATE 40001 or 40P01. Nesting and limits are those of {@link #scope(Work)}.
+   *
+   * @throws ExpiredException after a rollback, if a number had under a tenth of its time left
+   * @throws LateCommitException if the COMMIT itself was late. Do NOT repeat the transaction.
+   */
+  public <Tx, Result, Failure extends Exception> Result transaction(
+      Begin<Tx, Failure> begin, TxWork<Tx, Result, Failure> work)
+      throws Failure, InterruptedException {
+    Objects.requireNonNull(begin, NO_CALLBACK);
+    return new Transaction<>(this, Objects.requireNonNull(work, NO_CALLBACK)).run(begin);
+  }
+
+  /**
    * Runs one transaction, then settles the writes that this thread made in it, and returns its
    * result. If another scope or a Spring transaction is open around it, settling waits for that
-   * too. After an error the reservations expire, but RolledBack cancels them.
+   * too. After an error the reservations expire, but RolledBack cancels them. Prefer {@link
+   * #transaction}.
    *
    * <p>In a scope, a store runs once, and its write throws LateException if it is late. A write
    * beyond 10,000 reservations, nested scopes included, throws IllegalArgumentException.

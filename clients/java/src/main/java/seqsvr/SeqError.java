@@ -12,4 +12,14 @@ public interface SeqError {
   static String codeOf(Throwable error) {
     return error instanceof SeqError coded ? coded.code() : null;
   }
+
+  /**
+   * Returns whether an exception is from this library, and its call may be repeated. It is false
+   * after a transaction has committed.
+   */
+  static boolean isRetryable(Throwable error) {
+    if (error instanceof SeqClient.LateCommitException || error instanceof Errors.FailedCheck)
+      return false;
+    return error instanceof SeqError coded && Errors.TRANSIENT_CODES.contains(coded.code());
+  }
 }

@@ -21,7 +21,8 @@ final class Visibility {
   private static final long LIMIT_MS = 2_000;
   private static final String INVISIBLE =
       "%s is not visible to another connection, so nothing was settled; the likely causes are a"
-          + " transaction without a scope, a task that was not awaited, or a query that never ran";
+          + " transaction outside client.transaction, a task that was not awaited, or a query that"
+          + " never ran";
 
   private final VisibilityCheck check;
   private final ThreadPoolExecutor threads =
@@ -64,9 +65,9 @@ final class Visibility {
       try {
         if (!answers.next().get()) throw Errors.invalid(INVISIBLE.formatted(record));
       } catch (CancellationException error) {
-        throw new Errors.Failed("TIMEOUT", failure + " exceeded " + LIMIT_MS + " ms", null);
+        throw new Errors.FailedCheck("TIMEOUT", failure + " exceeded " + LIMIT_MS + " ms", null);
       } catch (ExecutionException error) {
-        throw new Errors.Failed("UNAVAILABLE", failure + " failed", error.getCause());
+        throw new Errors.FailedCheck("UNAVAILABLE", failure + " failed", error.getCause());
       }
     }
   }

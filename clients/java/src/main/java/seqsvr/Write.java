@@ -25,6 +25,7 @@ final class Write<Failure extends Exception> {
 
   private final SeqClient client;
   private final Scope scope;
+  private final Attempt.WatchedWrite watched;
   private final List<Counter> counters;
   private final Store<Failure> store;
   private final Map<Counter, Long> seqs = new HashMap<>();
@@ -32,11 +33,24 @@ final class Write<Failure extends Exception> {
   Write(SeqClient client, List<Counter> counters, Store<Failure> store) {
     this.client = client;
     this.scope = Scope.of(client);
+    this.watched = new Attempt.WatchedWrite(scope == null ? List.of() : scope.attempts);
     this.counters = counters;
     this.store = store;
   }
 
   List<Long> run() throws Failure, InterruptedException {
+    watched.begin();
+    try {
+      List<Long> written = runRounds();
+      watched.end(null);
+      return written;
+    } catch (Throwable error) {
+      watched.end(error);
+      throw error;
+    }
+  }
+
+  private List<Long> runRounds() throws Failure, InterruptedException {
     if (scope != null) scope.admit(counters.size());
     List<Counter> late = settle(reserveAndStore(counters, false));
     for (int round = 1; !late.isEmpty(); round++) {
@@ -61,7 +75,8 @@ final class Write<Failure extends Exception> {
     try (var permit = client.limiter.request(isRepeat, isNested)) {
       permit.await(
           isRepeat ? Deadline.inMs(REPEAT_WAIT_MAX_MS) : deadline.atMostMs(NEW_WAIT_MAX_MS));
-      reservation = new ReserveCall(client, due, isRepeat ? client.deadline() : deadline).run();
+      var call = new ReserveCall(client, due, isRepeat ? client.deadline() : deadline);
+      reservation = watched.admit(call.run());
       if (Thread.interrupted()) {
         reservation.cancel();
         throw new InterruptedException();

@@ -1,0 +1,164 @@
+package seqsvr;
+
+import java.io.Flushable;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.sql.SQLException;
+import java.util.Arrays;
+import java.util.Optional;
+import java.util.Set;
+import seqsvr.Pending.Outcome;
+import seqsvr.SeqClient.Begin;
+import seqsvr.SeqClient.LateCommitException;
+import seqsvr.SeqClient.RolledBack;
+import seqsvr.SeqClient.TxWork;
+
+/** One call of transaction: a scope around begin, and a nested one for each run of the work. */
+final class Transaction<Tx, Result, Failure extends Exception> {
+  /** With a serialization failure or a deadlock, the database says that it did not commit. */
+  private static final Set<String> ROLLBACK_STATES = Set.of("40001", "40P01");
+
+  /** How many wrapped exceptions are searched for a SQLSTATE. */
+  private static final int CAUSES_MAX = 8;
+
+  private static final String UNAWAITED = "begin must call run, and return only after it";
+
+  /** JPA's sessions have a method flush, but are not Flushable. */
+  private static final ClassValue<Optional<Method>> FLUSH =
+      new ClassValue<>() {
+        @Override
+        protected Optional<Method> computeValue(Class<?> type) {
+          return Arrays.stream(type.getMethods())
+              .filter(it -> it.getName().equals("flush") && it.getParameterCount() == 0)
+              .filter(Method::trySetAccessible)
+              .findAny();
+        }
+      };
+
+  /** Carries a checked exception through begin, because Spring would commit after one. */
+  private static final class Unchecked extends RuntimeException {
+    private static final long serialVersionUID = 1;
+
+    Unchecked(Throwable cause) {
+      super(cause);
+    }
+  }
+
+  private final Scope outer;
+  private final TxWork<Tx, Result, Failure> work;
+  private volatile Run last;
+  private volatile boolean hasEnded;
+
+  Transaction(SeqClient client, TxWork<Tx, Result, Failure> work) {
+    this.outer = new Scope(client);
+    this.work = work;
+  }
+
+  Result run(Begin<Tx, Failure> begin) throws Failure, InterruptedException {
+    try {
+      outer.within(
+          () -> {
+            begin.around(this::runWork);
+            return null;
+          });
+    } catch (Throwable error) {
+      throw fail(provesRollback(error) ? Outcome.ROLLED_BACK : Outcome.FAILED, error);
+    }
+    if (last != null && last.error != null) throw fail(Outcome.FAILED, last.error);
+    if (last == null || !last.hasSucceeded) throw fail(Outcome.FAILED, Errors.invalid(UNAWAITED));
+    end(Outcome.SUCCEEDED, last.result);
+    return last.result;
+  }
+
+  private void runWork(Tx tx) {
+    if (hasEnded) throw Errors.invalid(UNAWAITED);
+    // If work that succeeded runs again, its COMMIT has failed, and may still take effect.
+    if (last != null) last.end(last.error == null ? Outcome.FAILED : Outcome.ROLLED_BACK);
+    Run run = new Run();
+    last = run;
+    run.perform(tx);
+  }
+
+  private void end(Outcome outcome, Object result) {
+    hasEnded = true;
+    if (last != null) last.end(outcome);
+    outer.finish(outcome, result);
+  }
+
+  /** Ends the scopes, and throws the error as the application threw it. */
+  private RuntimeException fail(Outcome outcome, Throwable error) {
+    if (error instanceof RolledBack rolledBack) rolledBack.isClaimed.set(true);
+    end(outcome, null);
+    // The error of an independent transaction would claim that this one has committed.
+    if (error instanceof LateCommitException)
+      throw new Errors.Failed("ABORTED", "another transaction in this one committed late", error);
+    if (!(error instanceof Unchecked)) return rethrow(error);
+    for (Throwable other : error.getSuppressed()) error.getCause().addSuppressed(other);
+    return rethrow(error.getCause());
+  }
+
+  /** A wrapper around the work's error, or a suppressed one, may report a failed ROLLBACK. */
+  private boolean provesRollback(Throwable error) {
+    Throwable ofWork = last == null ? null : last.error;
+    if (error == ofWork) return error.getSuppressed().length == last.suppressedCount;
+    if (error instanceof RolledBack) return true;
+    Throwable next = error;
+    for (int depth = 0; depth < CAUSES_MAX && next != null && next != ofWork; depth++) {
+      if (next instanceof SQLException sql
+          && ROLLBACK_STATES.contains(String.valueOf(sql.getSQLState()))) return true;
+      next = next.getCause();
+    }
+    return false;
+  }
+
+  private static void flush(Object tx) throws Throwable {
+    Optional<Method> method = tx == null ? Optional.empty() : FLUSH.get(tx.getClass());
+    try {
+      if (tx instanceof Flushable session) session.flush();
+      else if (method.isPresent()) method.get().invoke(tx);
+    } catch (InvocationTargetException error) {
+      throw error.getCause();
+    }
+  }
+
+  @SuppressWarnings("unchecked")
+  private static <T extends Throwable> RuntimeException rethrow(Throwable error) throws T {
+    throw (T) error;
+  }
+
+  /** One run of the work. Its scope stays open until begin shows what became of it. */
+  private final class Run {
+    final Attempt attempt = new Attempt();
+    final Scope scope = outer.nest(attempt);
+    Result result;
+    int suppressedCount;
+    volatile boolean hasSucceeded;
+    volatile Throwable error;
+
+    void perform(Tx tx) {
+      Scope before = Scope.CURRENT.get();
+      Scope.CURRENT.set(scope);
+      try {
+        result = work.run(tx);
+        attempt.awaitWrites();
+        flush(tx);
+        attempt.awaitWrites();
+        if (hasEnded) throw Errors.invalid(UNAWAITED);
+        hasSucceeded = true;
+      } catch (Throwable thrown) {
+        attempt.stop();
+        boolean isChecked = !(thrown instanceof RuntimeException || thrown instanceof Error);
+        suppressedCount = isChecked ? 0 : thrown.getSuppressed().length;
+        error = isChecked ? new Unchecked(thrown) : thrown;
+        throw rethrow(error);
+      } finally {
+        Scope.CURRENT.set(before);
+      }
+    }
+
+    void end(Outcome outcome) {
+      if (outcome != Outcome.SUCCEEDED) attempt.stop();
+      scope.finish(outcome, null);
+    }
+  }
+}

@@ -1,0 +1,86 @@
+"""Tests what is specific to Python. The scenarios of all languages run against a cluster."""
+
+import asyncio
+import sqlite3
+from contextlib import asynccontextmanager, closing, nullcontext
+
+import pytest
+import redis.asyncio
+
+import seqsvr
+
+
+@pytest.fixture
+def async_client(gateway):
+    return seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+
+
+@pytest.fixture
+def db():
+    with closing(sqlite3.connect(":memory:")) as db:
+        db.execute("CREATE TABLE messages (seq)")
+        yield db
+
+
+def insert_into(db):
+    return lambda seq: db.execute("INSERT INTO messages VALUES (?)", [seq]).rowcount
+
+
+def rows_of(db):
+    assert not db.in_transaction
+    return db.execute("SELECT seq FROM messages").fetchall()
+
+
+@pytest.mark.parametrize("error", [KeyError(), StopIteration(), KeyboardInterrupt()])
+def test_any_error_rolls_back_frees_the_numbers_and_stays_the_same(gateway, client, db, error):
+    with pytest.raises(type(error)) as caught, client.transaction(db):
+        client.write("a", insert_into(db))
+        raise error
+    assert (caught.value, rows_of(db), gateway.ended()) == (error, [], {1: "cancelled"})
+
+
+def test_time_of_a_manual_reservation_counts(client, db, expire):
+    with pytest.raises(seqsvr.ExpiredError), client.transaction(db):
+        reservation = client.reserve("a")
+        insert_into(db)(reservation.seq)
+        reservation.settle()
+        expire()
+    assert rows_of(db) == []
+
+
+def test_begin_must_be_a_context_manager_of_the_right_kind(client):
+    @asynccontextmanager
+    async def begin():
+        yield
+
+    for wrong in nullcontext, begin(), None:
+        with pytest.raises(TypeError, match="begin must be a context manager"):
+            client.transaction(wrong)
+
+
+def test_failed_begin_leaves_no_scope_behind(gateway, client, db):
+    db.close()
+    with pytest.raises(sqlite3.ProgrammingError), client.transaction(db):
+        pytest.fail("the block ran")
+    client.write("a", str)
+    assert gateway.ended() == {1: "settled"}
+
+
+async def test_task_that_has_not_started_is_awaited(gateway, async_client, db):
+    async with async_client, async_client.transaction(db):
+        task = asyncio.create_task(async_client.write("a", insert_into(db)))
+    assert (task.result(), rows_of(db), gateway.ended()) == (1, [(1,)], {1: "settled"})
+
+
+async def test_gather_stores_nothing_after_a_sibling_has_failed(gateway, async_client, db):
+    async def duplicate():
+        raise KeyError
+
+    async with async_client:
+        with pytest.raises(KeyError):
+            async with async_client.transaction(db):
+                task = asyncio.create_task(async_client.write("a", insert_into(db)))
+                await asyncio.gather(task, duplicate())
+        with pytest.raises(seqsvr.SeqError, match="nothing was stored"):
+            await task
+    assert (rows_of(db), gateway.ended()) == ([], {1: "cancelled"})
