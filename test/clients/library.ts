@@ -26,9 +26,9 @@ export class Library extends Program {
     void this.#dispatch();
   }
 
-  begin(verb: 'next' | 'write' | 'follow' | 'followEarly', ...args: readonly Word[]): LibraryCall {
+  begin(verb: 'next' | 'write' | 'follow' | 'followEarly' | 'transaction', ...args: readonly Word[]): LibraryCall {
     const id = String(this.#calls.size);
-    const call = new LibraryCall((line) => this.write(`${id} ${line}`));
+    const call = new LibraryCall(id, (line) => this.write(`${id} ${line}`));
     this.#calls.set(id, call);
     this.write([id, verb, ...args].join(' '));
     return call;
@@ -60,12 +60,14 @@ export class Library extends Program {
 }
 
 export class LibraryCall {
+  readonly id: string;
   /** What it has printed, and the test has not taken yet. */
   readonly events: string[] = [];
   readonly #send: (line: string) => void;
   #answersReads = false;
 
-  constructor(send: (line: string) => void) {
+  constructor(id: string, send: (line: string) => void) {
+    this.id = id;
     this.#send = send;
   }
 
@@ -101,7 +103,7 @@ export class LibraryCall {
     return cursor;
   }
 
-  reply(outcome: 'ok' | 'rollBack' | 'fail'): void {
+  reply(outcome: string): void {
     this.#send(`reply ${outcome}`);
   }
 

@@ -199,6 +199,7 @@ const CLIENTS: Stage = {
       'primary',
       'python',
       'several-nodes',
+      'transactions',
     ].map(clientsJob),
     // These compile recipes against the client's typings.
     ...['applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),
@@ -240,11 +241,11 @@ const RELEASE: readonly Stage[] = [
     name: 'kubernetes',
     program: 'test/kubernetes/main.ts',
     reads: ['test/kubernetes/', 'deploy/'],
-    waiting: shards('test:kubernetes', 12).map((job) => ({
+    waiting: shards('test:kubernetes', 14).map((job) => ({
       ...job,
       paths: ['kubernetes/chart.kube.ts', 'kubernetes/kustomize.kube.ts'],
       isResumable: true,
-      cores: 0.5,
+      cores: 1,
     })),
   },
   {

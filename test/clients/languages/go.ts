@@ -9,7 +9,12 @@ export const QUICK_GO = {
 };
 
 export function go(): Language {
-  const programs = { driver: join(HERE, 'go'), library: join(HERE, 'go/library'), example: join(EXAMPLES, 'go') };
+  const programs = {
+    driver: join(HERE, 'go'),
+    library: join(HERE, 'go/library'),
+    transactions: join(HERE, 'go/transactions'),
+    example: join(EXAMPLES, 'go'),
+  };
   const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat')];
   const binary = (name: string): string => join(WORK, 'go', name);
   return {
@@ -30,6 +35,7 @@ export function go(): Language {
     },
     drivers: { 'go-redis': [binary('driver')] },
     library: [binary('library')],
+    transactions: { Go: [binary('transactions')] },
     example: [binary('example')],
     applications: ['pgx', 'GORM'].map((name) => ({
       name,

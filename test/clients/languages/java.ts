@@ -1,4 +1,4 @@
-import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
@@ -6,6 +6,7 @@ import {
   type Application,
   EXAMPLES,
   FETCH_LIMIT_MS,
+  filesIn,
   HERE,
   installOnce,
   type Language,
@@ -24,6 +25,8 @@ const CLASS_PATH_FILE = join(WORK, 'java', 'class-path-arguments');
 
 export function java(): Language {
   const folder = join(WORK, 'java');
+  const classes = join(folder, 'classes');
+  const jars = join(folder, 'jars');
   const pom = join(HERE, 'java', 'pom.xml');
   const sources = [
     join(HERE, 'java'),
@@ -41,15 +44,14 @@ export function java(): Language {
       const version = Number(/javac (\d+)/.exec(await run(['javac', '-version']))?.[1]);
       if (!(version >= JAVA_VERSION_MIN)) throw new Error(`javac ${JAVA_VERSION_MIN} or newer is not installed`);
       await installOnce(folder, [pom], async () => {
-        const jars = join(folder, 'jars');
         await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, `-Dmdep.outputFile=${jars}`], {
           env: MAVEN_ENV,
           limitMs: FETCH_LIMIT_MS,
         });
-        writeFileSync(CLASS_PATH_FILE, `-cp "${folder}:${readFileSync(jars, 'utf8').trim()}"\n`);
       });
     },
-    build: async () => {
+    build: () => installOnce(classes, sources, async () => {
+ writeFileSync(CLASS_PATH_FILE, `-cp "${classes}:${readFileSync(jars, 'utf8').trim()}"\n`);
       await run([
         'javac',
         ...QUICK_JVM.map((flag) => `-J${flag}`),
@@ -57,10 +59,10 @@ export function java(): Language {
         '-Werror',
         `@${CLASS_PATH_FILE}`,
         '-d',
-        folder,
+        classes,
         ...sources,
       ]);
-    },
+    }),
     lint: async () => {
       const exports = ['api', 'code', 'file', 'main', 'parser', 'tree', 'util'].map(
         (name) => `--add-exports=jdk.compiler/com.sun.tools.javac.${name}=ALL-UNNAMED`,
@@ -87,6 +89,7 @@ export function java(): Language {
       return javaCommand(source, url, key);
     },
     library: javaCommand('LibraryDriver'),
+    transactions: { Java: javaCommand('TransactionDriver') },
     example: javaCommand('Inbox'),
     documentedExample: async () => {
       await installLibrary();
@@ -130,8 +133,7 @@ async function installLibrary(): Promise<void> {
 }
 
 function sourcesIn(folder: string): string[] {
-  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' });
-  return names.filter((name) => name.endsWith('.java')).map((name) => join(folder, name));
+  return filesIn(folder, '.java');
 }
 
 function javaOf(lines: readonly string[]): string {

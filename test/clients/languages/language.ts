@@ -1,9 +1,14 @@
-import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createHash } from 'node:crypto';
+import { once } from 'node:events';
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { type Command, type Env, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
+import { until } from '../../harness/until.js';
 
 export const FETCH_LIMIT_MS = 180_000;
+const LOCK_LIMIT_MS = 900_000;
 export const HERE = join(projectRoot, 'test', 'clients');
 export const EXAMPLES = join(projectRoot, 'examples');
 export const LIBRARIES = join(projectRoot, 'clients');
@@ -24,6 +29,8 @@ export interface Language {
   readonly library?: Command;
   /** The same for its asynchronous client. That driver has only `next`, `write` and `followEarly`, on keys. */
   readonly asyncLibrary?: Command;
+  /** The commands of the drivers for transactions.suite.ts, by the name of their client. */
+  readonly transactions?: Readonly<Record<string, Command>>;
   /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
   readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;
   readonly example?: Command;
@@ -43,7 +50,7 @@ export interface Application {
   readonly launch: (env: Env) => Promise<Command>;
 }
 
-/** Installs into an empty folder, unless the folder already holds what these files pin. */
+/** Installs into an empty folder, unless the folder already holds what these files pin. Suites may share it. */
 export async function installOnce(
   folder: string,
   pinFiles: readonly string[],
@@ -51,11 +58,29 @@ export async function installOnce(
 ): Promise<void> {
   const stamp = join(folder, '.installed');
   const pins = pinFiles.map((file) => readFileSync(file, 'utf8')).join('');
-  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === pins) return;
-  rmSync(folder, { recursive: true, force: true });
-  mkdirSync(folder, { recursive: true });
-  await install();
-  writeFileSync(stamp, pins);
+  const lock = await until(`no other suite installs into ${folder}`, LOCK_LIMIT_MS, () => lockOf(folder));
+  try {
+    if (existsSync(stamp) && readFileSync(stamp, 'utf8') === pins) return;
+    rmSync(folder, { recursive: true, force: true });
+    mkdirSync(folder, { recursive: true });
+    await install();
+    writeFileSync(stamp, pins);
+  } finally {
+    lock.close();
+  }
+}
+
+/** Rejects while another process has the lock. Linux frees an abstract socket even if its process is killed. */
+async function lockOf(folder: string): Promise<Server> {
+  const server = createServer();
+  if (process.platform === 'linux')
+    await once(server.listen(`\0seqsvr-${createHash('sha256').update(folder).digest('hex')}`), 'listening');
+  return server;
+}
+
+export function filesIn(folder: string, ending: string): string[] {
+  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' });
+  return names.filter((name) => name.endsWith(ending)).map((name) => join(folder, name));
 }
 
 /** Installs the dependencies of a package.json, without their install scripts. */

@@ -21,6 +21,7 @@ export function node(): Language {
     name: 'Node',
     fetch: () => installNodePackages(folder, pins),
     drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
+    transactions: { Node: [process.execPath, join(projectRoot, 'dist/test/clients/node/transactions.js')] },
     applications: (['NestJS', 'Drizzle'] as const).map((stack) => ({
       name: `the ${stack} application`,
       stream: 'events',

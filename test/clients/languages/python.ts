@@ -4,6 +4,7 @@ import {
   type Application,
   EXAMPLES,
   FETCH_LIMIT_MS,
+  filesIn,
   HERE,
   installOnce,
   type Language,
@@ -28,7 +29,7 @@ export function python(): Language {
   return {
     name: 'Python',
     fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
-    build: () => pip(LIBRARY, ['--upgrade', '--no-deps', join(LIBRARIES, 'python')]),
+    build: () => installOnce(LIBRARY, [join(LIBRARIES, 'python/pyproject.toml'), ...filesIn(join(LIBRARIES, 'python/seqsvr'), '.py')], () => pip(LIBRARY, ['--no-deps', join(LIBRARIES, 'python')])),
     lint: async () => {
       await ruff('format', '--diff');
       await ruff('check');
@@ -39,6 +40,10 @@ export function python(): Language {
     patterns: (url, key, lines) => script(join(HERE, 'python/patterns.py'), url, key, ...lines),
     library: script(join(HERE, 'python/library.py')),
     asyncLibrary: script(join(HERE, 'python/library_asyncio.py')),
+    transactions: {
+      Python: script(join(HERE, 'python/transactions.py')),
+      asyncio: script(join(HERE, 'python/transactions.py'), 'asyncio'),
+    },
     example: script(join(EXAMPLES, 'python/inbox.py')),
     applications: [fastApi(), django()],
   };
