@@ -71,15 +71,8 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
 
 async def transaction() -> AsyncIterator[AsyncSession]:
     """Settles the handler's writes after the commit, and frees their readers after a rollback."""
-    try:
-        async with client.scope(), Session.begin() as session:
-            try:
-                yield session
-                await session.flush()
-            except Exception as error:  # The session rolls back before the scope sees this.
-                raise seqsvr.RolledBack from error
-    except seqsvr.RolledBack as rollback:
-        raise rollback.__cause__  # noqa: B904 - the error keeps its own cause.
+    async with client.transaction(Session.begin()) as session:
+        yield session
 
 
 # By default, FastAPI would commit only after it has sent the response.

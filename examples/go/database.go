@@ -2,6 +2,9 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"log"
 	"slices"
 	"sync"
 )
@@ -14,18 +17,30 @@ type row struct {
 // database stands for yours.
 type database struct {
 	lock sync.Mutex
-	rows map[string]row
+	rows []row
 }
 
-// upsert keeps the higher number, or a delayed attempt would move the record behind a cursor.
-// It always stores the text, because skipping a write with a lower number would drop a concurrent edit.
-func (db *database) upsert(id string, next row) {
+type transaction struct{ pending []row }
+
+// begin commits only if run succeeds.
+func (db *database) begin(_ context.Context, run func(*transaction) error) error {
+	var tx transaction
+	if err := run(&tx); err != nil {
+		log.Print("rolled back")
+		return err
+	}
 	db.lock.Lock()
 	defer db.lock.Unlock()
-	if db.rows == nil {
-		db.rows = map[string]row{}
+	db.rows = append(db.rows, tx.pending...)
+	return nil
+}
+
+func (tx *transaction) insert(next row) error {
+	if next.text == "" {
+		return errors.New("the text is empty")
 	}
-	db.rows[id] = row{max(db.rows[id].seq, next.seq), next.text}
+	tx.pending = append(tx.pending, next)
+	return nil
 }
 
 // read has an upper bound because this example never edits. Otherwise omit it, and replace records by id.

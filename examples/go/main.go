@@ -5,7 +5,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"log"
 	"os"
@@ -36,13 +35,10 @@ func main() {
 
 	var lastSeq int64
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		id, text := rand.Text(), lines.Text() // The id is made outside, because the function may run again.
-		seq, err := client.Write(ctx, inbox, func(seq int64) error {
-			if text == "" {
-				return fmt.Errorf("%w: the text is empty", seqsvr.ErrRolledBack)
-			}
-			db.upsert(id, row{seq, text})
-			return nil
+		var seq int64
+		err := seqsvr.Transaction(ctx, db.begin, func(ctx context.Context, tx *transaction) (err error) {
+			seq, err = client.Write(ctx, inbox, func(seq int64) error { return tx.insert(row{seq, lines.Text()}) })
+			return err
 		})
 		if err != nil {
 			log.Print(err)

@@ -4,6 +4,8 @@ import os
 import sys
 import time
 import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import redis
 
@@ -12,17 +14,24 @@ import seqsvr
 url = os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078")
 client = seqsvr.Client(redis.Redis.from_url(url), nodes=os.environ.get("SEQSVR_NODES"))
 inbox = os.environ.get("INBOX", "inbox/guido")
-rows: dict[uuid.UUID, tuple[int, str]] = {}  # Stands for your database.
+Rows = dict[uuid.UUID, tuple[int, str]]
+rows: Rows = {}  # Stands for your database.
+
+
+@contextmanager
+def begin() -> Iterator[Rows]:
+    """Stands for your database's transaction, which commits only if the block succeeds."""
+    pending: Rows = {}
+    yield pending
+    rows.update(pending)
 
 
 def send(record_id: uuid.UUID, text: str) -> int:
-    def store(seq: int) -> None:
+    with client.transaction(begin()) as pending:
+        seq = client.write(inbox, lambda seq: pending.update({record_id: (seq, text)}))
         if not text:
-            raise seqsvr.RolledBack("the text is empty")
-        # Keep the higher number, or a delayed attempt would move the record behind a cursor.
-        rows[record_id] = max(rows.get(record_id, (0, "")), (seq, text))
-
-    return client.write(inbox, store)
+            raise ValueError("the text is empty")
+    return seq
 
 
 def receive(new: seqsvr.Range) -> None:
@@ -37,7 +46,7 @@ with seqsvr.Follower(client) as follower:
     for line in sys.stdin:
         try:
             last_seq = send(uuid.uuid4(), line.strip())
-        except seqsvr.RolledBack as error:
+        except ValueError as error:
             print("rolled back:", error, file=sys.stderr)
     while reader.cursor < last_seq:
         time.sleep(0.05)

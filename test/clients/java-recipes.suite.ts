@@ -13,7 +13,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { java, javaCommand } from './languages/java.js';
 
 const LIMIT_MS = 900_000;
-const RIGHT_WRITES = ['plain', 'scope', 'Spring write', 'Spring settle'];
+const RIGHT_WRITES = ['plain', 'transaction', 'Spring write', 'Spring settle'];
 const WRONG_WRITES = ['no scope', 'queued task', 'no query'];
 
 describe("the Java library's recipes on PostgreSQL", function () {
@@ -52,6 +52,14 @@ describe("the Java library's recipes on PostgreSQL", function () {
     expect(lines).to.include.members(['stable after a duplicate key: 2', 'stable after a duplicate key: 3']);
   });
 
+  it('roll back and free readers after a checked exception or a serialization failure at the commit', () => {
+    expect(lines).to.include.members(['IOException: stable 1, 0 rows', 'CannotAcquireLockException: stable 2, 0 rows']);
+  });
+
+  it('fail if the work has ignored an SQL error', () => {
+    expect(lines).to.include('ignored error: 25P02');
+  });
+
   it('deliver an edit that is committed during a sync request', () => {
     expect(lines, violation('a device missed an edit')).to.include('missed by sync: 0');
   });
@@ -75,7 +83,8 @@ function programOfReadme(): string {
   const blocks = [...page.matchAll(/```java\n(.*?)```/gs)].map((match) => match[1]!);
   const block = (text: string): string =>
     blocks.find((code) => code.includes(text)) ?? expect.fail(`the README has no block with ${text}`);
-  return `import java.util.Map;
+  return `import java.sql.*;
+    import java.util.Map;
     import java.util.concurrent.Callable;
     import java.util.function.Consumer;
     import org.springframework.transaction.support.TransactionTemplate;
@@ -84,6 +93,7 @@ function programOfReadme(): string {
       protected void firstExample(java.sql.Connection connection) throws Exception { ${block('client.write(')} }
       protected void enableCheck() { ${block('withVisibilityCheck')} }
       ${block('T inTransaction(')}
+      ${block('void begin(')}
       ${block('long sync(')}
       public static void main(String[] args) {
         try { new Readme().run(args); System.exit(0); }

@@ -49,7 +49,7 @@ describe('the transaction recipes for Node (long)', function () {
         expectComplete(await play('scoped'), 400);
       });
 
-      it('misses records without the scope', async () => {
+      it('misses records without the recipe', async () => {
         const { missed, acknowledged } = await play('unscoped');
         console.log(`        ${missed} of ${acknowledged} missed`);
         expect(missed).to.be.above(0);
@@ -68,6 +68,27 @@ describe('the transaction recipes for Node (long)', function () {
           .and.not.include('RolledBack');
         expect(holdsReaders).to.equal(false);
       });
+
+      it('delivers all of 50 records of a second client', async () => {
+        expectComplete(await play('secondClient'), 50);
+      });
+
+      it('commits no message of 100 transactions that fail under Promise.all', async () => {
+        expect(await play('failureBesideAWrite')).to.deep.equal({ failed: 100, stored: 0 });
+      });
+
+      it('refuses to commit records that readers have passed', async () => {
+        const delivery = await play('slowWork');
+        expectComplete(delivery, 0);
+        for (const error of delivery.errors) expect(error).to.include('repeat the transaction');
+      });
+
+      if (stack !== 'MongoDB')
+        it('does not hold readers after a serialization failure at the commit', async () => {
+          const { error, holdsReaders } = await play('serializationFailure');
+          expect(error).to.match(/serialization|conflict/i);
+          expect(holdsReaders, error).to.equal(false);
+        });
 
       if (stack === 'MongoDB')
         it('retries after a write conflict, without holding readers', async () => {
@@ -100,6 +121,10 @@ describe('the transaction recipes for Node (long)', function () {
 
       it('renumbers records that were committed after readers had passed them', async () => {
         expectComplete(await play('lateCommit'), 4);
+      });
+
+      it('renumbers the copy of each member after a late group message', async () => {
+        expect(await play('lateGroupCommit'), violation('a member missed the message')).to.deep.equal([1, 1, 1, 1, 1]);
       });
 
       it('renumbers a late record that has the number of another write', async () => {

@@ -3,13 +3,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import type { Pool, PoolClient } from 'pg';
+import pg, { type Pool, type PoolClient } from 'pg';
 import type { SeqClient, StableRange } from '../../src/client/client.js';
 import { MemorySeqServer } from '../../src/client/testing.js';
 import { blocksOf } from '../harness/blocks.js';
 import { runProgram } from '../harness/cluster/cluster.js';
 import { findProgram } from '../harness/processes/find-program.js';
-import { startPostgresServer } from '../harness/processes/postgres.js';
+import { findMySql, startMySql } from '../harness/processes/mysql.js';
+import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
 import { makeScratch } from '../harness/scratch.js';
 import { skip } from '../harness/skip.js';
@@ -51,27 +52,38 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   /** One device's messages, and every cursor that it has saved. */
   let messages: Map<string, string>;
   let cursors: bigint[];
+  let server: MemorySeqServer;
+  let startDatabase: (primary?: PostgresServer) => Promise<PostgresServer>;
+  let primary: PostgresServer;
+  let replica: PostgresServer;
 
   before(async function () {
     const postgres = findProgram('postgres') ?? skip(this, 'postgres is not installed');
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-recipes-'));
     cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
-    const primary = await startPostgresServer(postgres, folder);
-    cleanUps.push(primary.stop);
-    const replica = await startPostgresServer(postgres, folder, primary);
-    cleanUps.push(replica.stop);
-    const server = await MemorySeqServer.start({ writeTimeoutMs: WRITE_TIMEOUT_MS });
+    startDatabase = async (source) => {
+      const database = await startPostgresServer(postgres, folder, source);
+      cleanUps.push(database.stop);
+      return database;
+    };
+    primary = await startDatabase();
+    await asAdmin(primary, 'CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app');
+    replica = await startDatabase(primary);
+    server = await MemorySeqServer.start({ writeTimeoutMs: WRITE_TIMEOUT_MS });
     cleanUps.push(() => server.close());
-    recipes = await compileRecipes({
-      '127.0.0.1:7070': server.address,
-      'process.env.DATABASE_URL': `'postgresql://${primary.user}@127.0.0.1:${primary.port}/postgres'`,
-      'process.env.REPLICA_URL': `'postgresql://${replica.user}@127.0.0.1:${replica.port}/postgres'`,
-    });
-    cleanUps.push(() =>
-      Promise.all([recipes.client.close(), recipes.primary.end(), recipes.checks.end(), recipes.replica.end()]),
-    );
+    recipes = await connect({ primary, replica });
     await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
   });
+
+  async function connect(to: Record<'primary' | 'replica', PostgresServer>): Promise<Recipes> {
+    const own = await compileRecipes({
+      '127.0.0.1:7070': server.address,
+      'process.env.DATABASE_URL': `'postgresql://app@127.0.0.1:${to.primary.port}/postgres'`,
+      'process.env.REPLICA_URL': `'postgresql://app@127.0.0.1:${to.replica.port}/postgres'`,
+    });
+    cleanUps.push(() => Promise.all([own.client.close(), own.primary.end(), own.checks.end(), own.replica.end()]));
+    return own;
+  }
 
   beforeEach(function () {
     [inbox, messages, cursors] = [this.currentTest!.title, new Map(), []];
@@ -118,7 +130,40 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     expect(await stable(), violation('readers passed a write of unknown outcome')).to.equal(0n);
   });
 
-  it('rejects a write in a transaction that has no scope', async () => {
+  it('rejects and releases readers if the work has ignored an SQL error', async () => {
+    const failed = recipes.transaction(async (db) => {
+      await recipes.insert(db, inbox, 'a', 'first');
+      await errorOf(db.query('SELECT 1/0'));
+    });
+    expect(String(await errorOf(failed))).to.include('PostgreSQL rolled back');
+    expect(await stable()).to.equal(1n);
+  });
+
+  it('holds readers and discards the connection if the ROLLBACK is dropped', async () => {
+    const failed = recipes.transaction(async (db) => {
+      await recipes.insert(db, inbox, 'a', 'first');
+      db.query = (() => (Reflect.deleteProperty(db, 'query'), Promise.reject(new Error('dropped')))) as never;
+      throw new Error('the work failed');
+    });
+    expect(await errorOf(failed)).to.include({ message: 'dropped' });
+    await insert('b');
+    await read();
+    expect([[...messages.keys()], cursors]).to.deep.equal([['b'], [0n]]);
+  });
+
+  it('rolls back and releases readers if the client closes between two writes', async () => {
+    const own = await connect({ primary, replica });
+    const failed = own.transaction(async (db) => {
+      await own.insert(db, inbox, 'a', 'first');
+      void own.client.close();
+      await own.insert(db, inbox, 'b', 'first');
+    });
+    expect(await errorOf(failed)).to.include({ code: 'CLOSED' });
+    await read();
+    expect([messages.size, cursors]).to.deep.equal([0, [1n]]);
+  });
+
+  it('rejects a write in a transaction that the client does not run', async () => {
     const db = await recipes.primary.connect();
     await db.query('BEGIN');
     const error = await errorOf(recipes.insert(db, inbox, 'a', 'first'));
@@ -179,11 +224,11 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   });
 
   describe('with a replica that is behind', () => {
-    const resume = () => recipes.replica.query('SELECT pg_wal_replay_resume()');
+    const resume = () => asAdmin(replica, 'SELECT pg_wal_replay_resume()');
 
     beforeEach(async () => {
       await eventually('the replica has the table', () => recipes.replica.query('SELECT FROM messages'));
-      await recipes.replica.query('SELECT pg_wal_replay_pause()');
+      await asAdmin(replica, 'SELECT pg_wal_replay_pause()');
       await eventually('the replica has paused', async () => {
         const { rows } = await recipes.replica.query('SELECT pg_get_wal_replay_pause_state() AS state');
         expect(rows).to.deep.equal([{ state: 'paused' }]);
@@ -211,7 +256,94 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       expect((await reading).rows).to.deep.equal([{ id: 'a', on_replica: true }]);
     });
   });
+
+  describe('after a promotion that loses commits', () => {
+    let former: Recipes;
+    let promoted: PostgresServer;
+
+    beforeEach(async () => {
+      former = recipes;
+      await insert('kept');
+      promoted = await startDatabase(primary);
+      await asAdmin(promoted, 'SELECT pg_promote()');
+      await Promise.all([insert('lost'), edit('kept', 'lost')]);
+      await read();
+    });
+
+    afterEach(() => (recipes = former));
+
+    it('does not trust a replica that is further along on the former timeline', async () => {
+      await asAdmin(primary, 'SELECT pg_switch_wal(); CREATE TABLE filler ()');
+      await eventually('the replica is ahead', () => asAdmin(replica, 'SELECT FROM filler'));
+      recipes = await connect({ primary: promoted, replica });
+      await insert('new');
+      await read(recipes.caughtUpReplica);
+      expect(messages.has('new'), violation('the device missed a change')).to.equal(true);
+    });
+
+    it('does not wait for the promoted replica to replay', async () => {
+      recipes = await connect({ primary: promoted, replica: promoted });
+      let checkCount = 0;
+      recipes.replica.on('connect', (db) => db.on('drain', () => (checkCount += 1)));
+      await insert('new');
+      await read(recipes.caughtUpReplica);
+      expect([messages.has('new'), checkCount]).to.deep.equal([true, 1]);
+    });
+
+    it('reads from a replica of the new primary', async () => {
+      recipes = await connect({ primary: promoted, replica: await startDatabase(promoted) });
+      await eventually('the replica answers', async () => {
+        const { rows } = await recipes.caughtUpReplica.query('SELECT pg_is_in_recovery() AS on_replica', []);
+        expect(rows).to.deep.equal([{ on_replica: true }]);
+      });
+    });
+
+    it('delivers new records to an old cursor, but removes lost ones only after a reset', async () => {
+      recipes = await connect({ primary: promoted, replica });
+      await insert('new');
+      await read();
+      expectMessages({ kept: 'lost', lost: 'first', new: 'first' });
+      [messages, cursors] = [new Map(), []];
+      await read();
+      expectMessages({ kept: 'first', new: 'first' });
+    });
+  });
 });
+
+describe('the statements of docs/readers.md for MySQL', function () {
+  this.timeout(180_000);
+  const [table = '', update = ''] = BLOCKS.find(({ text }) => text.includes('varbinary'))!.text.split(';');
+  const editWithText = (sql: string, seq: bigint) =>
+    [seq, 'edited', 'ada', 'a'].reduce<string>((text, value) => text.replace('?', `'${value}'`), sql);
+
+  for (const product of ['MySQL', 'MariaDB'] as const)
+    it(`keep the higher number of an edit on ${product}, also if the driver sends it as a string`, async function () {
+      const programs = findMySql(product) ?? skip(this, `${product} is not installed`);
+      const folder = mkdtempSync(join(tmpdir(), 'seqsvr-recipes-'));
+      const database = await startMySql(programs, folder);
+      const seqAfter = async (sql: string) =>
+        BigInt((await database.run(`USE app; ${sql}; SELECT seq FROM messages WHERE inbox = 'ada'`)).split('\n')[1]!);
+      try {
+        await database.run(`CREATE DATABASE app; USE app; ${table}`);
+        expect(await seqAfter("INSERT INTO messages VALUES ('Ada', 'a', 1, ''), ('ada', 'a', 9, '')")).to.equal(9n);
+        if (product === 'MySQL')
+          expect(await seqAfter(editWithText(update.replace(/CAST.*?\)/, '?'), 100n)), 'without the cast').to.equal(9n);
+        for (const seq of [100n, 2n ** 62n + 1n]) {
+          expect(await seqAfter(editWithText(update, seq)), violation('an edit kept its old number')).to.equal(seq);
+          expect(await seqAfter(editWithText(update, 99n))).to.equal(seq);
+        }
+      } finally {
+        await database.stop();
+        rmSync(folder, { recursive: true, force: true });
+      }
+    });
+});
+
+async function asAdmin({ port, user }: PostgresServer, sql: string): Promise<void> {
+  const client = new pg.Client({ host: '127.0.0.1', port, user, database: 'postgres' });
+  await client.connect();
+  await client.query(sql).finally(() => client.end());
+}
 
 /** Type-checks and imports the text that users copy, with only the addresses replaced. */
 async function compileRecipes(addresses: Record<string, string>): Promise<Recipes> {

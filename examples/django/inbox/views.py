@@ -2,7 +2,7 @@ import json
 import queue
 from collections.abc import Iterator
 
-from django.core.exceptions import BadRequest
+from django.core.exceptions import BadRequest, ValidationError
 from django.db import DataError, IntegrityError, connection, transaction
 from django.db.models.functions import Greatest
 from django.http import HttpRequest, JsonResponse, StreamingHttpResponse
@@ -18,7 +18,6 @@ UNSENT_RANGES_MAX = 100
 
 
 class MessagesView(View):
-    @transaction.atomic
     def post(self, request: HttpRequest, user: str) -> JsonResponse:
         try:
             data = json.loads(request.body)
@@ -26,20 +25,16 @@ class MessagesView(View):
         except (ValueError, KeyError, TypeError) as error:
             raise BadRequest("the request must be JSON with an id and a body") from error
 
-        @transaction.atomic
-        def store(seq: int) -> None:
-            try:
-                upsert(user, message_id, seq, body)
-            except (DataError, IntegrityError) as error:
-                # The savepoint rolls back before `write` sees this, so readers need not wait.
-                raise seqsvr.RolledBack("the database rejected the message") from error
-            if "spam" in body:  # Stands for any check that needs the transaction.
-                raise seqsvr.RolledBack("the message is spam")
-
         try:
-            return JsonResponse({"seq": str(client.write(f"inbox/{user}", store))}, status=201)
-        except seqsvr.RolledBack as error:
-            return JsonResponse({"detail": str(error)}, status=422)
+            with client.transaction(transaction.atomic(durable=True)):
+                seq = client.write(f"inbox/{user}", lambda seq: upsert(user, message_id, seq, body))
+                if "spam" in body:  # Stands for any check that needs the transaction.
+                    raise ValidationError("the message is spam")
+        except ValidationError as error:
+            return JsonResponse({"detail": error.message}, status=422)
+        except (DataError, IntegrityError):
+            return JsonResponse({"detail": "the database rejected the message"}, status=422)
+        return JsonResponse({"seq": str(seq)}, status=201)
 
     def get(self, request: HttpRequest, user: str) -> JsonResponse:
         after = cursor_of(request)

@@ -1,6 +1,8 @@
 import com.zaxxer.hikari.HikariDataSource;
 import io.lettuce.core.RedisClient;
+import java.io.IOException;
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
@@ -13,6 +15,8 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.function.Consumer;
+import javax.sql.DataSource;
+import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
@@ -31,6 +35,7 @@ public abstract class Recipes {
 
   protected final boolean isDevelopment = true;
   protected SeqClient client;
+  protected DataSource dataSource;
   protected JdbcTemplate jdbc;
   protected JdbcTemplate checkJdbc;
   protected PlatformTransactionManager manager;
@@ -38,6 +43,8 @@ public abstract class Recipes {
   private Runnable afterSnapshot;
 
   protected abstract void firstExample(Connection connection) throws Exception;
+
+  protected abstract void begin(Consumer<Connection> run) throws SQLException;
 
   protected abstract void enableCheck();
 
@@ -65,6 +72,7 @@ public abstract class Recipes {
   protected void run(String[] args) throws Exception {
     client = new SeqClient(RedisClient.create(args[0]));
     jdbc = connect(args[1]);
+    dataSource = jdbc.getDataSource();
     checkJdbc = connect(args[1]);
     manager = new JdbcTransactionManager(jdbc.getDataSource());
     jdbc.execute(
@@ -77,6 +85,8 @@ public abstract class Recipes {
     }
     System.out.println("first example: " + client.stable(Counter.key("inbox/james"), 0));
     insertTwice();
+    failAfterTheWrite();
+    ignoreAnError();
     syncDuringAWrite();
     followRightWrites();
     makeWrongWrites();
@@ -96,6 +106,48 @@ public abstract class Recipes {
       } catch (DuplicateKeyException error) {
         System.out.println("stable after a duplicate key: " + client.stable(inbox, 0));
       }
+    }
+  }
+
+  private void failAfterTheWrite() throws Exception {
+    jdbc.execute(
+        """
+        CREATE TABLE conflicts (id int);
+        CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql
+          AS 'BEGIN RAISE serialization_failure; END';
+        CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON conflicts
+          INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conflict()
+        """);
+    Counter inbox = Counter.key("failing");
+    for (boolean isChecked : List.of(true, false)) {
+      try {
+        inTransaction(
+            () -> {
+              client.write(inbox, seq -> save(inbox, "id", seq, ""));
+              if (isChecked) throw new IOException();
+              return jdbc.update("INSERT INTO conflicts VALUES (1)");
+            });
+      } catch (IOException | DataAccessException error) {
+        int rowCount = jdbc.queryForList("SELECT 1 FROM messages WHERE inbox = 'failing'").size();
+        String kind = error.getClass().getSimpleName();
+        System.out.printf("%s: stable %d, %d rows%n", kind, client.stable(inbox, 0), rowCount);
+      }
+    }
+  }
+
+  private void ignoreAnError() throws InterruptedException {
+    try {
+      client.transaction(
+          this::begin,
+          tx -> {
+            try (var statement = tx.createStatement()) {
+              return statement.execute("SELECT 1/0");
+            } catch (SQLException error) {
+              return false;
+            }
+          });
+    } catch (SQLException error) {
+      System.out.println("ignored error: " + error.getSQLState());
     }
   }
 
@@ -126,7 +178,7 @@ public abstract class Recipes {
           reservation.settle();
         };
     follow("plain", write);
-    follow("scope", (inbox, id) -> inTransaction(() -> runAndLinger(write, inbox, id)));
+    follow("transaction", (inbox, id) -> inTransaction(() -> runAndLinger(write, inbox, id)));
     follow("Spring write", inSpring(write));
     follow("Spring settle", inSpring(settle));
   }

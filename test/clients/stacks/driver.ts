@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { createInterface } from 'node:readline';
 import { messageOf } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
+import { type Counter, SeqClient, type Work } from '../../../src/client/client.js';
 import { eventually, pause, until } from '../../harness/until.js';
 import { type Handler, loadStack, type Message } from './stack.js';
 
@@ -14,7 +14,9 @@ const INBOX_COUNT = 50;
 /** What a transaction does after its write. It gives readers time to pass a number that was settled too early. */
 const OTHER_WORK_MS = 20;
 
-const { client, transaction, unscoped, insert, prepare, save, read, express } = await loadStack(process.argv[2]!);
+const { client, transaction, renumberIfLate, unscoped, insert, prepare, save, read, express } = await loadStack(
+  process.argv[2]!,
+);
 /** It has no visibility check, which would reject the controls. */
 const unchecked = SeqClient.lazy({ endpoints: process.env['SEQSVR_ENDPOINTS']!.split(',') });
 
@@ -24,6 +26,7 @@ export interface Delivery {
   readonly errors: readonly string[];
 }
 
+type UntilRead = (inbox: string, seq: bigint) => Promise<unknown>;
 type Send = (message: Message) => Promise<unknown>;
 
 const SCENARIOS = {
@@ -95,30 +98,70 @@ const SCENARIOS = {
     return { ...outcome, attemptCount };
   },
 
-  lateCommit: () =>
+  serializationFailure: () => observeFailure((message) => sendScoped({ ...message, body: 'conflict' })),
+
+  secondClient: () => deliver(50, (message) => transaction((tx) => order(tx, message, unchecked))),
+
+  /** Returns how many transactions failed beside a running write, and how many of their messages exist. */
+  async failureBesideAWrite() {
+    const [existing, inbox, writes] = [newMessage(), randomUUID(), [] as Promise<bigint>[]];
+    await sendScoped(existing);
+    const send: Send = (message) =>
+      transaction(async (tx) => {
+        writes.push(write(tx, message));
+        await Promise.all([insert(tx, { ...existing, seq: 0n }), writes.at(-1)]);
+      });
+    const errors = await sendAll(
+      Array.from({ length: 100 }, () => newMessage(inbox)),
+      send,
+      1,
+    );
+    await Promise.allSettled(writes);
+    return { failed: errors.size, stored: (await read(inbox, { after: 0n, upTo: 1_000_000n })).length };
+  },
+
+  slowWork: () =>
     deliver(4, (message, untilRead) => transaction(async (tx) => untilRead(message.inbox, await write(tx, message)))),
+
+  lateCommit: () => deliver(4, (message, untilRead) => commitLate(message, untilRead, (tx) => write(tx, message))),
+
+  /** All members have a copy with the same id, but different numbers. */
+  async lateGroupCommit() {
+    const [message, members] = [newMessage(), Array.from({ length: 5 }, () => client.key(randomUUID()))];
+    await unchecked.key(members[0]!.key!).write(() => undefined);
+    let cursors: bigint[] = [];
+    const untilPassed = () =>
+      Promise.all(members.map((member, at) => member.stable({ after: cursors[at]! - 1n, waitMs: LIMIT_MS })));
+    await commitLate(message, untilPassed, async (tx) => {
+      cursors = await client.writeMany(members, async (seqs) => {
+        for (const [at, seq] of seqs.entries()) await insert(tx, { ...message, inbox: members[at]!.key!, seq });
+      });
+      return 0n;
+    });
+    const countOf = async (member: Counter, after: bigint) =>
+      (await read(member.key!, { after, upTo: await member.stable({ after }) })).length;
+    return Promise.all(members.map((member, at) => countOf(member, cursors[at]!)));
+  },
 
   /** The row keeps the higher number of a write that was in time, so no row has the late number. */
   lateOvertakenCommit: () =>
     deliver(4, (message, untilRead) =>
-      transaction((tx) =>
-        client
-          .key(message.inbox)
-          .write(async () => {
-            const seq = await unchecked.key(message.inbox).write(() => undefined);
-            await insert(tx, { ...message, seq });
-          })
-          .then((seq) => untilRead(message.inbox, seq + 1n)),
-      ),
+      commitLate(message, untilRead, async (tx) => {
+        const late = await client.key(message.inbox).write(async () => {
+          const seq = await unchecked.key(message.inbox).write(() => undefined, { independent: true });
+          await insert(tx, { ...message, seq });
+        });
+        return late + 1n;
+      }),
     ),
 
   /** A second row takes the number that the late record would get. */
   failedRenumbering: () =>
     deliver(1, (message, untilRead) =>
-      transaction(async (tx) => {
+      commitLate(message, untilRead, async (tx) => {
         const seq = await write(tx, message);
         await insert(tx, { ...newMessage(message.inbox), seq: seq + 1n });
-        await untilRead(message.inbox, seq);
+        return seq;
       }),
     ),
 
@@ -131,7 +174,10 @@ const SCENARIOS = {
 
   async crowd() {
     let attemptCount = 0;
-    const attempt: Send = (message) => transaction((tx) => save(tx, message)).finally(() => (attemptCount += 1));
+    const attempt: Send = (message) =>
+      transaction((tx) => save(tx, message))
+        .catch((error: unknown) => renumberIfLate(error, message.id))
+        .finally(() => (attemptCount += 1));
     const delivery = await deliver(400, (message) => eventually('a send succeeds', () => attempt(message)), 200);
     return { ...delivery, attemptCount };
   },
@@ -167,6 +213,13 @@ function sendScoped(message: Message): Promise<bigint> {
   return transaction((tx) => order(tx, message));
 }
 
+/** Delays the COMMIT until readers have passed the number that the work returns, and then renumbers by the manual. */
+function commitLate({ id, inbox }: Message, untilRead: UntilRead, work: Work<unknown, bigint>): Promise<bigint> {
+  return client
+    .transaction((run) => unscoped(async (tx) => untilRead(inbox, await run(tx))), work)
+    .catch((error: unknown) => renumberIfLate(error, id));
+}
+
 function forgetScope(message: Message): Promise<bigint> {
   return unscoped((tx) => order(tx, message));
 }
@@ -184,7 +237,7 @@ async function sendAll(messages: Message[], send: Send, writerCount = WRITER_COU
 /** Sends messages to inboxes with followers, and counts those that a follower passed without seeing them. */
 async function deliver(
   count: number,
-  send: (message: Message, untilRead: (inbox: string, seq: bigint) => Promise<unknown>) => Promise<unknown>,
+  send: (message: Message, untilRead: UntilRead) => Promise<unknown>,
   writerCount?: number,
 ): Promise<Delivery> {
   const inboxes = Array.from({ length: Math.min(count, INBOX_COUNT) }, () => randomUUID());

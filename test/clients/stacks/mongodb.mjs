@@ -1,6 +1,6 @@
 import { messages, mongo } from './queries.js';
 
-await messages.createIndexes([{ key: { id: 1 }, unique: true }, { key: { inbox: 1, seq: 1 } }]);
+await messages.createIndexes([{ key: { inbox: 1, id: 1 }, unique: true }, { key: { inbox: 1, seq: 1 } }]);
 
 export { transaction } from './db.js';
 export const unscoped = (work) => mongo.withSession((session) => session.withTransaction(work));

@@ -46,7 +46,7 @@ async function build(): Promise<void> {
   const blocksUnder = (heading: string) => blocksOf(sections.find((section) => section.startsWith(`${heading}\n`))!);
   for (const stack of STACKS) {
     cpSync(join(SOURCES, `${stack.toLowerCase()}.mjs`), join(RECIPES, stack, 'stack.mjs'));
-    for (const { text } of ['Setup', stack].flatMap(blocksUnder))
+    for (const { text } of ['Setup', 'A late commit', stack].flatMap(blocksUnder))
       writeFileSync(join(RECIPES, stack, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
   }
   linkClient();

@@ -3,7 +3,7 @@ import { json } from 'node:stream/consumers';
 import type { StableRange } from '../../../src/client/client.js';
 import { loadStack, type Message } from './stack.js';
 
-const { client, transaction, save, read, express } = await loadStack(process.argv[2]!);
+const { client, transaction, renumberIfLate, save, read, express } = await loadStack(process.argv[2]!);
 const application = express();
 const SEQ_MAX = 2n ** 63n - 1n;
 
@@ -17,7 +17,7 @@ application.post('/inboxes/:user/messages', async (request, response) => {
     const seq = await save(tx, message);
     if (message.body.includes('spam')) throw Object.assign(new Error('spam'), { status: 422, stack: 'spam' });
     return seq;
-  });
+  }).catch((error: unknown) => renumberIfLate(error, message.id));
   // After a late commit, the record has a higher number than the one returned.
   const rows = await read(message.inbox, { after: written - 1n, upTo: SEQ_MAX });
   response.end(JSON.stringify(rows.find(({ id }) => id === message.id)));

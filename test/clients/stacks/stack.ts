@@ -4,10 +4,13 @@ import { join } from 'node:path';
 import type { Pool } from 'pg';
 import type { SeqClient, StableRange } from '../../../src/client/client.js';
 
-/** The deferred constraint lets a test make COMMIT fail. */
+/** The deferred constraints let a test make COMMIT fail. */
 const SCHEMA = `
   CREATE TABLE messages (
-    id text PRIMARY KEY, inbox text, seq bigint, body text, UNIQUE (inbox, seq) DEFERRABLE INITIALLY DEFERRED)`;
+    id text, inbox text, seq bigint, body text, PRIMARY KEY (inbox, id), UNIQUE (inbox, seq) INITIALLY DEFERRED);
+  CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END';
+  CREATE CONSTRAINT TRIGGER conflict AFTER INSERT ON messages
+    INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.body = 'conflict') EXECUTE FUNCTION conflict()`;
 const READ = 'SELECT * FROM messages WHERE inbox = $1 AND seq > $2 AND seq <= $3 ORDER BY seq';
 
 export interface Message {
@@ -24,6 +27,7 @@ export interface Stack {
   readonly client: SeqClient;
   /** The recipe's helper. */
   readonly transaction: Transaction;
+  readonly renumberIfLate: (error: unknown, id: string) => Promise<bigint>;
   /** The library's own transaction. */
   readonly unscoped: Transaction;
   readonly insert: Insert;
@@ -45,9 +49,10 @@ interface Express extends Record<'get' | 'post', (path: string, ...handlers: Han
 /** Loads a folder that buildRecipes() has made, and creates its table in the empty database at DATABASE_URL. */
 export async function loadStack(folder: string): Promise<Stack> {
   const { client } = await import(join(folder, 'seq.js'));
+  const { renumberIfLate } = await import(join(folder, 'late.js'));
   const { pool } = (await import(join(folder, 'queries.js'))) as { pool?: Pool };
   await pool?.query(SCHEMA);
   const read: Stack['read'] = async (inbox, { after, upTo }) => (await pool!.query(READ, [inbox, after, upTo])).rows;
   const express = (): Express => createRequire(`${folder}/`)('express')();
-  return { client, read, express, ...(await import(join(folder, 'stack.mjs'))) };
+  return { client, renumberIfLate, read, express, ...(await import(join(folder, 'stack.mjs'))) };
 }

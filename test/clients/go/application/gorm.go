@@ -31,28 +31,22 @@ func (s service) saveOne(ctx context.Context, m message) error {
 }
 
 func (s service) saveBoth(ctx context.Context, a, b message) error {
-	return s.client.Scope(ctx, func(ctx context.Context) error { // Settles both after the commit.
-		return s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-			return errors.Join(s.save(tx, a), s.save(tx, b))
-		})
+	return s.transaction(s.db.WithContext(ctx), func(tx *gorm.DB) error { // Settles both after the commit.
+		return errors.Join(s.save(tx, a), s.save(tx, b))
 	})
 }
 
 func (s service) transaction(db *gorm.DB, work func(tx *gorm.DB) error) error {
-	return s.client.Scope(db.Statement.Context, func(ctx context.Context) error {
-		return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-			if err := work(tx); err != nil {
-				return errors.Join(seqsvr.ErrRolledBack, err) // GORM rolls back, and never sends COMMIT.
-			}
-			return nil
-		})
+	begin := func(_ context.Context, run func(*gorm.DB) error) error { return db.Transaction(run) }
+	return seqsvr.Transaction(db.Statement.Context, begin, func(ctx context.Context, tx *gorm.DB) error {
+		return work(tx.WithContext(ctx))
 	})
 }
 
-func (s service) renumberIfLate(ctx context.Context, m message, scopeErr error) error {
-	late, isLate := errors.AsType[*seqsvr.LateCommitError](scopeErr)
+func (s service) renumberIfLate(ctx context.Context, m message, txErr error) error {
+	late, isLate := errors.AsType[*seqsvr.LateCommitError](txErr)
 	if !isLate {
-		return scopeErr
+		return txErr
 	}
 	if !slices.Contains(late.Counters, seqsvr.Key(m.Inbox)) {
 		return nil

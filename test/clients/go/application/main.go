@@ -101,15 +101,19 @@ func (s service) post(ctx context.Context, m message) (int64, error) {
 	return m.Seq, err
 }
 
-// post uses a plain Write, a scope and a Reservation for a third of the messages each.
+// post uses a plain Write, a Transaction and a Reservation for a third of the messages each.
 func (s server) post(ctx context.Context, m message) (int64, error) {
 	switch rand.N(3) {
 	case 0:
 		return s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
-			return s.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error { return upsert(ctx, tx, m, seq) })
+			err := pgx.BeginFunc(ctx, s.db, func(tx pgx.Tx) error { return upsert(ctx, tx, m, seq) })
+			if errors.Is(err, errSpam) {
+				return errors.Join(seqsvr.ErrRolledBack, err)
+			}
+			return err
 		})
 	case 1:
-		return s.sendInScope(ctx, m)
+		return s.send(ctx, m)
 	}
 	tx := must(s.db.Begin(ctx))
 	defer tx.Rollback(ctx)

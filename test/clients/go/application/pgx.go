@@ -11,23 +11,11 @@ import (
 // go.suite.ts checks that the README of clients/go shows this code unchanged.
 
 func (s server) transaction(ctx context.Context, work func(context.Context, pgx.Tx) error) error {
-	return s.client.Scope(seqsvr.Independent(ctx), func(ctx context.Context) error {
-		tx, err := s.db.Begin(ctx) // This is always a new transaction, so it joins no outer scope.
-		if err != nil {
-			return errors.Join(seqsvr.ErrRolledBack, err)
-		}
-		defer tx.Rollback(ctx)
-		if err = work(ctx, tx); err == nil {
-			return tx.Commit(ctx)
-		}
-		if tx.Rollback(context.WithoutCancel(ctx)) == nil {
-			return errors.Join(seqsvr.ErrRolledBack, err)
-		}
-		return err
-	})
+	begin := func(ctx context.Context, run func(pgx.Tx) error) error { return pgx.BeginFunc(ctx, s.db, run) }
+	return seqsvr.Transaction(seqsvr.Independent(ctx), begin, work) // It is never part of an outer transaction.
 }
 
-func (s server) sendInScope(ctx context.Context, m message) (seq int64, err error) {
+func (s server) send(ctx context.Context, m message) (seq int64, err error) {
 	err = s.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
 		seq, err = s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error { return upsert(ctx, tx, m, seq) })
 		return err

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -42,32 +43,59 @@ func TestTheCheckRejectsEveryWrongWriteAndNoRightOne(t *testing.T) {
 		"plain": func(m message) error { return s.saveOne(ctx, m) },
 		"scope": func(m message) error { return s.saveBoth(ctx, m, newMessage()) },
 		"GORM":  func(m message) error { _, err := s.post(ctx, m); return err },
-		"pgx":   func(m message) error { _, err := withPgx.sendInScope(ctx, m); return err },
+		"pgx":   func(m message) error { _, err := withPgx.send(ctx, m); return err },
 	} {
 		expect(t, name, countRejected(t, write), 0)
 	}
 }
 
 func TestADuplicateKeyDoesNotHoldReaders(t *testing.T) {
-	const insertTwice = `INSERT INTO messages (inbox, id) VALUES ('a', 'a'), ('a', 'a')`
+	expectRollback(t, `INSERT INTO messages (inbox, id) VALUES ('a', 'a'), ('a', 'a')`, "23505")
+}
+
+func TestASerializationFailureAtTheCommitDoesNotHoldReaders(t *testing.T) {
+	must(withPgx.db.Exec(t.Context(), `CREATE TABLE conflicts (id int);
+		CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END';
+		CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON conflicts
+			INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conflict()`))
+	expectRollback(t, `INSERT INTO conflicts VALUES (1)`, "40001")
+}
+
+func TestACallerThatHangsUpDoesNotHoldReaders(t *testing.T) {
+	ctx, hangUp := context.WithCancel(t.Context())
+	defer hangUp()
+	m := newMessage()
+	err := withPgx.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		_, err := withPgx.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+			m.Seq = seq
+			hangUp()
+			return upsert(ctx, tx, m, seq)
+		})
+		return err
+	})
+	expect(t, "cancelled", errors.Is(err, context.Canceled), true)
+	expect(t, "stable", must(withPgx.client.WaitStable(t.Context(), seqsvr.Key(m.Inbox), m.Seq-1, 3*time.Second)), m.Seq)
+}
+
+func expectRollback(t *testing.T, statement, state string) {
 	ctx, client, inbox := t.Context(), withGorm.client, seqsvr.Key(rand.Text())
 	var taken int64
 	expectFreed := func(err error) {
 		t.Helper()
-		expect(t, "rolled back", errors.Is(err, seqsvr.ErrRolledBack), true)
+		expect(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), state), true)
 		expect(t, "stable", must(client.Stable(ctx, inbox, 0)), taken)
 	}
 	expectFreed(withGorm.transaction(withGorm.db, func(tx *gorm.DB) error {
 		_, err := client.Write(tx.Statement.Context, inbox, func(seq int64) error {
 			taken = seq
-			return tx.Exec(insertTwice).Error
+			return tx.Exec(statement).Error
 		})
 		return err
 	}))
 	expectFreed(withPgx.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
 		_, err := client.Write(ctx, inbox, func(seq int64) error {
 			taken = seq
-			_, err := tx.Exec(ctx, insertTwice)
+			_, err := tx.Exec(ctx, statement)
 			return err
 		})
 		return err
@@ -75,16 +103,21 @@ func TestADuplicateKeyDoesNotHoldReaders(t *testing.T) {
 }
 
 func TestAFailedCommitIsNotReportedAsARollback(t *testing.T) {
+	s, m := withGorm, newMessage()
 	// PostgreSQL refuses to commit after an error, which these functions ignore.
 	for _, err := range []error{
-		withGorm.transaction(withGorm.db, func(tx *gorm.DB) error { tx.Exec("SELECT 1/0"); return nil }),
+		s.transaction(s.db, func(tx *gorm.DB) error {
+			defer tx.Exec("SELECT 1/0")
+			return errors.Join(s.save(tx, m), tx.Take(&m).Error)
+		}),
 		withPgx.transaction(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
 			tx.Exec(ctx, "SELECT 1/0")
 			return nil
 		}),
 	} {
-		expect(t, fmt.Sprint(err), err != nil && !errors.Is(err, seqsvr.ErrRolledBack), true)
+		expect(t, fmt.Sprint(err), errors.Is(err, pgx.ErrTxCommitRollback), true)
 	}
+	expect(t, "held", must(s.client.Stable(t.Context(), seqsvr.Key(m.Inbox), 0)) < m.Seq, true)
 }
 
 func TestARolledBackSavepointLeavesTheOtherWritesToTheCommit(t *testing.T) {
@@ -121,10 +154,15 @@ func TestAnOvertakenEditAndADeleteReachTheDevice(t *testing.T) {
 func TestALateCommitIsRenumberedForAReaderThatHasPassedIt(t *testing.T) {
 	ctx, s, m := t.Context(), withGorm, newMessage()
 	var cursor int64
-	err := s.transaction(s.db, func(tx *gorm.DB) error {
-		err := errors.Join(s.save(tx, m), tx.Take(&m).Error)
-		cursor = must(s.client.WaitStable(ctx, seqsvr.Key(m.Inbox), m.Seq-1, patience))
-		return err
+	commitSlowly := func(_ context.Context, run func(*gorm.DB) error) error {
+		return s.db.Transaction(func(tx *gorm.DB) error {
+			err := errors.Join(run(tx), tx.Take(&m).Error)
+			cursor = must(s.client.WaitStable(ctx, seqsvr.Key(m.Inbox), m.Seq-1, patience))
+			return err
+		})
+	}
+	err := seqsvr.Transaction(ctx, commitSlowly, func(ctx context.Context, tx *gorm.DB) error {
+		return s.save(tx.WithContext(ctx), m)
 	})
 	expect(t, "late", errors.Is(err, seqsvr.ErrLate), true)
 	expect(t, "renumber", s.renumberIfLate(ctx, m, err), nil)

@@ -1,11 +1,12 @@
 """Runs the code blocks of the library's README on a real cluster and PostgreSQL."""
 
 import asyncio
+import itertools
 import os
 import re
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +14,7 @@ import django
 import pytest
 from django.conf import settings
 from django.db import models
+from django.db.transaction import atomic
 from fastapi.testclient import TestClient
 from sqlalchemy import text
 
@@ -24,7 +26,11 @@ WRITE_COUNT = 100
 RERUN_COUNT = 10
 SLOW_COMMITS = """
   CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS
-    $$ BEGIN PERFORM pg_sleep(random() / 10); RETURN NEW; END $$;
+    $$ BEGIN
+      IF NEW.id LIKE 'conflict%' THEN RAISE serialization_failure; END IF;
+      PERFORM pg_sleep(random() / 10);
+      RETURN NEW;
+    END $$;
   CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON messages
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION delay()"""
 
@@ -67,18 +73,28 @@ def page():
     return page
 
 
-@pytest.fixture(scope="module", params=["Flask", "FastAPI", "Django"])
+@pytest.fixture(scope="module", params=["Flask", "Flask-SQLAlchemy", "FastAPI", "Django"])
 def send(request, page):
     """Yields a function that stores a message, and raises the application's error."""
     if request.param == "Django":
         recipe = run_sections("Django", Message=DjangoMessage)
         yield lambda inbox, key: recipe.send(inbox, key, "hello")
-    elif request.param == "Flask":
-        page.app.testing = True
-        yield lambda inbox, key: int(page.app.test_client().post(f"/{inbox}/{key}").json["seq"])
+    elif request.param.startswith("Flask"):
+        recipe = run_sections("SQLAlchemy", request.param)
+        recipe.app.testing = True
+        if request.param == "Flask-SQLAlchemy":
+            # Every other request has already made a query, as for a login.
+            has_login = itertools.cycle([True, None])
+            session = recipe.db.session
+            recipe.app.before_request(lambda: next(has_login) and session.get(recipe.Message, "-"))
+        yield lambda inbox, key: int(recipe.app.test_client().post(f"/{inbox}/{key}").json["seq"])
     else:
         with TestClient(run_sections("SQLAlchemy", "FastAPI").app) as web:
             yield lambda inbox, key: int(web.post(f"/{inbox}/{key}", json="hello").json()["seq"])
+
+
+def transaction(page):
+    return page.client.transaction(page.Session.begin())
 
 
 def sync(page, inbox, after):
@@ -117,6 +133,55 @@ def test_duplicate_key_keeps_its_error_and_does_not_hold_readers(page, send):
     assert send(inbox, new_id()) == page.client.stable(inbox, 0) == 3
 
 
+def test_serialization_failure_at_the_commit_does_not_hold_readers(page, send):
+    inbox = new_id()
+    with pytest.raises(Exception, match="serialization_failure"):
+        send(inbox, "conflict")
+    assert page.client.stable(inbox, 0) == 1
+
+
+def test_messages_that_wait_for_an_index_build_roll_back_and_arrive_after_a_retry(page, send):
+    inbox, ids = new_id(), [new_id() for _ in range(8)]
+    with ThreadPoolExecutor(len(ids)) as pool, page.engine.begin() as migration:
+        migration.execute(text("CREATE INDEX ON messages (inbox, seq)"))
+        sends, cursor = [pool.submit(send, inbox, key) for key in ids], 0
+        while cursor < len(ids):
+            cursor = page.client.stable(inbox, cursor, wait_s=1)
+    assert sync(page, inbox, 0) == (cursor, {}), MISSED
+    assert {type(it.exception()) for it in sends} == {seqsvr.ExpiredError}
+    for key in ids:
+        send(inbox, key)
+    assert set(sync(page, inbox, cursor)[1]) == set(ids), MISSED
+
+
+def test_savepoint_is_flushed_and_frees_its_numbers_after_the_commit(page):
+    inbox, key, client = new_id(), new_id(), page.client
+    page.app.test_client().post(f"/{inbox}/{key}")
+    with page.Session() as session, client.transaction(session.begin()):
+        with (
+            pytest.raises(Exception, match="duplicate"),
+            client.transaction(session.begin_nested()),
+        ):
+            client.write(inbox, lambda seq: session.add(page.Message(id=key, inbox=inbox, seq=seq)))
+        page.edit(session, inbox, key, "edited")
+        assert client.stable(inbox, 0) == 1
+    assert sync(page, inbox, 1) == (3, {key: "edited"})
+
+
+def test_django_needs_no_wrapper_to_hold_readers_until_the_commit(page):
+    client, inbox = run_sections("Django", Message=DjangoMessage).client, new_id()
+
+    def store(seq):
+        DjangoMessage.objects.create(id=new_id(), inbox=inbox, seq=seq)
+
+    for inner in atomic(), client.transaction(atomic()):
+        with atomic():
+            with inner:
+                seq = client.write(inbox, store)
+            assert client.stable(inbox, 0) < seq, MISSED
+        assert client.stable(inbox, 0) == seq
+
+
 @pytest.mark.parametrize("inbox_count", [1, WRITE_COUNT])
 def test_check_rejects_every_write_without_a_scope(page, inbox_count):
     def is_rejected(inbox):
@@ -137,7 +202,7 @@ def test_django_check_does_not_use_the_connection_of_the_writer(page):
     def store(seq):
         DjangoMessage.objects.create(id=new_id(), inbox=inbox, seq=seq)
 
-    with pytest.raises(seqsvr.NotVisibleError, match="cannot see"), recipe.atomic():
+    with pytest.raises(seqsvr.NotVisibleError, match="cannot"), recipe.client.transaction(atomic()):
         recipe.client.write(inbox, store, independent=True)
 
 
@@ -146,10 +211,10 @@ def test_overtaken_edit_and_delete_reach_a_device(page):
     page.app.test_client().post(f"/{inbox}/{key}")
 
     def edit(body):
-        with page.transaction() as session:
+        with transaction(page) as session:
             page.edit(session, inbox, key, body)
 
-    with page.transaction() as session, ThreadPoolExecutor() as pool:
+    with transaction(page) as session, ThreadPoolExecutor() as pool:
 
         def execute_after_another_edit(statement):
             pool.submit(edit, "quick").result()
@@ -166,11 +231,20 @@ def test_overtaken_edit_and_delete_reach_a_device(page):
 
 def test_late_record_reaches_a_reader_that_has_passed_it(page):
     inbox, key = new_id(), new_id()
-    with pytest.raises(seqsvr.LateCommitError) as caught, page.transaction() as session:
+
+    @contextmanager
+    def slow():
+        with page.Session.begin() as session:
+            yield session
+            assert page.client.stable(inbox, 0, wait_s=60) == 1
+
+    with (
+        pytest.raises(seqsvr.LateCommitError) as caught,
+        page.client.transaction(slow()) as session,
+    ):
         page.client.write(
             inbox, lambda seq: session.add(page.Message(id=key, inbox=inbox, seq=seq))
         )
-        assert page.client.stable(inbox, 0, wait_s=60) == 1
     for counter, _ in caught.value.late:
         page.renumber(counter, key)
     assert sync(page, inbox, 1) == (2, {key: None}), MISSED

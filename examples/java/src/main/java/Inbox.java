@@ -5,10 +5,12 @@ import io.lettuce.core.RedisURI;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
+import java.util.function.Consumer;
 import seqsvr.Counter;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
@@ -38,21 +40,28 @@ public final class Inbox {
     long lastSeq = 0;
     BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String text : (Iterable<String>) lines.lines()::iterator) {
-      UUID id = UUID.randomUUID(); // It is made outside, because the record may be stored again.
       try {
-        lastSeq = client.write(inbox, seq -> store(id, new Row(seq, text)));
-      } catch (SeqClient.RolledBack error) {
-        System.err.println("rolled back: " + error.getCause().getMessage());
+        lastSeq =
+            client.transaction(
+                Inbox::begin, tx -> client.write(inbox, seq -> insert(tx, seq, text)));
+      } catch (IllegalArgumentException error) {
+        System.err.println("rolled back: " + error.getMessage());
       }
     }
     while (cursor < lastSeq) Thread.sleep(50);
     System.exit(0);
   }
 
-  private static void store(UUID id, Row row) {
-    if (row.text().isEmpty()) throw new SeqClient.RolledBack(new Exception("the text is empty"));
-    // Keep the higher number, or a delayed attempt would move the record behind a cursor.
-    ROWS.merge(id, row, (old, edit) -> new Row(Math.max(old.seq(), edit.seq()), edit.text()));
+  /** Stands for your database's transaction, which commits only if run succeeds. */
+  private static void begin(Consumer<Map<UUID, Row>> run) {
+    Map<UUID, Row> pending = new HashMap<>();
+    run.accept(pending);
+    ROWS.putAll(pending);
+  }
+
+  private static void insert(Map<UUID, Row> tx, long seq, String text) {
+    if (text.isEmpty()) throw new IllegalArgumentException("the text is empty");
+    tx.put(UUID.randomUUID(), new Row(seq, text));
   }
 
   private static void receive(Follower.Range range) {

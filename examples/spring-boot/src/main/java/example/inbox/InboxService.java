@@ -4,6 +4,7 @@ import java.util.List;
 import org.springframework.http.HttpStatus;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.stereotype.Service;
+import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.server.ResponseStatusException;
 import seqsvr.Counter;
 import seqsvr.SeqClient;
@@ -29,12 +30,12 @@ public class InboxService {
 
   private final SeqClient client;
   private final JdbcClient jdbc;
-  private final Transactions transactions;
+  private final TransactionTemplate template;
 
-  InboxService(SeqClient client, JdbcClient jdbc, Transactions transactions) {
+  InboxService(SeqClient client, JdbcClient jdbc, TransactionTemplate template) {
     this.client = client;
     this.jdbc = jdbc;
-    this.transactions = transactions;
+    this.template = template;
   }
 
   static Counter inboxOf(String user) {
@@ -49,8 +50,8 @@ public class InboxService {
   }
 
   /** Readers get the message after this transaction has committed. */
-  public long send(String user, String id, String body) throws Exception {
-    return transactions.inTransaction(() -> store(user, id, body));
+  public long send(String user, String id, String body) throws InterruptedException {
+    return client.transaction(template::executeWithoutResult, status -> store(user, id, body));
   }
 
   private long store(String user, String id, String body) throws InterruptedException {
