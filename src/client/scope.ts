@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { invalid, SeqError, show } from '../base/errors.js';
-import type { Attempt } from './attempt.js';
 import { RolledBack } from './errors.js';
+import type { WorkAttempt } from './work-attempt.js';
 
 /** The maximum number of reservations in a scope, including those of nested scopes. */
 export const SCOPE_RESERVATIONS_MAX = 10_000;
@@ -16,7 +16,7 @@ export interface Scope {
 export type WorkOutcome = 'succeeded' | 'failed' | 'rolledBack';
 
 /** A `plain` scope is that of scope(). transaction() has one around `begin`, and one for each attempt of its work. */
-export type ScopeKind = 'plain' | 'begin' | Attempt;
+export type ScopeKind = 'plain' | 'begin' | WorkAttempt;
 
 /** A write whose `store` has ended, and whose reservations wait for scopes. */
 interface HeldWrite<Write> {
@@ -43,7 +43,7 @@ export class WriteScope<Write> implements Scope {
   }
 
   /** The attempts that this scope is part of, innermost first. */
-  get attempts(): Attempt[] {
+  get attempts(): WorkAttempt[] {
     return this.#chain.map((scope) => scope.#kind).filter((kind) => typeof kind === 'object');
   }
 
@@ -111,7 +111,7 @@ interface ProcessScopes<Write> {
   readonly innermost: AsyncLocalStorage<WriteScope<Write>>;
 }
 
-/** Raise its number with any change to the public members of WriteScope, Attempt or the held writes. */
+/** Raise its number with any change to the public members of WriteScope, WorkAttempt or the held writes. */
 const PROCESS_SCOPES = Symbol.for('seqsvr.scopes.1');
 
 /** The scopes of one client, and which of them the running code has inherited. */

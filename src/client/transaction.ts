@@ -1,11 +1,11 @@
 import { SeqError } from '../base/errors.js';
-import { Attempt, type Failure } from './attempt.js';
 import type { ClientCore } from './core.js';
 import type { Counter } from './counter.js';
 import { causeOf, closedError, RolledBack } from './errors.js';
 import { LateCommit } from './late-commit.js';
 import { checkFunction, parseScopeOptions, type ScopeOptions } from './options.js';
 import { outcomeOf, type Scope, type WorkOutcome, type WriteScope } from './scope.js';
+import { WorkAttempt, type Failure } from './work-attempt.js';
 import type { ScopedWrite } from './writer.js';
 
 /** A serialization failure and a deadlock. With these, the database says that it did not commit. */
@@ -26,7 +26,7 @@ type ClientScope = WriteScope<ScopedWrite<Counter>>;
 
 /** One call of `run`. Its scope stays open until `begin` shows what became of it. */
 interface Run<Result> {
-  readonly attempt: Attempt;
+  readonly attempt: WorkAttempt;
   readonly scope: ClientScope;
   success?: { readonly result: Result };
   failure?: Failure;
@@ -87,7 +87,7 @@ export class Transaction<Tx, Result> {
     // If work that succeeded runs again, its COMMIT has failed, and may still take effect.
     this.#endLast(this.#last?.failure === undefined ? 'failed' : 'rolledBack');
     const { scopes } = this.#core.writer;
-    const attempt = new Attempt(this.#core.config.clock);
+    const attempt = new WorkAttempt(this.#core.config.clock);
     const run: Run<Result> = { attempt, scope: scopes.open(outer, attempt) };
     this.#last = run;
     try {

@@ -5,7 +5,6 @@ import type { Random } from '../base/random.js';
 import type { UnderWay } from '../base/under-way.js';
 import { longestMs } from '../model/lease.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../model/stable.js';
-import { type StoreTime, WatchedWrite } from './attempt.js';
 import type { Calls } from './calls.js';
 import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from './errors.js';
 import {
@@ -24,6 +23,7 @@ import { StoreDeadline } from './store-deadline.js';
 import { pendingWorkOf } from './store-result.js';
 import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from './transport/operations.js';
 import { checkVisible, type StoredRecord } from './visibility.js';
+import { type StoreTime, WatchedWrite } from './work-attempt.js';
 import { type Permit, WriteLimiter } from './write-limiter.js';
 
 /**

@@ -151,7 +151,7 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-transaction-commits-late', {
     rule: 'a tenth of the time is left for the commit',
-    file: 'client/attempt.ts',
+    file: 'client/work-attempt.ts',
     from: '- COMMIT_SHARE * time.lastsMs',
     to: '',
     test: ['client/transaction.test.ts', 'refuses to commit'],
@@ -165,7 +165,7 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-transaction-ignores-running-writes', {
     rule: 'the commit waits for running writes',
-    file: 'client/attempt.ts',
+    file: 'client/work-attempt.ts',
     from: 'awaited.size === 0',
     to: 'true',
     test: ['client/transaction.test.ts', 'awaits its writes'],

@@ -50,19 +50,20 @@ export function java(): Language {
         });
       });
     },
-    build: () => installOnce(classes, sources, async () => {
- writeFileSync(CLASS_PATH_FILE, `-cp "${classes}:${readFileSync(jars, 'utf8').trim()}"\n`);
-      await run([
-        'javac',
-        ...QUICK_JVM.map((flag) => `-J${flag}`),
-        '-Xlint:all',
-        '-Werror',
-        `@${CLASS_PATH_FILE}`,
-        '-d',
-        classes,
-        ...sources,
-      ]);
-    }),
+    build: () =>
+      installOnce(classes, sources, async () => {
+        writeFileSync(CLASS_PATH_FILE, `-cp "${classes}:${readFileSync(jars, 'utf8').trim()}"\n`);
+        await run([
+          'javac',
+          ...QUICK_JVM.map((flag) => `-J${flag}`),
+          '-Xlint:all',
+          '-Werror',
+          `@${CLASS_PATH_FILE}`,
+          '-d',
+          classes,
+          ...sources,
+        ]);
+      }),
     lint: async () => {
       const exports = ['api', 'code', 'file', 'main', 'parser', 'tree', 'util'].map(
         (name) => `--add-exports=jdk.compiler/com.sun.tools.javac.${name}=ALL-UNNAMED`,

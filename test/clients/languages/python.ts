@@ -29,7 +29,12 @@ export function python(): Language {
   return {
     name: 'Python',
     fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
-    build: () => installOnce(LIBRARY, [join(LIBRARIES, 'python/pyproject.toml'), ...filesIn(join(LIBRARIES, 'python/seqsvr'), '.py')], () => pip(LIBRARY, ['--no-deps', join(LIBRARIES, 'python')])),
+    build: () =>
+      installOnce(
+        LIBRARY,
+        [join(LIBRARIES, 'python/pyproject.toml'), ...filesIn(join(LIBRARIES, 'python/seqsvr'), '.py')],
+        () => pip(LIBRARY, ['--no-deps', join(LIBRARIES, 'python')]),
+      ),
     lint: async () => {
       await ruff('format', '--diff');
       await ruff('check');

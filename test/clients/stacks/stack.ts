@@ -54,5 +54,8 @@ export async function loadStack(folder: string): Promise<Stack> {
   await pool?.query(SCHEMA);
   const read: Stack['read'] = async (inbox, { after, upTo }) => (await pool!.query(READ, [inbox, after, upTo])).rows;
   const express = (): Express => createRequire(`${folder}/`)('express')();
-  return { client, renumberIfLate, read, express, ...(await import(join(folder, 'stack.mjs'))) };
+  const own = await import(join(folder, 'stack.mjs'));
+  // The manual's upserts have the id as their key. The other recipes also store group messages.
+  if ('save' in own) await pool?.query('CREATE UNIQUE INDEX ON messages (id)');
+  return { client, renumberIfLate, read, express, ...own };
 }

@@ -158,6 +158,12 @@ describe('client/transaction', () => {
       expect([other.ended, other.warnings]).to.deep.equal([['settle 1'], []]);
     });
 
+    it('is inherited in another copy of the package, as bundlers make', async () => {
+      const copy = await import(new URL('../../../src/client/scope.js?copy', import.meta.url).href);
+      const scopes = new copy.Scopes();
+      expect(await transaction(() => scopes.open(scopes.inherited, 'plain').attempts)).to.have.length(1);
+    });
+
     it('reports a late record with a counter of the client that wrote it', async () => {
       other.verdicts.set(1n, 'late');
       const error = (await other.after(transaction(() => other.write()))) as LateCommit;

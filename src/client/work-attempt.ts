@@ -19,7 +19,7 @@ export interface Failure {
 }
 
 /** Watches the writes in one run of a transaction's work, including those of nested scopes and of other clients. */
-export class Attempt {
+export class WorkAttempt {
   readonly #clock: Clock;
   readonly #running = new Set<WatchedWrite>();
   /** The numbers whose time for the commit ends first. */
@@ -87,12 +87,12 @@ export class Attempt {
 /** Reports the steps of one write to the attempts around it. */
 export class WatchedWrite {
   /** Innermost first. */
-  readonly attempts: readonly Attempt[];
+  readonly attempts: readonly WorkAttempt[];
   time: StoreTime | undefined;
   failure: Failure | undefined;
   hasEnded = false;
 
-  constructor(attempts: readonly Attempt[]) {
+  constructor(attempts: readonly WorkAttempt[]) {
     this.attempts = attempts;
     this.#report();
   }
