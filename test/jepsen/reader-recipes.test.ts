@@ -142,7 +142,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   it('holds readers and discards the connection if the ROLLBACK is dropped', async () => {
     const failed = recipes.transaction(async (db) => {
       await recipes.insert(db, inbox, 'a', 'first');
-      db.query = (() => (Reflect.deleteProperty(db, 'query'), Promise.reject(new Error('dropped')))) as never;
+      db.query = () => (Reflect.deleteProperty(db, 'query'), Promise.reject(new Error('dropped')));
       throw new Error('the work failed');
     });
     expect(await errorOf(failed)).to.include({ message: 'dropped' });
@@ -342,7 +342,11 @@ describe('the statements of docs/readers.md for MySQL', function () {
 async function asAdmin({ port, user }: PostgresServer, sql: string): Promise<void> {
   const client = new pg.Client({ host: '127.0.0.1', port, user, database: 'postgres' });
   await client.connect();
-  await client.query(sql).finally(() => client.end());
+  try {
+    await client.query(sql);
+  } finally {
+    await client.end();
+  }
 }
 
 /** Type-checks and imports the text that users copy, with only the addresses replaced. */
