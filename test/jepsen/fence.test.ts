@@ -9,7 +9,7 @@ import { expect } from 'chai';
 import { findProgram } from '../harness/processes/find-program.js';
 import { startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
-import { startMariaDb } from '../harness/processes/mariadb.js';
+import { findMySql, startMySql } from '../harness/processes/mysql.js';
 import { until } from '../harness/until.js';
 import { skip } from '../harness/skip.js';
 import { violation } from '../harness/violation.js';
@@ -24,7 +24,6 @@ type Values = Readonly<Record<string, string>>;
 interface Database {
   readonly name: string;
   readonly file: string;
-  readonly programs: readonly [server: string, client: string];
   readonly shareLock: string;
   readonly weakLocks: readonly string[];
   /** The steps that release 0.2.0 had in another form. */
@@ -40,17 +39,14 @@ interface Database {
   readonly setIsolation: string;
   readonly beginSnapshot: string;
   readonly countLockWaits: string;
-  start(
-    programs: { server: string; client: string },
-    folder: string,
-  ): Promise<{ args: readonly string[]; stop(): Promise<void> }>;
+  /** Returns undefined if the database is not installed. */
+  start(folder: string): Promise<{ client: string; args: readonly string[]; stop(): Promise<void> } | undefined>;
 }
 
 const DATABASES: readonly Database[] = [
   {
     name: 'PostgreSQL',
     file: 'postgresql.sql',
-    programs: ['postgres', 'psql'],
     shareLock: 'FOR SHARE',
     weakLocks: ['', 'FOR KEY SHARE'],
     released: {
@@ -71,44 +67,59 @@ const DATABASES: readonly Database[] = [
     setIsolation: 'SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL',
     beginSnapshot: 'BEGIN;',
     countLockWaits: 'SELECT count(*) FROM pg_locks WHERE NOT granted;',
-    async start({ server }, folder) {
+    async start(folder) {
+      const [server, client] = ['postgres', 'psql'].map(findProgram);
+      if (server === undefined || client === undefined) return undefined;
       const { port, user, stop } = await startPostgresServer(server, folder);
-      return { args: ['-XqAt', '-v', 'ON_ERROR_STOP=1', `postgresql://${user}@127.0.0.1:${port}/postgres`], stop };
-    },
-  },
-  {
-    name: 'MariaDB',
-    file: 'mysql.sql',
-    programs: ['mariadbd', 'mariadb'],
-    shareLock: 'LOCK IN SHARE MODE',
-    weakLocks: [''],
-    released: {
-      insert: 'INSERT INTO records VALUES (:counter, :id, :seq, :body) ON DUPLICATE KEY UPDATE seq = seq; COMMIT;',
-    },
-    modes: ["SET sql_mode = 'STRICT_ALL_TABLES';", "SET sql_mode = '';"],
-    clashError: /Column 'seq' cannot be null/,
-    many(form, counters) {
-      const forEach = (sql: string): string =>
-        [...counters]
-          .sort()
-          .map((counter) => sql.replaceAll(':counter', counter).replaceAll(':seq', '101'))
-          .join('');
       return {
-        lock: `BEGIN; ${forEach(form['lock']!.replace('BEGIN;', ''))}`,
-        insert: `${forEach(form['insert']!.replace('COMMIT;', ''))} COMMIT;`,
+        client,
+        args: ['-XqAt', '-v', 'ON_ERROR_STOP=1', `postgresql://${user}@127.0.0.1:${port}/postgres`],
+        stop,
       };
     },
-    setIsolation: 'SET SESSION TRANSACTION ISOLATION LEVEL',
-    beginSnapshot: 'START TRANSACTION WITH CONSISTENT SNAPSHOT;',
-    countLockWaits:
-      'SELECT variable_value FROM information_schema.global_status ' +
-      "WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS';",
-    async start(programs, folder) {
-      const { connection, run, stop } = await startMariaDb(programs, folder);
-      await run('CREATE DATABASE fence');
-      return { args: [...connection, '--batch', '--skip-column-names', '--unbuffered', 'fence'], stop };
-    },
   },
+  ...(['MySQL', 'MariaDB'] as const).map(
+    (name): Database => ({
+      name,
+      file: 'mysql.sql',
+      shareLock: 'LOCK IN SHARE MODE',
+      weakLocks: [''],
+      released: {
+        insert: 'INSERT INTO records VALUES (:counter, :id, :seq, :body) ON DUPLICATE KEY UPDATE seq = seq; COMMIT;',
+      },
+      modes: ["SET sql_mode = 'STRICT_ALL_TABLES';", "SET sql_mode = '';"],
+      clashError: /Column 'seq' cannot be null/,
+      many(form, counters) {
+        const forEach = (sql: string): string =>
+          [...counters]
+            .sort()
+            .map((counter) => sql.replaceAll(':counter', counter).replaceAll(':seq', '101'))
+            .join('');
+        return {
+          lock: `BEGIN; ${forEach(form['lock']!.replace('BEGIN;', ''))}`,
+          insert: `${forEach(form['insert']!.replace('COMMIT;', ''))} COMMIT;`,
+        };
+      },
+      setIsolation: 'SET SESSION TRANSACTION ISOLATION LEVEL',
+      beginSnapshot: 'START TRANSACTION WITH CONSISTENT SNAPSHOT;',
+      countLockWaits:
+        name === 'MySQL'
+          ? "SELECT count(*) FROM performance_schema.data_locks WHERE lock_status = 'WAITING';"
+          : 'SELECT variable_value FROM information_schema.global_status ' +
+            "WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS';",
+      async start(folder) {
+        const programs = findMySql(name);
+        if (programs === undefined) return undefined;
+        const { connection, run, stop } = await startMySql(programs, folder);
+        await run('CREATE DATABASE fence');
+        return {
+          client: programs.client,
+          args: [...connection, '--batch', '--skip-column-names', '--unbuffered', 'fence'],
+          stop,
+        };
+      },
+    }),
+  ),
 ];
 
 for (const database of DATABASES) {
@@ -124,14 +135,12 @@ for (const database of DATABASES) {
     let counterCount = 0;
 
     before(async function () {
-      const [server, client] = database.programs.map(findProgram);
-      if (server === undefined || client === undefined) skip(this, `the test needs ${database.programs.join(' and ')}`);
       const folder = mkdtempSync(join(tmpdir(), 'seqsvr-fence-'));
       cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
-      const started = await database.start({ server, client }, folder);
+      const started = (await database.start(folder)) ?? skip(this, `${database.name} is not installed`);
       cleanUps.push(() => started.stop());
       open = () => {
-        const session = connect(client, started.args);
+        const session = connect(started.client, started.args);
         cleanUps.push(session.close);
         return session;
       };
