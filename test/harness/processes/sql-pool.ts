@@ -1,0 +1,113 @@
+import mysql from 'mysql2/promise';
+import pg from 'pg';
+
+export type Product = 'PostgreSQL' | 'MySQL' | 'MariaDB';
+export type SqlValue = string | number | bigint | Buffer | null;
+type Rows = Record<string, unknown>[];
+
+/** A login without a password, on loopback. */
+export interface SqlAddress {
+  readonly product: Product;
+  readonly port: number;
+  readonly user: string;
+  readonly database: string;
+}
+
+export interface Sql {
+  /** With values, it runs one prepared statement whose parameters are `?`. Without, it accepts several statements. */
+  query(sql: string, ...values: SqlValue[]): Promise<Rows>;
+}
+
+interface Connection extends Sql {
+  release(): void;
+}
+
+interface Driver {
+  connect(): Promise<Connection>;
+  end(): Promise<void>;
+}
+
+/** Connections to any of the products. A pool of size 1 is one session, which survives failed statements. */
+export class SqlPool implements Sql {
+  readonly product: Product;
+  readonly #driver: Driver;
+
+  constructor(address: SqlAddress, size = 1) {
+    this.product = address.product;
+    this.#driver = (address.product === 'PostgreSQL' ? openPostgres : openMySql)(address, size);
+  }
+
+  async query(sql: string, ...values: SqlValue[]): Promise<Rows> {
+    const connection = await this.#driver.connect();
+    return connection.query(sql, ...values).finally(() => connection.release());
+  }
+
+  /** Commits unless `work` fails. */
+  async transaction(work: (db: Sql) => Promise<unknown>): Promise<void> {
+    const connection = await this.#driver.connect();
+    try {
+      await connection.query('BEGIN');
+      await work(connection);
+      await connection.query('COMMIT');
+    } catch (error) {
+      await connection.query('ROLLBACK');
+      throw error;
+    } finally {
+      connection.release();
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#driver.end();
+  }
+}
+
+/** Returns the SQLSTATE of a database's error, or MySQL's error number if that is the generic HY000. */
+export function sqlStateOf(error: unknown): string | undefined {
+  if (error instanceof pg.DatabaseError) return error.code;
+  const { sqlState, errno } = error as { sqlState?: string; errno?: number };
+  return sqlState === 'HY000' ? String(errno) : sqlState;
+}
+
+function openPostgres({ port, user, database }: SqlAddress, size: number): Driver {
+  const pool = new pg.Pool({ host: '127.0.0.1', port, user, database, max: size, idleTimeoutMillis: 0 });
+  const names = new Map<string, string>();
+  // end() returns before the sockets close, so a server that stops next can still reset them.
+  pool.on('error', (error) => {
+    if (!pool.ending) throw error;
+  });
+  return {
+    async connect() {
+      const client = await pool.connect();
+      return {
+        async query(sql, ...values) {
+          if (values.length === 0) return (await client.query(sql)).rows;
+          const name = names.get(sql) ?? `statement ${names.size}`;
+          names.set(sql, name);
+          let count = 0;
+          return (await client.query({ name, text: sql.replaceAll('?', () => `$${++count}`), values })).rows;
+        },
+        release: () => client.release(),
+      };
+    },
+    end: () => pool.end(),
+  };
+}
+
+function openMySql({ port, user, database }: SqlAddress, size: number): Driver {
+  const settings = { connectionLimit: size, multipleStatements: true, supportBigNumbers: true, trace: false };
+  const pool = mysql.createPool({ host: '127.0.0.1', port, user, database, ...settings });
+  return {
+    async connect() {
+      const connection = await pool.getConnection();
+      return {
+        async query(sql, ...values) {
+          const [rows] = await (values.length === 0 ? connection.query(sql) : connection.execute(sql, values));
+          return rows as Rows;
+        },
+        release: () => connection.release(),
+      };
+    },
+    end: () => pool.end(),
+  };
+}
