@@ -31,6 +31,7 @@ export interface Inboxes {
 export function inboxesOf(client: SeqClient, store: Store): Inboxes {
   /** Reads without an upper bound, because a message that is edited often may always be above `upTo`. */
   async function* read(uid: bigint, { after, upTo }: StableRange): AsyncIterable<Page> {
+    await store.raiseMark?.(uid, upTo);
     let position = after;
     for (let earlyCount = 0; earlyCount < EARLY_PAGES_MAX; ) {
       const messages = await store.read(uid, { after: position, limit: PAGE_SIZE });

@@ -16,6 +16,7 @@ const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
   --messages N        how many messages are sent, 1 to 10000 (default 300)
   --input FILE        send the lines of this file, again and again, instead of made-up texts
   --postgres URL      keep the messages in PostgreSQL, in the table inbox_entries (default: a temporary folder)
+  --mark              with --postgres, add a trigger that rejects any write behind a reader
   --plain             use next() and the highest number as the cursor, to see what that loses
   --kill auto         half way, beside one server, kill -9 the AllocSvr that serves the uid (this machine only)
   --kill-pid PID      half way, kill -9 this process instead
@@ -36,6 +37,7 @@ interface Settings {
   readonly texts: readonly string[];
   readonly postgres: string | undefined;
   readonly isPlain: boolean;
+  readonly hasMark: boolean;
   readonly kill: 'auto' | number | undefined;
   readonly browserPort: number | undefined;
 }
@@ -205,6 +207,7 @@ function parseSettings(args: string[]): Settings {
       input: { type: 'string' },
       postgres: { type: 'string' },
       plain: { type: 'boolean', default: false },
+      mark: { type: 'boolean', default: false },
       kill: { type: 'string' },
       'kill-pid': { type: 'string' },
       browser: { type: 'string' },
@@ -220,7 +223,10 @@ function parseSettings(args: string[]): Settings {
     throw new Error('--browser cannot be combined with --kill, --kill-pid or --input');
   if (values.postgres !== undefined && !/^postgres(ql)?:\/\//.test(values.postgres))
     throw new Error('--postgres must be a URL that begins with postgresql://');
+  if (values.mark && (values.postgres === undefined || values.plain))
+    throw new Error('--mark needs --postgres, and cannot be combined with --plain');
   return {
+    hasMark: values.mark,
     postgres: values.postgres,
     isPlain: values.plain,
     browserPort: values.browser === undefined ? undefined : parseWhole(values.browser, '--browser', 65_535),

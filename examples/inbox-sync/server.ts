@@ -38,11 +38,14 @@ export interface ServerSettings {
   readonly endpoints: string[];
   readonly location: { readonly postgres: string } | { readonly folder: string };
   readonly isPlain: boolean;
+  readonly hasMark: boolean;
 }
 
-async function serve({ endpoints, location, isPlain }: ServerSettings): Promise<string> {
+async function serve({ endpoints, location, isPlain, hasMark }: ServerSettings): Promise<string> {
   const client = await SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
-  const store = delayed('postgres' in location ? await openPostgres(location.postgres) : openFolder(location.folder));
+  const store = delayed(
+    'postgres' in location ? await openPostgres(location.postgres, { hasMark }) : openFolder(location.folder),
+  );
   const inboxes = (isPlain ? plainInboxesOf : inboxesOf)(client, store);
   const server = createServer((request, response) => {
     handle(request, response, inboxes).catch((error: unknown) => {

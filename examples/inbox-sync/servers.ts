@@ -17,9 +17,14 @@ export class Servers {
   readonly #urls: string[] = [];
   #callCount = 0;
 
-  constructor({ endpoints, postgres, isPlain }: Omit<ServerSettings, 'location'> & { postgres: string | undefined }) {
+  constructor({
+    endpoints,
+    postgres,
+    isPlain,
+    hasMark,
+  }: Omit<ServerSettings, 'location'> & { postgres: string | undefined }) {
     const location = postgres === undefined ? { folder: mkdtempSync(join(tmpdir(), 'inbox-sync-')) } : { postgres };
-    this.#settings = { endpoints, location, isPlain };
+    this.#settings = { endpoints, location, isPlain, hasMark };
   }
 
   /** Starts one after the other, so that they do not race to create the table. */

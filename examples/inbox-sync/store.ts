@@ -1,5 +1,6 @@
 import type { PoolClient } from 'pg';
 import { RolledBack } from 'seqsvr/client';
+import { installMark, raiseMark } from './mark.js';
 
 export interface Draft {
   /** Chosen by the sender, and the same in every resend: letters, digits and hyphens. */
@@ -33,6 +34,8 @@ export interface Store {
    * nothing.
    */
   put(draft: Draft, to: Recipients): Promise<void>;
+  /** Makes the store reject all further changes at or below `upTo`. Only a store with the mark has it. */
+  raiseMark?(uid: bigint, upTo: bigint): Promise<void>;
   /** Returns the first `limit` messages above `after`, in the order of `seq`. */
   read(uid: bigint, page: { readonly after: bigint; readonly limit: number }): Promise<Message[]>;
   close(): Promise<void>;
@@ -69,13 +72,15 @@ const SELECT = `SELECT id, type, COALESCE(edited_text, text) AS text, seq, place
 
 type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', string>;
 
-export async function openPostgres(connectionString: string): Promise<Store> {
+export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Store> {
   const { Pool } = await import('pg');
   const pool = new Pool({ connectionString });
   const warn = (error: Error): void => console.error(`a connection to PostgreSQL failed: ${error.message}`);
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
+  if (hasMark) await installMark(pool);
   return {
+    ...(hasMark && { raiseMark: (uid: bigint, upTo: bigint) => raiseMark(pool, { uid, upTo }) }),
     async put(draft, to) {
       const db = await pool.connect();
       try {

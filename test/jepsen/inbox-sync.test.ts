@@ -2,6 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import type { Context } from 'mocha';
+import pg from 'pg';
 import { findProgram } from '../harness/processes/find-program.js';
 import { startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
@@ -37,15 +39,22 @@ describe('examples/inbox-sync on a real cluster', function () {
   });
 
   it('delivers every message from PostgreSQL through kill -9 of a server', async function () {
-    const postgres = findProgram('postgres') ?? skip(this, 'postgres is not installed');
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
-    const { port, user, stop } = await startPostgresServer(postgres, folder);
-    try {
-      expectDelivered(await run('--uid', '2', '--postgres', `postgresql://${user}@127.0.0.1:${port}/postgres`));
-    } finally {
-      await stop();
-      rmSync(folder, { recursive: true, force: true });
-    }
+    await withPostgres(this, async (url) => expectDelivered(await run('--uid', '2', '--postgres', url)));
+  });
+
+  it('delivers every message with --mark, and then rejects an edit behind the devices', async function () {
+    await withPostgres(this, async (url) => {
+      expectDelivered(await run('--uid', '4', '--postgres', url, '--mark'));
+      const pool = new pg.Pool({ connectionString: url });
+      const outcome = await pool.query("UPDATE inbox_entries SET edited_text = 'unnumbered'").catch(String);
+      await pool.end();
+      expect(outcome).to.match(/a reader has passed/);
+    });
+  });
+
+  it('rejects --mark without --postgres', async () => {
+    const { code, stderr } = await run('--mark');
+    expect([code, stderr.includes('--mark needs --postgres')], stderr).to.deep.equal([2, true]);
   });
 
   it('delivers every message from the embedded store through kill -9 of a server and of the AllocSvr', async () => {
@@ -57,6 +66,18 @@ describe('examples/inbox-sync on a real cluster', function () {
     return runProgram(EXAMPLE, ['--endpoints', cluster.endpoints.join(','), ...args]);
   }
 });
+
+async function withPostgres(context: Context, use: (url: string) => Promise<void>): Promise<void> {
+  const postgres = findProgram('postgres') ?? skip(context, 'postgres is not installed');
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
+  const { port, user, stop } = await startPostgresServer(postgres, folder);
+  try {
+    await use(`postgresql://${user}@127.0.0.1:${port}/postgres`);
+  } finally {
+    await stop();
+    rmSync(folder, { recursive: true, force: true });
+  }
+}
 
 function expectDelivered({ code, stdout, stderr }: Ran): void {
   expect(stdout, violation(stdout)).not.to.match(/WRONG: .* (?:misses number|shows another order)/);

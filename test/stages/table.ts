@@ -103,6 +103,9 @@ const LIVE: Stage = {
     'operators',
     'set-life-cycle',
     'crowd',
+    'mark-mistakes-postgresql',
+    'mark-mistakes-mysql',
+    'mark-mistakes-mariadb',
   ].map(liveJob),
   waiting: Object.entries({
     'empty-disk': 0.9,
@@ -122,6 +125,7 @@ const LIVE: Stage = {
     'reader-recipes': 1.1,
     'faulty-disk': 1,
     fence: 0.9,
+    'mark-rules': 1,
   }).map(([name, cores]) => ({ ...liveJob(name), cores })),
 };
 

@@ -5,6 +5,7 @@ import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
 import { checkNoneMissed } from '../../harness/violation.js';
 import { printFinding } from '../../harness/counts.js';
+import { compareMarks } from '../mark/cost.js';
 import { compareChats } from './chat.js';
 import { FULL_LOAD, LIGHT_LOAD } from './inboxes.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
@@ -23,6 +24,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
       load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
 drains and pauses; the same with plain next
       sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
+      mark                delivered messages with and without the mark, and with a counter row, on PostgreSQL and MySQL
       chat                examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
@@ -78,6 +80,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     return checkNoneMissed(missedCount);
   }),
   sends: compareSends,
+  mark: compareMarks,
   chat: compareChats,
   cost: measureCost,
 };

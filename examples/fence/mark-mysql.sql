@@ -1,0 +1,217 @@
+-- The mark as a trigger for MySQL and MariaDB. Run this file unchanged in your tables' database. See README.md.
+-- No cursor is above its counter's mark, and every change commits above it. Running the file again keeps all marks.
+-- A procedure cannot create a trigger, so protect and unprotect change nothing. They return the script to run.
+
+-- A routine keeps the mode in which it was created. The templates below are strings in double quotes.
+SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES';
+
+CREATE TABLE IF NOT EXISTS seqsvr_mark_tables (feed varchar(40), name varchar(64), PRIMARY KEY (feed, name))
+  ENGINE = InnoDB CHARSET utf8mb4 COLLATE utf8mb4_bin;
+
+DELIMITER //
+
+-- Adds a table to a feed, or replaces its triggers. Devices must not depend on the ignored columns.
+DROP PROCEDURE IF EXISTS seqsvr_mark_protect//
+CREATE PROCEDURE seqsvr_mark_protect(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, counter_column text CHARSET utf8mb4,
+  seq_column text CHARSET utf8mb4, ignored_columns text CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE counter_type, seq_type, marked_type, same, script longtext CHARSET utf8mb4;
+  DECLARE marked_column text CHARSET utf8mb4 DEFAULT 'counter';
+  DECLARE table_engine text;
+  SET target = _seqsvr_mark_table(target);
+  SET table_engine = (SELECT COALESCE(engine, 'a view') FROM information_schema.tables
+    WHERE table_schema = DATABASE() AND table_name = target);
+  CALL _seqsvr_mark_require(feed COLLATE utf8mb4_bin REGEXP '^[a-z][a-z0-9_]{0,39}$',
+    CONCAT('a feed name has up to 40 of a-z, 0-9 and _, and starts with a letter, got ', feed));
+  CALL _seqsvr_mark_require(table_engine IS NOT NULL, CONCAT('table ', target, ' does not exist in ', DATABASE()));
+  CALL _seqsvr_mark_require(table_engine = 'InnoDB', CONCAT('the table must use InnoDB, got ', table_engine));
+  CALL _seqsvr_mark_require(@@innodb_flush_log_at_trx_commit NOT IN (0, 2),
+    'innodb_flush_log_at_trx_commit must be 1, or a crash could lower a mark');
+  CALL _seqsvr_mark_column(target, counter_column, counter_type);
+  CALL _seqsvr_mark_column(target, seq_column, seq_type);
+  CALL _seqsvr_mark_require(seq_type = 'decimal(20)', CONCAT('the number column must be an integer, got ', seq_type));
+  CALL _seqsvr_mark_require(counter_type REGEXP '^(decimal[(]20[)]|varchar|varbinary|binary|uuid)',
+    CONCAT('the counter column must be text, bytes, a uuid or an integer, got ', counter_type));
+  CALL _seqsvr_mark_same(target, counter_column, seq_column, ignored_columns, same);
+  IF EXISTS (SELECT 1 FROM information_schema.tables
+      WHERE table_schema = DATABASE() AND table_name = CONCAT('seqsvr_marks_', feed)) THEN
+    CALL _seqsvr_mark_column(CONCAT('seqsvr_marks_', feed), marked_column, marked_type);
+    CALL _seqsvr_mark_require(marked_type = counter_type,
+      CONCAT('the counter columns of feed ', feed, ' must have one type and collation: ', marked_type));
+  END IF;
+
+  -- The marks have the column's type and collation, so two spellings share a mark exactly if they select the same rows.
+  -- LOCK TABLES keeps writers out while a trigger is replaced.
+  SET script = CONCAT("
+    CREATE TABLE IF NOT EXISTS seqsvr_marks_{feed} (counter {type} PRIMARY KEY, mark bigint NOT NULL) ENGINE = InnoDB//
+    LOCK TABLES {table} WRITE//
+    DROP TRIGGER IF EXISTS {trigger}_insert//
+    CREATE TRIGGER {trigger}_insert AFTER INSERT ON {table} FOR EACH ROW", _seqsvr_mark_check_template(), "//
+    DROP TRIGGER IF EXISTS {trigger}_update//
+    CREATE TRIGGER {trigger}_update AFTER UPDATE ON {table} FOR EACH ROW
+    IF NEW.{counter} <> OLD.{counter} THEN
+      SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT = 'a row cannot change its counter: leave a tombstone and insert a row';
+    ELSEIF NOT ({same}) THEN", _seqsvr_mark_check_template(), ";
+    END IF//
+    UNLOCK TABLES//
+    INSERT IGNORE INTO seqsvr_mark_tables VALUES ('{feed}', {name})//", _seqsvr_mark_raise_template());
+  SET script = REPLACE(script, '{argument_type}', IF(counter_type LIKE '%binary(%', 'blob', 'text CHARSET utf8mb4'));
+  SET script = REPLACE(REPLACE(script, '{type}', counter_type), '{same}', same);
+  SET script = REPLACE(REPLACE(script, '{counter}', counter_column), '{seq}', seq_column);
+  CALL _seqsvr_mark_print(feed, target, script);
+END//
+
+-- Removes a table from a feed, and with the last table the feed.
+DROP PROCEDURE IF EXISTS seqsvr_mark_unprotect//
+CREATE PROCEDURE seqsvr_mark_unprotect(feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4) SQL SECURITY INVOKER
+BEGIN
+  DECLARE table_count, is_protected int;
+  SET target = _seqsvr_mark_table(target);
+  SELECT COUNT(*), MAX(name = target) INTO table_count, is_protected FROM seqsvr_mark_tables WHERE feed = feed_name;
+  CALL _seqsvr_mark_require(is_protected, CONCAT('feed ', feed_name, ' has no table ', target));
+  CALL _seqsvr_mark_print(feed_name, target, CONCAT("
+    DROP TRIGGER IF EXISTS {trigger}_insert//
+    DROP TRIGGER IF EXISTS {trigger}_update//", IF(table_count > 1, "", "
+    DROP PROCEDURE IF EXISTS seqsvr_mark_raise_{feed}//
+    DROP TABLE IF EXISTS seqsvr_marks_{feed}//"), "
+    DELETE FROM seqsvr_mark_tables WHERE feed = '{feed}' AND name = {name}//"));
+END//
+
+-- Returns the writers' side. A trigger runs as the account that created it, so writers need no grant.
+DROP FUNCTION IF EXISTS _seqsvr_mark_check_template//
+CREATE FUNCTION _seqsvr_mark_check_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+    BEGIN
+      DECLARE wanted {type} DEFAULT NEW.{counter};
+      DECLARE passed bigint;
+      IF wanted IS NULL OR COALESCE(NEW.{seq}, 0) < 1 THEN
+        SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT = 'a row needs a counter and a number of at least 1';
+      END IF;
+      /* Only a row that exists can be locked. Without the alias, the SELECT inherits the write lock of the INSERT. */
+      INSERT IGNORE INTO seqsvr_marks_{feed} VALUES (wanted, 0);
+      SELECT mark INTO passed FROM seqsvr_marks_{feed} AS shared WHERE counter = wanted LOCK IN SHARE MODE;
+      IF (NEW.{seq} > passed) IS NOT TRUE THEN
+        SIGNAL SQLSTATE '40001'
+          SET MESSAGE_TEXT = 'a reader has passed this number: roll back, and write with a new number';
+      END IF;
+    END"//
+
+-- Returns the readers' side. An existing procedure is kept, because dropping it would revoke its grants.
+DROP FUNCTION IF EXISTS _seqsvr_mark_raise_template//
+CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+    CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_raise_{feed}(given {argument_type}, up_to bigint)
+    BEGIN
+      /* A parameter of this type would be converted in the caller's sql_mode, which may cut it silently. */
+      DECLARE wanted {type} DEFAULT given;
+      DECLARE passed bigint;
+      DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
+      IF wanted IS NULL OR up_to IS NULL THEN
+        SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'the counter and up_to must not be NULL';
+      ELSEIF CONCAT(@@read_only) NOT IN ('0', 'OFF') THEN
+        /* The procedure runs as an administrator, whom read_only does not stop. */
+        SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = 'raise the mark and read on the primary';
+      END IF;
+      /* This fails in an open transaction, which START TRANSACTION would commit. */
+      SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+      START TRANSACTION;
+      BEGIN
+        DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; SET innodb_lock_wait_timeout = old_timeout; RESIGNAL; END;
+        /* New writers of the counter queue for this many seconds. */
+        SET innodb_lock_wait_timeout = 1;
+        SELECT MAX(mark) INTO passed FROM seqsvr_marks_{feed} WHERE counter = wanted;
+        IF passed IS NULL OR passed < up_to THEN
+          INSERT INTO seqsvr_marks_{feed} VALUES (wanted, up_to) ON DUPLICATE KEY UPDATE mark = GREATEST(mark, up_to);
+        END IF;
+        COMMIT;
+        SET innodb_lock_wait_timeout = old_timeout;
+      END;
+    END//"//
+
+-- Builds the condition that no synced column has changed. It compares text as bytes, to see a change of case.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_same//
+CREATE PROCEDURE _seqsvr_mark_same(
+  target text CHARSET utf8mb4, counter_column text CHARSET utf8mb4, seq_column text CHARSET utf8mb4,
+  ignored_columns text CHARSET utf8mb4, OUT same longtext CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE ignored, name, unused_type text CHARSET utf8mb4 DEFAULT '';
+  DECLARE old_length bigint unsigned DEFAULT @@group_concat_max_len;
+  WHILE ignored_columns <> '' DO
+    SET name = SUBSTRING_INDEX(ignored_columns, ',', 1);
+    SET ignored_columns = SUBSTRING(ignored_columns, CHAR_LENGTH(name) + 2), name = TRIM(name);
+    CALL _seqsvr_mark_column(target, name, unused_type);
+    SET ignored = CONCAT(ignored, ',', name);
+  END WHILE;
+  CALL _seqsvr_mark_require(
+    counter_column <> seq_column AND NOT FIND_IN_SET(counter_column, ignored) AND NOT FIND_IN_SET(seq_column, ignored),
+    'the counter column, the number column and the ignored columns must differ');
+  -- MySQL's default would cut the condition after a few columns. This is enough for InnoDB's limit of 1,017.
+  SET group_concat_max_len = 1048576;
+  SELECT GROUP_CONCAT(
+      REPLACE(IF(collation_name IS NULL, 'NEW.? <=> OLD.?', 'CAST(NEW.? AS BINARY) <=> CAST(OLD.? AS BINARY)'),
+        '?', _seqsvr_mark_quote(column_name))
+      ORDER BY ordinal_position SEPARATOR '\n      AND ')
+    INTO same FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = target
+      AND NOT FIND_IN_SET(_seqsvr_mark_quote(column_name), ignored COLLATE utf8mb4_bin);
+  SET group_concat_max_len = old_length;
+END//
+
+-- Finds a column, and quotes its name. The type is widened, so int and bigint can share a feed.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_column//
+CREATE PROCEDURE _seqsvr_mark_column(
+  target text CHARSET utf8mb4, INOUT name text CHARSET utf8mb4, OUT wide_type text CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  SELECT _seqsvr_mark_quote(column_name), CASE
+      WHEN data_type REGEXP '^((tiny|small|medium|big)?int|decimal)$' AND numeric_scale = 0 THEN 'decimal(20)'
+      WHEN data_type REGEXP '(char|text)$'
+        THEN CONCAT('varchar(512) CHARSET ', character_set_name, ' COLLATE ', collation_name)
+      ELSE CONVERT(column_type USING utf8mb4)
+    END
+    INTO name, wide_type FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = target
+      AND LOWER(_seqsvr_mark_quote(column_name)) COLLATE utf8mb4_bin IN (LOWER(name), LOWER(_seqsvr_mark_quote(name)));
+  CALL _seqsvr_mark_require(wide_type IS NOT NULL, CONCAT('table ', target, ' has no column ', name));
+END//
+
+-- Completes a script and returns it. Strict mode makes a reader's argument of the wrong type an error.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_print//
+CREATE PROCEDURE _seqsvr_mark_print(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, script longtext CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  -- A hash keeps the names of the triggers within 64 characters.
+  SET script = REPLACE(script, '{trigger}', CONCAT('seqsvr_mark_', LEFT(SHA2(CONCAT(feed, '.', target), 256), 16)));
+  SET script = REPLACE(REPLACE(script, '{feed}', feed), '{name}', QUOTE(target));
+  SELECT CONCAT(
+    "SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES';\nDELIMITER //",
+    REPLACE(script, '{table}', _seqsvr_mark_quote(target)),
+    "\nDELIMITER ;\nCOMMIT;\nSET sql_mode = @seqsvr_mark_mode;"
+  ) AS `-- Run this script to apply the change.`;
+END//
+
+-- Removes quotes and the name of this database from the name of a table.
+DROP FUNCTION IF EXISTS _seqsvr_mark_table//
+CREATE FUNCTION _seqsvr_mark_table(name text CHARSET utf8mb4) RETURNS text CHARSET utf8mb4 DETERMINISTIC
+BEGIN
+  IF SUBSTRING_INDEX(name, '.', 1) COLLATE utf8mb4_bin IN (DATABASE(), _seqsvr_mark_quote(DATABASE())) THEN
+    SET name = SUBSTRING(name, LOCATE('.', name) + 1);
+  END IF;
+  RETURN IF(name LIKE '`%`', REPLACE(SUBSTRING(name, 2, CHAR_LENGTH(name) - 2), '``', '`'), name);
+END//
+
+DROP FUNCTION IF EXISTS _seqsvr_mark_quote//
+CREATE FUNCTION _seqsvr_mark_quote(name text CHARSET utf8mb4) RETURNS text CHARSET utf8mb4 DETERMINISTIC
+  RETURN CONCAT('`', REPLACE(name, '`', '``'), '`')//
+
+DROP PROCEDURE IF EXISTS _seqsvr_mark_require//
+CREATE PROCEDURE _seqsvr_mark_require(is_met bool, message text CHARSET utf8mb4) SQL SECURITY INVOKER
+IF is_met IS NOT TRUE THEN
+  SET message = LEFT(COALESCE(message, 'a name must not be NULL'), 128);
+  SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = message;
+END IF//
+
+DELIMITER ;
+SET sql_mode = @seqsvr_mark_mode;

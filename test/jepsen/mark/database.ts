@@ -1,0 +1,113 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { run } from '../../harness/processes/run.js';
+import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from '../../harness/processes/sql-pool.js';
+import type { SqlServer } from '../../harness/processes/sql-server.js';
+import { projectRoot } from '../../harness/project-root.js';
+
+export const FENCE_FOLDER = join(projectRoot, 'examples', 'fence');
+
+let databaseCount = 0;
+
+/** A new database, with the commands of examples/fence in its product's spelling. */
+export class Database {
+  readonly server: SqlServer;
+  readonly address: SqlAddress;
+  readonly isPostgres: boolean;
+  readonly admin: SqlPool;
+  readonly #pools: SqlPool[] = [];
+
+  private constructor(server: SqlServer, name: string) {
+    this.server = server;
+    this.address = { ...server.address, database: name };
+    this.isPostgres = server.address.product === 'PostgreSQL';
+    this.admin = this.connect();
+  }
+
+  static async create(server: SqlServer): Promise<Database> {
+    const name = `chat_${++databaseCount}`;
+    await using pool = new SqlPool(server.address);
+    await pool.query(`CREATE DATABASE ${name}`);
+    return new Database(server, name);
+  }
+
+  /** Opens one session, or a pool of `size`, until the database is disposed. */
+  connect({ size = 1, user = this.address.user } = {}): SqlPool {
+    const pool = new SqlPool({ ...this.address, user }, size);
+    this.#pools.push(pool);
+    return pool;
+  }
+
+  async createTable(name = 'messages', counterType = 'varchar(64)'): Promise<void> {
+    await this.admin.query(`CREATE TABLE ${name} (inbox ${counterType}, id varchar(64), seq bigint, body text,
+      views int, UNIQUE (inbox, id)); CREATE INDEX ${name}_by_seq ON ${name} (inbox, seq)`);
+  }
+
+  /** Runs the SQL file, which `edit` can change first. */
+  async install(edit = (sql: string) => sql): Promise<void> {
+    const file = join(FENCE_FOLDER, this.isPostgres ? 'mark-postgresql.sql' : 'mark-mysql.sql');
+    await this.runScript(edit(readFileSync(file, 'utf8')));
+  }
+
+  async runScript(sql: string): Promise<void> {
+    const client = this.isPostgres ? 'psql chat -v ON_ERROR_STOP=1' : 'mysql chat';
+    await this.shell(`${client} <<< "$SQL"`, { sql });
+  }
+
+  protect({ feed = 'inboxes', table = 'messages', counter = 'inbox', seq = 'seq', ignored = '' } = {}): Promise<void> {
+    return this.#call('protect', [feed, table, counter, seq, ignored]);
+  }
+
+  unprotect(table: string): Promise<void> {
+    return this.#call('unprotect', ['inboxes', table]);
+  }
+
+  /** Runs commands as the README spells them, with this database in place of `chat`. */
+  async shell(commands: string, { sql = '', user = this.address.user } = {}): Promise<void> {
+    const login = this.isPostgres ? `--username=${user}` : `--user=${user}`;
+    const client = [...this.server.client, login, this.address.database].map((word) => `'${word}'`).join(' ');
+    const alias = `${this.isPostgres ? 'psql' : 'mysql'}() { shift; ${client} "$@"; }`;
+    await run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: FENCE_FOLDER, env: { SQL: sql } });
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.#pools.map((opened) => opened[Symbol.asyncDispose]()));
+    await using pool = new SqlPool(this.server.address);
+    await pool.query(`DROP DATABASE ${this.address.database}`);
+  }
+
+  #call(procedure: string, args: readonly string[]): Promise<void> {
+    const call = `${procedure}(${args.map((text) => `'${text.replaceAll("'", "''")}'`).join()})`;
+    return this.isPostgres
+      ? this.shell('psql chat -c "$SQL"', { sql: `CALL seqsvr_mark.${call}` })
+      : this.shell('mysql chat --raw -e "$SQL" | mysql chat', { sql: `CALL seqsvr_mark_${call}` });
+  }
+}
+
+export function raise(
+  db: SqlPool,
+  upTo: SqlValue,
+  { inbox = 'ada', feed = 'inboxes' }: { inbox?: SqlValue; feed?: string } = {},
+): Promise<unknown> {
+  return db.query(`CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}raise_${feed}(?, ?)`, inbox, upTo);
+}
+
+export function insert(
+  db: Sql,
+  seq: number | bigint | null,
+  { inbox = 'ada', table = 'messages' }: { inbox?: SqlValue; table?: string } = {},
+): Promise<unknown> {
+  return db.query(`INSERT INTO ${table} (inbox, id, seq, body) VALUES (?, ?, ?, 'hello')`, inbox, `id-${seq}`, seq);
+}
+
+/** Returns 'ok', or the SQLSTATE with which the statement failed. */
+export async function outcomeOf(statement: Promise<unknown>): Promise<string> {
+  try {
+    await statement;
+    return 'ok';
+  } catch (error) {
+    const state = sqlStateOf(error);
+    if (state === undefined) throw error;
+    return state;
+  }
+}

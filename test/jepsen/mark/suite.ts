@@ -1,0 +1,24 @@
+import type { Product } from '../../harness/processes/sql-pool.js';
+import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
+import { skip } from '../../harness/skip.js';
+import { Database } from './database.js';
+
+/** Declares tests that share a server of one product. Each gets an empty database. */
+export function describeOn(product: Product, describeTests: (current: () => Database) => void): void {
+  describe(`the mark as a trigger on ${product}`, function () {
+    this.timeout(120_000);
+    let server: SqlServer;
+    let database: Database;
+
+    before(async function () {
+      server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
+    });
+    beforeEach(async () => {
+      database = await Database.create(server);
+    });
+    afterEach(() => database[Symbol.asyncDispose]());
+    after(() => server?.stop());
+
+    describeTests(() => database);
+  });
+}
