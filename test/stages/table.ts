@@ -125,6 +125,7 @@ const LIVE: Stage = {
     'reader-recipes': 1.1,
     'faulty-disk': 1,
     fence: 0.9,
+    adoption: 1.2,
     'mark-rules': 1,
   }).map(([name, cores]) => ({ ...liveJob(name), cores })),
 };
