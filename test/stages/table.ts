@@ -277,7 +277,7 @@ const RELEASE: readonly Stage[] = [
     name: 'readers',
     program: 'test/jepsen/readers/main.ts',
     reads: JEPSEN_FILES,
-    serial: ['table --load light', 'table --load full', 'load,control', 'trail,sends,cost', 'chat'].map((parts) =>
+    serial: ['table --load light', 'table --load full', 'load,control', 'trail,sends,cost', 'mark --seconds 3', 'chat'].map((parts) =>
       script(`readers --only ${parts}`),
     ),
   },
