@@ -27,6 +27,7 @@ interface Case {
   readonly finish: (failure: unknown) => void;
 }
 
+/** The release selects them by the language in their names. */
 const SUBJECTS: readonly Subject[] = [
   { name: 'Node through gateways', command: NODE, port: 'gateway' },
   { name: 'Node without gateways', command: NODE, port: 'alloc' },

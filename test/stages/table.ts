@@ -191,23 +191,25 @@ const CLIENTS: Stage = {
   program: 'test/clients/main.ts',
   reads: ['test/clients/', 'clients/', 'examples/'],
   serial: [
-    ...[
-      'clients',
-      'differences',
-      'go',
-      'identity',
-      'java',
-      'java-recipes',
-      'libraries',
-      'node',
-      'patterns',
-      'primary',
-      'python',
-      'several-nodes',
-      'transactions',
-    ].map(clientsJob),
+    // The first builds with Maven, and the second checks the time of a failover.
+    ...['clients', 'several-nodes'].map((name) => clientsJob(name)),
     // These compile recipes against the client's typings.
     ...['applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),
+  ],
+  waiting: [
+    ...['Python', 'Node', 'Java', 'Go'].map((name) => ({ ...clientsJob('identity', '--only', name), cores: 1 })),
+    ...Object.entries({
+      python: 0.5,
+      java: 0.5,
+      go: 1,
+      transactions: 0.5,
+      libraries: 0.7,
+      primary: 0.8,
+      patterns: 0.8,
+      node: 0.8,
+      'java-recipes': 1.1,
+      differences: 0.8,
+    }).map(([name, cores]) => ({ ...clientsJob(name), cores })),
   ],
 };
 
@@ -277,9 +279,14 @@ const RELEASE: readonly Stage[] = [
     name: 'readers',
     program: 'test/jepsen/readers/main.ts',
     reads: JEPSEN_FILES,
-    serial: ['table --load light', 'table --load full', 'load,control', 'trail,sends,cost', 'mark --seconds 3', 'chat'].map((parts) =>
-      script(`readers --only ${parts}`),
-    ),
+    serial: [
+      'table --load light',
+      'table --load full',
+      'load,control',
+      'trail,sends,cost',
+      'mark --seconds 3',
+      'chat',
+    ].map((parts) => script(`readers --only ${parts}`)),
   },
   {
     name: 'scale',
@@ -341,8 +348,8 @@ function compatJob({ version }: Release, names: string): Job {
   return script(`compat --release ${version} --files ${names}`, { paths });
 }
 
-function clientsJob(name: string): Job {
-  return script(`test:clients --suite ${name}`, { paths: [`clients/${name}.suite.ts`] });
+function clientsJob(name: string, ...flags: string[]): Job {
+  return script(['test:clients --suite', name, ...flags].join(' '), { paths: [`clients/${name}.suite.ts`] });
 }
 
 function shards(command: string, count: number): ScriptJob[] {

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { run } from '../../harness/processes/run.js';
-import { EXAMPLES, FETCH_LIMIT_MS, HERE, type Language, LIBRARIES, WORK } from './language.js';
+import { EXAMPLES, FETCH_LIMIT_MS, filesIn, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.js';
 
 export const QUICK_GO = {
   GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`,
@@ -16,16 +16,21 @@ export function go(): Language {
     example: join(EXAMPLES, 'go'),
   };
   const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat')];
+  const sources = [programs.driver, programs.example, join(LIBRARIES, 'go')].flatMap((folder) => [
+    join(folder, 'go.mod'),
+    ...filesIn(folder, '.go'),
+  ]);
   const binary = (name: string): string => join(WORK, 'go', name);
   return {
     name: 'Go',
     fetch: async () => {
       for (const cwd of modules) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
     },
-    build: async () => {
-      for (const [name, cwd] of Object.entries(programs))
-        await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
-    },
+    build: () =>
+      installOnce(join(WORK, 'go'), sources, async () => {
+        for (const [name, cwd] of Object.entries(programs))
+          await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
+      }),
     lint: async () => {
       const difference = await run(['gofmt', '-d', ...modules, join(LIBRARIES, 'go'), join(HERE, '../compat')]);
       if (difference !== '') throw new Error(`gofmt would change:\n${difference}`);
