@@ -22,7 +22,8 @@ var (
 	// ErrLate says that a record is committed, but that readers may have passed it. Write it again.
 	ErrLate = withCode("TIMEOUT", errors.New("seqsvr: the record was committed too late"))
 	// ErrExpired says that a transaction is too slow to commit in time. Try it again after its rollback.
-	ErrExpired = withCode("TIMEOUT", errors.New("seqsvr: the reservation expired before the commit; roll back"))
+	ErrExpired = withCode("TIMEOUT",
+		errors.New("seqsvr: the reservation expired before the commit; roll back and retry"))
 	// ErrNotVisible says that Config.IsVisible did not find a record, or failed. Nothing was settled.
 	ErrNotVisible = withCode("INVALID_ARGUMENT", errors.New("seqsvr: the visibility check did not find the record"))
 	// ErrClosed ends the Follow calls of a closed Client.

@@ -171,5 +171,5 @@ function canFlush(tx: unknown): tx is { flush(): unknown } {
 
 function unawaitedRunError(): SeqError {
   const rule = 'begin must call run, and end only after it, as in (run) => db.transaction(run)';
-  return new SeqError('INVALID_ARGUMENT', rule, { definite: false });
+  return new SeqError('INVALID_ARGUMENT', `${rule}. To roll back, throw from the work`, { definite: false });
 }

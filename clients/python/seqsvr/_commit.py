@@ -40,7 +40,8 @@ async def end_all(
             log.warning("the settle of %s failed: %s", ticket.names, failure)
         is_overdue = ticket.was_refused or time.monotonic() >= end
     if late:
-        error = LateCommitError(f"the transaction committed, but the record of {late} was late")
+        text = f"the transaction committed, but the record of {late} was late"
+        error = LateCommitError(f"{text}: renumber it, and do not repeat the transaction")
         error.late, error.result = late, result
         raise error
 

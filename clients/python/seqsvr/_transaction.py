@@ -27,6 +27,9 @@ class BaseTransaction(BaseScope):
         if not self._is_async and not hasattr(type(begin), "__enter__"):
             rule = "a context manager such as Session.begin(), and async only in seqsvr.asyncio"
             raise UsageError(f"begin must be {rule}, got {begin!r}")
+        if hasattr(type(begin), "begin") and hasattr(type(begin), "close"):
+            # As a context manager, such a session or connection closes without a commit.
+            raise UsageError(f"begin must be a transaction, such as its .begin(), got {begin!r}")
         self._manager: Any = begin
         self._attempt = Attempt(commands)
         self._is_independent = independent

@@ -18,7 +18,7 @@ RUNNING_MAX = 8
 """Further checks wait, within the client's timeout. One that hangs in a thread keeps its slot."""
 SLOT_POLL_S = 0.005
 _CAUSES = (
-    "other connections cannot see the record. It is outside client.transaction, "
+    "other connections cannot see the record. It commits outside client.transaction, "
     "its work was only queued, or its query never ran"
 )
 

@@ -28,7 +28,7 @@ def asynchronous(gateway, is_visible):
     ],
 )
 def test_invisible_record_raises_and_nothing_is_settled(gateway, write):
-    with pytest.raises(seqsvr.NotVisibleError, match=r"number \d of 8 .* no scope"):
+    with pytest.raises(seqsvr.NotVisibleError, match=r"number \d of 8 .* outside client"):
         write(blocking(gateway, lambda counter, seq: counter == 7))
     assert gateway.ended() == {}
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import django
+import psycopg
 import pytest
 from django.conf import settings
 from django.db import models
@@ -166,6 +167,29 @@ def test_savepoint_is_flushed_and_frees_its_numbers_after_the_commit(page):
         page.edit(session, inbox, key, "edited")
         assert client.stable(inbox, 0) == 1
     assert sync(page, inbox, 1) == (3, {key: "edited"})
+
+
+def test_nested_flask_sqlalchemy_transaction_does_not_commit_the_outer_one(page):
+    recipe, inbox = run_sections("SQLAlchemy", "Flask-SQLAlchemy"), new_id()
+    with recipe.app.test_request_context():
+        with pytest.raises(KeyError), recipe.client.transaction(recipe.begin()):
+            recipe.send(inbox, new_id())
+            raise KeyError
+        recipe.send(inbox, inbox)
+    assert sync(page, inbox, 0) == (2, {inbox: ""})
+
+
+def test_session_or_connection_that_would_not_commit_is_refused(page):
+    for wrong in page.Session(), page.engine.connect():
+        with wrong, pytest.raises(TypeError, match="begin must be a transaction"):
+            page.client.transaction(wrong)
+
+
+def test_psycopg_connection_is_a_transaction(page):
+    inbox, insert = new_id(), "INSERT INTO messages (id, inbox, seq) VALUES (%s, %s, %s)"
+    with page.client.transaction(psycopg.connect()) as connection:
+        page.client.write(inbox, lambda seq: connection.execute(insert, [inbox, inbox, seq]))
+    assert sync(page, inbox, 0) == (1, {inbox: None}), MISSED
 
 
 def test_django_needs_no_wrapper_to_hold_readers_until_the_commit(page):
