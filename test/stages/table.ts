@@ -252,6 +252,7 @@ const RELEASE: readonly Stage[] = [
       ...job,
       paths: ['kubernetes/chart.kube.ts', 'kubernetes/kustomize.kube.ts'],
       isResumable: true,
+      // The average is 0.7, but a rollout needs more, and starved pods fail calls.
       cores: 1,
     })),
   },

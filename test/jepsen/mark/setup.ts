@@ -52,7 +52,7 @@ export function describeSetup(product: Product, current: () => Database): void {
     const database = current();
     const { admin, address } = database;
     const { text } = blocksOf(readFileSync(join(FENCE_FOLDER, 'README.md'), 'utf8')).find((block) =>
-      block.text.startsWith(isPostgres ? 'psql' : 'mysql'),
+      block.text.includes(isPostgres ? 'psql' : 'mysql'),
     )!;
     await database.createTable();
     await admin.query('CREATE USER migrator; CREATE USER app; CREATE USER sender; GRANT INSERT ON messages TO sender');
