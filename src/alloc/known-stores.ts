@@ -1,5 +1,6 @@
-import { mkdir, open, readFile, rename, rm } from 'node:fs/promises';
+import { mkdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { writeFileDurably } from '../base/durable-file.js';
 import { hasCode, optional } from '../base/errors.js';
 import type { KnownStores } from '../store/client/client.js';
 
@@ -49,16 +50,8 @@ export class KnownStoresFile {
 
   async #write({ clusterId, foundingId, stores, hostAddresses }: Known): Promise<void> {
     await mkdir(this.#folder, { recursive: true });
-    const path = join(this.#folder, FILE);
-    const file = await open(`${path}.new`, 'w');
-    try {
-      const content = { format: 1, clusterId, foundingId, stores, hostAddresses };
-      await file.writeFile(`${JSON.stringify(content, undefined, 2)}\n`);
-      await file.sync();
-    } finally {
-      await file.close();
-    }
-    await rename(`${path}.new`, path);
+    const content = { format: 1, clusterId, foundingId, stores, hostAddresses };
+    await writeFileDurably(join(this.#folder, FILE), `${JSON.stringify(content, undefined, 2)}\n`);
   }
 }
 

@@ -1,12 +1,12 @@
-import { chmodSync, chownSync, readdirSync, realpathSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { readdirSync, realpathSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { parseDocument, Scalar } from 'yaml';
+import { writeFileDurably } from '../base/durable-file.js';
 import { invalid, messageOf } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
 import { intendedRoleOf } from '../config/config.js';
 import { EXIT } from '../daemon/exit.js';
 import { joinStep } from '../model/alarms.js';
-import { syncDirectory } from '../store/storage/data-dir.js';
 import { storeConfigOf } from './init/joining-config.js';
 import { type Format, type Output, print } from './output.js';
 
@@ -60,14 +60,5 @@ async function setJoin(file: string): Promise<boolean> {
 /** Replaces a file atomically and durably. It keeps its owner and mode, so that the service can still read it. */
 async function replaceFile(file: string, text: string): Promise<void> {
   const { uid, gid, mode } = statSync(file);
-  const temporary = `${file}.${process.pid}.new`;
-  try {
-    writeFileSync(temporary, text, { flag: 'wx', mode, flush: true });
-    chownSync(temporary, uid, gid);
-    chmodSync(temporary, mode);
-    renameSync(temporary, file);
-  } finally {
-    rmSync(temporary, { force: true });
-  }
-  await syncDirectory(dirname(file));
+  await writeFileDurably(file, text, { mode, owner: { uid, gid }, temporary: `${file}.${process.pid}.new` });
 }

@@ -1,6 +1,7 @@
-import { mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { replaceFileSync } from '../base/durable-file.js';
 import { hasCode, messageOf, SeqError, show } from '../base/errors.js';
 import { decodeText, readSmallFile } from '../base/text-file.js';
 import { parseName } from '../model/ids.js';
@@ -133,11 +134,8 @@ export function writeContexts(path: string, { current, contexts }: Contexts): vo
     );
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
-    const temporary = `${path}.${process.pid}.tmp`;
-    writeFileSync(temporary, loadYaml().stringify(current === undefined ? { contexts } : { current, contexts }), {
-      mode: 0o600,
-    });
-    renameSync(temporary, path);
+    const text = loadYaml().stringify(current === undefined ? { contexts } : { current, contexts });
+    replaceFileSync(path, text, { isDurable: true, mode: 0o600, temporary: `${path}.${process.pid}.tmp` });
   } catch (error) {
     throw new SeqError('INVALID_ARGUMENT', `the contexts cannot be written to '${path}': ${messageOf(error)}`, {
       cause: error,

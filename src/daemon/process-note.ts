@@ -1,5 +1,6 @@
-import { readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, readlinkSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { replaceFileSync } from '../base/durable-file.js';
 import { hasCode } from '../base/errors.js';
 import type { TlsFiles } from '../config/tls.js';
 import { isDialable } from '../model/address.js';
@@ -32,8 +33,8 @@ export class ProcessNote {
   write(alloc: NotedAlloc): void {
     if (JSON.stringify(alloc) === this.#written) return;
     this.#written = JSON.stringify(alloc);
-    writeFileSync(`${this.#file}.new`, JSON.stringify({ ...alloc, pid: process.pid, pidScope: ownPidScope() }));
-    renameSync(`${this.#file}.new`, this.#file);
+    const text = JSON.stringify({ ...alloc, pid: process.pid, pidScope: ownPidScope() });
+    replaceFileSync(this.#file, text, { isDurable: false });
   }
 
   remove(): void {

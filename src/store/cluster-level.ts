@@ -1,13 +1,13 @@
-import { open, readFile, rename } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Clock } from '../base/clock.js';
+import { writeFileDurably } from '../base/durable-file.js';
 import { hasCode, messageOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import type { StoreEvent } from './events.js';
 import type { Command } from './state/command.js';
 import type { ApplyResult } from './state/result.js';
-import { syncDirectory } from './storage/data-dir.js';
 import { refusalError } from './state/result.js';
 
 /** The cluster level rises automatically after this much running time without an older node. */
@@ -331,15 +331,7 @@ export function levelNotesFile(dataDir: string): LevelNotesFile {
       }
     },
     async write({ number, hold, quietMs }) {
-      const file = await open(`${path}.new`, 'w');
-      try {
-        await file.writeFile(`${JSON.stringify({ format: 1, number, hold, quietMs }, undefined, 2)}\n`);
-        await file.sync();
-      } finally {
-        await file.close();
-      }
-      await rename(`${path}.new`, path);
-      await syncDirectory(dataDir);
+      await writeFileDurably(path, `${JSON.stringify({ format: 1, number, hold, quietMs }, undefined, 2)}\n`);
     },
   };
 }

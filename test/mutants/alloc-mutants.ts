@@ -558,7 +558,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('saved-without-sync', {
     rule: 'H17: the file of counters is synced',
-    file: 'alloc/handoff/counters-file.ts',
+    file: 'base/durable-file.ts',
     from: 'await file.sync();',
     to: '',
     test: ['alloc/handoff/counters-file.test.ts', 'syncs the file, renames it, then syncs the directory'],

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
-import { type FileHandle, mkdir, open, rename, rm, stat } from 'node:fs/promises';
+import { type FileHandle, mkdir, open, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { writeFileDurably } from '../../base/durable-file.js';
 import { hasCode, messageOf } from '../../base/errors.js';
 import { type AllocId, type SectionId, toSectionId } from '../../model/ids.js';
 import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.js';
@@ -44,28 +45,8 @@ export class CountersFile implements SavedCounters {
     await this.#removing;
     await mkdir(this.#folder, { recursive: true });
     const path = join(this.#folder, FILE);
-    const hash = createHash('sha256');
-    let written = 0;
-    const file = await open(`${path}.new`, 'w');
-    try {
-      for (const piece of piecesOf(this.#header(clusterId), sealed)) {
-        hash.update(piece);
-        await file.writeFile(piece);
-        written += piece.length;
-      }
-      await file.writeFile(hash.digest());
-      await file.sync();
-    } finally {
-      await file.close();
-    }
-    await rename(`${path}.new`, path);
-    const folder = await open(this.#folder, 'r');
-    try {
-      await folder.sync();
-    } finally {
-      await folder.close();
-    }
-    return written + SHA_BYTES;
+    await writeFileDurably(path, withChecksum(piecesOf(this.#header(clusterId), sealed)));
+    return (await stat(path)).size;
   }
 
   async load({
@@ -101,6 +82,15 @@ export class CountersFile implements SavedCounters {
   #header(clusterId: string): string {
     return `${MAGIC} ${clusterId} ${this.#owner}\n`;
   }
+}
+
+function* withChecksum(pieces: Iterable<Buffer>): Generator<Buffer> {
+  const hash = createHash('sha256');
+  for (const piece of pieces) {
+    hash.update(piece);
+    yield piece;
+  }
+  yield hash.digest();
 }
 
 function* piecesOf(header: string, sealed: readonly SealedSection[]): Generator<Buffer> {

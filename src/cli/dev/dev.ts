@@ -1,7 +1,8 @@
-import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Clock, sleep, systemClock } from '../../base/clock.js';
+import { replaceFileSync } from '../../base/durable-file.js';
 import { formatDuration } from '../../base/duration.js';
 import { messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
@@ -291,9 +292,7 @@ async function choosePorts(listeners: readonly PortCandidates[]): Promise<Record
  * precedes the subdirectories, because a non-empty directory without cluster.json is rejected at the next start.
  */
 function writeConfigs(record: ClusterRecord, nodes: readonly NodeSpec[], dataDir: string): ChildSpec[] {
-  const file = join(dataDir, 'cluster.json');
-  writeFileSync(`${file}.new`, `${JSON.stringify(record, null, 2)}\n`, { flush: true });
-  renameSync(`${file}.new`, file);
+  replaceFileSync(join(dataDir, 'cluster.json'), `${JSON.stringify(record, null, 2)}\n`, { isDurable: true });
   for (const folder of ['config', 'logs']) mkdirSync(join(dataDir, folder), { recursive: true });
   return nodes.map((node) => {
     const configFile = join(dataDir, 'config', `${node.name}.yaml`);

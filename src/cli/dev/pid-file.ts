@@ -1,4 +1,5 @@
-import { linkSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync } from 'node:fs';
+import { createFileSync, replaceFileSync } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
 import { ignoreSystemErrors } from '../../daemon/supervisor.js';
 
@@ -60,30 +61,16 @@ export class PidFile {
   /** Records the running children, so that the next start can find them after a crash. Write errors are ignored. */
   setChildren(pids: readonly number[]): void {
     if (!this.isOwned) return;
-    const tempPath = `${this.#path}.${process.pid}`;
-    ignoreSystemErrors(() => {
-      writeFileSync(tempPath, this.#text(pids));
-      renameSync(tempPath, this.#path);
-    });
+    const temporary = `${this.#path}.${process.pid}`;
+    ignoreSystemErrors(() => replaceFileSync(this.#path, this.#text(pids), { isDurable: false, temporary }));
   }
 
   release(): void {
     if (this.isOwned) rmSync(this.#path, { force: true });
   }
 
-  /** link() creates the file atomically with its content, so exactly one of two concurrent starts succeeds. */
   #create(): boolean {
-    const tempPath = `${this.#path}.${process.pid}`;
-    writeFileSync(tempPath, this.#text([]));
-    try {
-      linkSync(tempPath, this.#path);
-      return true;
-    } catch (error) {
-      if (!hasCode(error, 'EEXIST')) throw error;
-      return false;
-    } finally {
-      rmSync(tempPath, { force: true });
-    }
+    return createFileSync(this.#path, this.#text([]), { temporary: `${this.#path}.${process.pid}` });
   }
 
   /** Removes a stale file. If a live process has replaced it in the meantime, restores it and throws. */

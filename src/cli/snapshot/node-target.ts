@@ -1,6 +1,7 @@
 import { existsSync, lchownSync, lstatSync, readdirSync, renameSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { KnownStoresFile } from '../../alloc/known-stores.js';
+import { syncDirectory } from '../../base/durable-file.js';
 import { invalid, show } from '../../base/errors.js';
 import { statIfExists } from '../../base/file-stats.js';
 import { systemRandom } from '../../base/random.js';
@@ -10,7 +11,6 @@ import { parseAllocId } from '../../model/ids.js';
 import { type RestoreOptions, type RestoreReport, restoreStores } from '../../store/snapshot/restore.js';
 import type { Cluster, StoreState } from '../../store/state/state.js';
 import { requireUnlocked } from '../../store/storage/classic-level.js';
-import { syncDirectory } from '../../store/storage/data-dir.js';
 import { makeFolder, withPathErrors } from '../dev/data-dir.js';
 import { parseHost, peerAddressFor } from '../init/configs.js';
 import { ALLOC, STORE } from '../serve-config.js';

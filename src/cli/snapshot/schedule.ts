@@ -1,5 +1,5 @@
-import { open, rename } from 'node:fs/promises';
 import { sleep, systemClock } from '../../base/clock.js';
+import { writeFileDurably } from '../../base/durable-file.js';
 import { formatAge, formatDuration } from '../../base/duration.js';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
@@ -222,11 +222,5 @@ async function writeMetrics(path: string | undefined, folder: string, failureCou
     `seqsvr_backup_failures_total ${failureCount}`,
     '',
   ].join('\n');
-  const file = await open(`${path}.new`, 'w');
-  try {
-    await file.writeFile(text);
-  } finally {
-    await file.close();
-  }
-  await rename(`${path}.new`, path);
+  await writeFileDurably(path, text);
 }

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
-import { type FileHandle, open, rename, rm } from 'node:fs/promises';
+import { type FileHandle, open, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { renameDurably } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { requireKnownLevel } from '../../model/cluster-level.js';
@@ -10,7 +11,6 @@ import { totalSectionCountOf } from '../../model/keys.js';
 import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import { Replica } from '../state/replica.js';
 import type { StoreState } from '../state/state.js';
-import { syncDirectory } from '../storage/data-dir.js';
 import { SnapshotCorruptionError } from '../storage/errors.js';
 import { decodeHeader, encodeHeader, SHA256_BYTES, type SnapshotHeader, type SnapshotMetadata } from './metadata.js';
 
@@ -195,8 +195,7 @@ export class SnapshotWriter {
       await this.#file.sync();
       const { size } = await this.#file.stat();
       await this.#file.close();
-      await rename(this.#partialPath, this.#path);
-      await syncDirectory(dirname(this.#path));
+      await renameDurably(this.#partialPath, this.#path);
       return size;
     } catch (error) {
       await this.discard();

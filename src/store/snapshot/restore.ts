@@ -1,7 +1,8 @@
 import { existsSync } from 'node:fs';
-import { mkdir, readdir, rename, rm } from 'node:fs/promises';
+import { mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { assert } from '../../base/assert.js';
+import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.js';
 import { SeqError } from '../../base/errors.js';
 import { statIfExists } from '../../base/file-stats.js';
 import type { Random } from '../../base/random.js';
@@ -10,7 +11,7 @@ import { EMPTY_CONF_STATE } from '../../raft/types.js';
 import type { ConfiguredMember } from '../bootstrap.js';
 import type { Replica } from '../state/replica.js';
 import { recordAudit } from '../state/result.js';
-import { type DataDir, isVolumeEntry, openDataDir, syncDirectory } from '../storage/data-dir.js';
+import { type DataDir, isVolumeEntry, openDataDir } from '../storage/data-dir.js';
 import type { Disk } from '../storage/database.js';
 import { DiskStorage } from '../storage/raft-storage.js';
 import { generationAfter, keepAllocs, restoreState } from './restart-state.js';
@@ -83,10 +84,9 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
       options,
       dataDirs.map((dataDir) => ({ dataDir })),
     );
-    await syncDirectory(partial);
+    await syncTree(partial);
     if (isInPlace) await moveInto(folder, partial);
-    else await rename(partial, folder);
-    await syncDirectory(dirname(partial));
+    else await renameDurably(partial, folder);
     const created = { dataDirs: members.map(({ name }) => join(folder, name)), sectionsLifted, bump: options.bump };
     return { oldClusterId: old.clusterId, clusterId, oldGeneration: old.version.generation, newGeneration, ...created };
   } catch (error) {
@@ -97,9 +97,10 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
 
 /** Moves the finished directories up, and removes what this restore and interrupted ones have left. */
 async function moveInto(folder: string, partial: string): Promise<void> {
-  for (const name of await readdir(partial)) await rename(join(partial, name), join(folder, name));
+  for (const name of await readdir(partial)) await renameDurably(join(partial, name), join(folder, name));
   for (const name of await readdir(folder))
     if (name.startsWith(PARTIAL)) await rm(join(folder, name), { recursive: true });
+  await syncDirectory(folder);
 }
 
 type StateOptions = Omit<RestoreOptions, 'folder' | 'random'>;

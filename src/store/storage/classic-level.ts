@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { InvariantError } from '../../base/assert.js';
 import { nextTurn } from '../../base/clock.js';
+import { flushDrive } from '../../base/durable-file.js';
 import { SeqError } from '../../base/errors.js';
 import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js';
 import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.js';
@@ -85,11 +86,16 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
     ...options,
   });
   await database.open();
+  // The previous process may have died between a write and its flush.
+  await flushDrive(databasePath);
   return {
     get: (key) => database.get(key),
     getSync: (key) => database.getSync(key),
-    batch: (operations, how) =>
-      operations.length > RECORDS_PER_TURN_MAX ? writeInTurns(database, operations) : database.batch(operations, how),
+    async batch(operations, how) {
+      if (operations.length > RECORDS_PER_TURN_MAX) await writeInTurns(database, operations);
+      else await database.batch(operations, how);
+      await flushDrive(databasePath);
+    },
     pause,
     iterator: (range) => database.iterator(range),
     clear: () => database.clear(),

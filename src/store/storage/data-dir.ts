@@ -1,17 +1,7 @@
-import {
-  closeSync,
-  constants,
-  copyFileSync,
-  existsSync,
-  fsyncSync,
-  linkSync,
-  mkdirSync,
-  openSync,
-  rmSync,
-  writeSync,
-} from 'node:fs';
-import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { mkdirSync } from 'node:fs';
+import { mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createFileSync, renameDurably, syncDirectory, writeFileDurably } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { CorruptionError } from './errors.js';
@@ -30,8 +20,6 @@ const IDENTITY_TEMP_PREFIX = 'identity.json.';
 const UNSUPPORTED = ['EINVAL', 'ENOTSUP', 'ENOSYS', 'EPERM', 'EXDEV', 'EEXIST', 'EBADF'];
 
 const QUARANTINE_FILE = 'quarantine.json';
-/** The note's temporary file. One left by a crash is ignored. */
-const QUARANTINE_TEMP_FILE = 'quarantine.json.new';
 
 /**
  * Entries that the system creates at the root of a volume: `lost+found` of ext2 to ext4, quota and snapshot files, and
@@ -214,7 +202,7 @@ export async function readIdentityFile(path: string): Promise<IdentityFile | und
 }
 
 export function replaceIdentityFile(path: string, identity: IdentityFile): Promise<void> {
-  return writeIdentity(path, identity, rename);
+  return writeFileDurably(join(path, 'identity.json'), jsonText(identity), { temporary: temporaryOf(path, identity) });
 }
 
 /** Returns `undefined` if the directory is not quarantined. An unreadable note still means quarantine. */
@@ -238,24 +226,7 @@ export async function readQuarantine(path: string): Promise<Quarantine | undefin
  */
 export function writeQuarantine(path: string, { reason, sinceUnixMs }: Quarantine): void {
   mkdirSync(path, { recursive: true });
-  const tempPath = join(path, QUARANTINE_TEMP_FILE);
-  // An interrupted call may have left a hard link to the note itself, which must not be overwritten.
-  rmSync(tempPath, { force: true });
-  const file = openSync(tempPath, 'wx');
-  try {
-    writeSync(file, `${JSON.stringify({ reason, sinceUnixMs }, undefined, 2)}\n`);
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
-  linkIfAbsent(tempPath, join(path, QUARANTINE_FILE));
-  rmSync(tempPath, { force: true });
-  const directory = openSync(path, 'r');
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
+  createFileSync(join(path, QUARANTINE_FILE), jsonText({ reason, sinceUnixMs }));
 }
 
 /**
@@ -280,23 +251,9 @@ export async function setAside(
   await mkdir(aside, { recursive: true });
   for (const name of names)
     if (name !== QUARANTINE_FILE && !isAside(name) && !isVolumeEntry(name))
-      await rename(join(path, name), join(aside, name));
-  await syncDirectory(aside);
-  await syncDirectory(path);
-  await rename(join(path, QUARANTINE_FILE), join(aside, QUARANTINE_FILE));
-  await syncDirectory(aside);
-  await syncDirectory(path);
+      await renameDurably(join(path, name), join(aside, name));
+  await renameDurably(join(path, QUARANTINE_FILE), join(aside, QUARANTINE_FILE));
   return aside;
-}
-
-/** Makes the creation, renaming and removal of a directory's entries durable. */
-export async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r');
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
-  }
 }
 
 /**
@@ -405,55 +362,23 @@ function isIdentity(value: unknown): value is Identity {
 }
 
 /** Creates the identity file. Throws INVALID_ARGUMENT if another process created it first. */
-function claimIdentityFile(path: string, identity: IdentityFile): Promise<void> {
-  return writeIdentity(path, identity, claim).catch(async (error: unknown) => {
+async function claimIdentityFile(path: string, identity: IdentityFile): Promise<void> {
+  const file = join(path, 'identity.json');
+  try {
+    if (createFileSync(file, jsonText(identity), { temporary: temporaryOf(path, identity) })) return;
+  } catch (error) {
     if (hasCode(error, ...UNSUPPORTED)) await requireFileSystem(path);
     throw error;
-  });
+  }
+  throw new SeqError('INVALID_ARGUMENT', `${file} was made by another seqsvr process just now`);
 }
 
-/** Writes atomically by syncing a temporary file, publishing it and syncing the directory. */
-async function writeIdentity(
-  path: string,
-  identity: IdentityFile,
-  publish: (from: string, to: string) => Promise<void>,
-): Promise<void> {
-  // Each state has its own temporary name. An interrupted `claim` leaves a hard link to identity.json, and reusing that
-  // name would overwrite the file in place.
-  const tempPath = join(path, `${IDENTITY_TEMP_PREFIX}${identity.nodeUuid}.${identity.state}`);
-  const file = await open(tempPath, 'w');
-  try {
-    await file.writeFile(`${JSON.stringify(identity, undefined, 2)}\n`);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  await publish(tempPath, join(path, 'identity.json'));
-  await syncDirectory(path);
+function temporaryOf(path: string, { nodeUuid, state }: IdentityFile): string {
+  return join(path, `${IDENTITY_TEMP_PREFIX}${nodeUuid}.${state}`);
 }
 
-/** Renames without overwriting. Throws INVALID_ARGUMENT if another process created the target first. */
-async function claim(from: string, to: string): Promise<void> {
-  try {
-    // Not every file system has hard links.
-    await link(from, to).catch(() => copyExclusive(from, to));
-  } catch (error) {
-    if (!existsSync(to)) throw error;
-    throw new SeqError('INVALID_ARGUMENT', `${to} was made by another seqsvr process just now`, { cause: error });
-  } finally {
-    await rm(from);
-  }
-}
-
-/** A crash during the copy leaves an unreadable identity. The next start reports it, and nothing was acknowledged. */
-async function copyExclusive(from: string, to: string): Promise<void> {
-  await copyFile(from, to, constants.COPYFILE_EXCL);
-  const file = await open(to, 'r+');
-  try {
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+function jsonText(value: IdentityFile | Quarantine): string {
+  return `${JSON.stringify(value, undefined, 2)}\n`;
 }
 
 /** Whether `name` is a folder created by `setAside`. */
@@ -471,32 +396,6 @@ function isQuarantine(value: unknown): value is Quarantine {
   if (typeof value !== 'object' || value === null) return false;
   const { reason, sinceUnixMs } = value as Partial<Record<keyof Quarantine, unknown>>;
   return typeof reason === 'string' && typeof sinceUnixMs === 'number' && Number.isFinite(sinceUnixMs);
-}
-
-/** Links `from` to `to` unless `to` exists. */
-function linkIfAbsent(from: string, to: string): void {
-  try {
-    linkSync(from, to);
-  } catch (error) {
-    if (hasCode(error, 'EEXIST')) return;
-    // Not every file system has hard links. A crash during the copy leaves an unreadable note, which still counts.
-    copyIfAbsent(from, to);
-  }
-}
-
-function copyIfAbsent(from: string, to: string): void {
-  try {
-    copyFileSync(from, to, constants.COPYFILE_EXCL);
-  } catch (error) {
-    if (hasCode(error, 'EEXIST')) return;
-    throw error;
-  }
-  const file = openSync(to, 'r+');
-  try {
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
 }
 
 /** Whether an unused volume may contain this entry. It may belong to root, so it is neither read nor moved. */

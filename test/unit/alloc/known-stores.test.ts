@@ -51,7 +51,7 @@ describe('KnownStoresFile', () => {
   it('keeps the old content when a write fails, and writes again afterwards', async () => {
     await file.write(KNOWN);
     mkdirSync(`${path}.new`);
-    expect(await file.write(withStores(1)).catch((error: unknown) => error)).to.include({ code: 'EISDIR' });
+    expect(await file.write(withStores(1)).catch((error: unknown) => error)).to.include({ code: 'ERR_FS_EISDIR' });
     expect(await file.read()).to.deep.equal(KNOWN);
     rmSync(`${path}.new`, { recursive: true });
     await file.write(withStores(3));
