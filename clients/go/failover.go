@@ -132,7 +132,8 @@ func (n *nodes) monitor(ctx context.Context, it *node, checker *redis.Client) {
 			warn(it.address+" failed its health check", err)
 		}
 		hasWarned = err != nil
-		n.noteHealth(it, rankOf(info, err))
+		isClosed := err != nil && !isRefusal(err) && Code(err) != "TIMEOUT"
+		n.noteHealth(it, rankOf(info, err), isClosed || fieldsOf(info)["seqsvr_draining"] == "1")
 		if !sleep(ctx, checkEvery) {
 			return
 		}

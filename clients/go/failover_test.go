@@ -104,6 +104,30 @@ func TestFailoverFollowsAPlannedMoveWithoutResendingARunningCall(t *testing.T) {
 	})
 }
 
+func TestFailoverAwaitsTheReplyOfANodeThatStopsGracefully(t *testing.T) {
+	draining := info("seqsvr_ready:0", "seqsvr_draining:1", "seqsvr_cluster:ours")
+	for _, row := range []struct {
+		first, then rule
+		replyAfter  time.Duration
+		answeredBy  int64
+	}{
+		{draining, draining, 10 * time.Second, 0},
+		{draining, hangingUp, 5 * time.Second, 0},
+		{hangingUp, hangingUp, 5 * time.Second, 0},
+		{hangingUp, hangingUp, 7 * time.Second, 1},
+		{draining, frozen, 5 * time.Second, 1},
+	} {
+		testCluster(t, []rule{primary, standby}, func(t *testing.T, c cluster, client *seqsvr.Client) {
+			equal(t, nodeOf(t, client, time.Second), 0)
+			c.nodes[0].on("SEQ.NEXT", rule{delay: row.replyAfter, reply: "+0\r\n"})
+			c.report(row.first)
+			time.AfterFunc(time.Second, func() { c.report(row.then) })
+			equal(t, nodeOf(t, client, time.Minute), row.answeredBy)
+			equal(t, nodeOf(t, client, time.Second), 1)
+		})
+	}
+}
+
 func TestFailoverMovesCallsAndFollowersOffAFrozenOrCutOffNodeWithin3Seconds(t *testing.T) {
 	for _, fault := range []rule{frozen, unready} {
 		for _, verbs := range [][]string{{"HELLO"}, {"SEQ.NEXT", "SUBSCRIBE"}} {

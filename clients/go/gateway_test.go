@@ -53,7 +53,7 @@ type rule struct {
 	reply string
 }
 
-var frozen = rule{delay: time.Hour}
+var frozen, hangingUp = rule{delay: time.Hour}, rule{reply: "hang up"}
 
 func test(t *testing.T, body func(*testing.T, *gateway)) { testWith(t, redis.Options{}, body) }
 
@@ -123,6 +123,9 @@ func (g *gateway) dial(context.Context, string, string) (net.Conn, error) {
 	go func() {
 		for next := range replies {
 			time.Sleep(next.delay)
+			if next == hangingUp {
+				far.Close()
+			}
 			if _, err := io.WriteString(far, next.reply); err != nil {
 				return
 			}

@@ -25,6 +25,9 @@ const (
 	rankPrimary
 )
 
+// closedChecksMax covers the 5 s for which a stopping node still replies after it has closed its port.
+const closedChecksMax = 10
+
 var (
 	errAbandoned    = withCode("UNAVAILABLE", errors.New("seqsvr: the node failed its health check"))
 	errUnidentified = withCode("UNAVAILABLE", errors.New("seqsvr: the node does not know its cluster yet"))
@@ -37,6 +40,7 @@ type node struct {
 	// The lock of nodes guards the other fields.
 	rank                 rank
 	isChecked, isFailing bool
+	downChecks           int
 	usable               context.Context
 	endUsable            context.CancelFunc
 	// info is the last reply to INFO. isIdentified is false before it, and while the node is learning its cluster.
@@ -111,12 +115,22 @@ func (n *nodes) current(ctx context.Context) (route, error) {
 	return now, nil
 }
 
-func (n *nodes) noteHealth(it *node, now rank) {
+// noteHealth takes the result of a check. mayBeStopping says that the node drains or has closed its port. Such a node
+// answers the commands that it has received, so a resend would skip their numbers.
+func (n *nodes) noteHealth(it *node, now rank, mayBeStopping bool) {
 	n.lock.Lock()
 	defer n.lock.Unlock()
 	hasAnsweredTwice := min(it.rank, now) > rankDown
-	// A draining node has until its next check to answer the commands that it has received.
-	it.isFailing = now == rankDown || max(it.rank, now) < rankLegacy
+	it.downChecks++
+	if now != rankDown {
+		it.downChecks = 0
+	}
+	if mayBeStopping {
+		it.isFailing = it.isFailing || it.downChecks > closedChecksMax
+	} else {
+		// A node before 0.7.0 does not say that it drains, so an unready one has until its next check.
+		it.isFailing = now == rankDown || max(it.rank, now) < rankLegacy
+	}
 	it.isChecked, it.rank = true, now
 	// The first choice waits for all nodes, but a frozen one delays it by only one check.
 	isIncomplete := slices.ContainsFunc(n.listed, func(it *node) bool { return !it.isChecked })

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 
 from ._errors import RETRYABLE_CODES, WrongClusterError, log, with_code
+from ._identity import fields_of
 from ._io import ABANDON_POLL_S, Io, Link, Target, read_info
 from ._nodes import Node, Nodes, Rank, rank_of
 
@@ -58,13 +59,13 @@ class Monitor:
     async def _run(self, node: Node, checker: "_Checker") -> None:
         try:
             while not self.is_stopped and time.monotonic() - self.used_at < IDLE_MAX_S:
-                rank, info = await checker.check()
+                rank, info, may_be_stopping = await checker.check()
                 with self._lock:
                     if self.is_stopped:
                         return
                     if info is not None:
                         self._nodes.guard.note(str(node), info)
-                    self._note(node, rank)
+                    self._note(node, rank, may_be_stopping=may_be_stopping)
                     checker.woken = Future()  # Under asyncio, each wait leaves a callback on it.
                 await checker.io.wait(checker.woken, CHECK_EVERY_S)
         finally:
@@ -72,10 +73,10 @@ class Monitor:
             await checker.disconnect()
             _resolve(checker.ended)
 
-    def _note(self, node: Node, rank: Rank) -> None:
+    def _note(self, node: Node, rank: Rank, *, may_be_stopping: bool) -> None:
         has_answered_twice = node not in self._unchecked and min(node.rank, rank) > Rank.DOWN
         self._unchecked.discard(node)
-        node.note_health(rank)
+        node.note_health(rank, may_be_stopping=may_be_stopping)
         # The first choice waits for all nodes, but a frozen one delays it by only one check.
         if has_answered_twice or not self._unchecked:
             while self._unchecked:
@@ -96,25 +97,27 @@ class _Checker:
         self._limit_s: float = CHECK_LIMIT_MAX_S
         self._has_warned = False
 
-    async def check(self) -> tuple[Rank, str | None]:
-        """Returns the node's rank, and its INFO if it has answered."""
+    async def check(self) -> tuple[Rank, str | None, bool]:
+        """Returns the node's rank, its INFO if it has answered, and whether it may be stopping."""
         started_at, info = time.monotonic(), None
         try:
             info = await self._read_info(started_at + self._limit_s)
             rank = rank_of(info)
+            may_be_stopping = fields_of(info).get("seqsvr_draining") == "1"
             self._has_warned = False
         except WrongClusterError:
             await self.disconnect()
-            rank, info = Rank.DOWN, ""
+            rank, info, may_be_stopping = Rank.DOWN, "", False
         except Exception as error:
             await self.disconnect()
             if not self._has_warned and not self.target.is_abandoned:
                 log.warning("%s failed its health check: %s", self.target, error)
             self._has_warned = True
             rank = Rank.DOWN if with_code(error).code in RETRYABLE_CODES else Rank.REFUSING
+            may_be_stopping = with_code(error).code == "UNAVAILABLE"
         took_s = time.monotonic() - started_at
         self._limit_s = min(max(2 * took_s, CHECK_LIMIT_MIN_S), CHECK_LIMIT_MAX_S)
-        return rank, info
+        return rank, info, may_be_stopping
 
     async def _read_info(self, end: float) -> str:
         self._link = self._link or await self.io.open_link(self._limit_s)

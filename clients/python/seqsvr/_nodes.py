@@ -13,6 +13,8 @@ from ._io import Target
 
 NODES_MAX = 32
 PORT_MAX = 65_535
+CLOSED_CHECKS_MAX = 10
+"""Covers the 5 s for which a stopping node still replies after it has closed its port."""
 _ADDRESS = re.compile(
     r"(?:([\w-]{1,63}(?:\.[\w-]{1,63})*\.?)"
     r"|\[([\da-fA-F.]*:[\da-fA-F:.]+(?:%[\w.-]+)?)\]):([1-9]\d{0,4})",
@@ -37,10 +39,16 @@ class Rank(enum.IntEnum):
 class Node(Target):
     rank: Rank = Rank.DOWN
     is_failing: bool = True
+    down_checks: int = 0
 
-    def note_health(self, now: Rank) -> None:
-        # A draining node has until its next check to answer the commands that it has received.
-        self.is_failing = now == Rank.DOWN or max(self.rank, now) < Rank.LEGACY
+    def note_health(self, now: Rank, *, may_be_stopping: bool = False) -> None:
+        """A node that drains or has closed its port still replies, so a resend would skip."""
+        self.down_checks = self.down_checks + 1 if now == Rank.DOWN else 0
+        if may_be_stopping:
+            self.is_failing |= self.down_checks > CLOSED_CHECKS_MAX
+        else:
+            # A node before 0.7.0 does not say that it drains, so it has until its next check.
+            self.is_failing = now == Rank.DOWN or max(self.rank, now) < Rank.LEGACY
         self.rank = now
 
 

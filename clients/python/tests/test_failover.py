@@ -4,7 +4,7 @@ import threading
 
 import pytest
 import redis.asyncio
-from support import SILENCE, eventually, until
+from support import SILENCE, eventually, fail, until
 
 import seqsvr.asyncio
 from seqsvr._guard import Guard
@@ -14,6 +14,7 @@ LEGACY = "server_name:seqsvr\r\n"
 STANDBY = LEGACY + "seqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_primary:0\r\n"
 PRIMARY = STANDBY.replace("primary:0", "primary:1")
 UNREADY = STANDBY.replace("ready:1", "ready:0")
+DRAINING = UNREADY + "seqsvr_draining:1\r\n"
 FOREIGN = PRIMARY.replace("ours", "theirs")
 DOWN = ""
 # Only a health check can end a call to a frozen node before the test fails.
@@ -117,6 +118,28 @@ def test_calls_and_followers_follow_a_planned_move(pair, client):
         until(lambda: seen == [1, 2])
     assert client.next("a") == 1_000_001
     assert pair[1].got["AUTH"][0] == ["token"]
+
+
+@pytest.mark.parametrize("check", [DRAINING.encode(), fail(ConnectionError())])
+def test_next_awaits_the_reply_of_a_node_that_stops_gracefully(pair, client, check):
+    def reply_after_four_checks():
+        pair[0].script["INFO"] = [check] * 4
+        until(lambda: not pair[0].script["INFO"])
+        return 7
+
+    pair[0].script["SEQ.NEXT"] = [reply_after_four_checks]
+    assert client.next("a") == 7
+
+
+def test_next_leaves_a_node_whose_port_stays_closed(pair, client, monkeypatch):
+    monkeypatch.setattr("seqsvr._monitor.CHECK_EVERY_S", 0.01)
+
+    def close_port():
+        pair[0].script["INFO"] = [fail(ConnectionError())] * 10_000
+        return SILENCE
+
+    pair[0].script["SEQ.NEXT"] = [close_port]
+    assert client.next("a") == 1_000_001
 
 
 def test_write_resends_the_same_reserve_when_its_node_freezes(pair, client):

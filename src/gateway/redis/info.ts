@@ -16,11 +16,16 @@ export function info(_words: Words, { host: { backend, drain } }: Session): Repl
   const isReady = table !== undefined && unreadinessOf(backend, drain) === undefined;
   const isPrimary = isReady && backend?.isActive() === true;
   const cluster = identity === undefined ? [] : identityLines(identity);
+  const health = [
+    `seqsvr_ready:${Number(isReady)}`,
+    `seqsvr_primary:${Number(isPrimary)}`,
+    `seqsvr_draining:${Number(drain.isDraining)}`,
+  ];
   const sections = [
     ['# Server', `redis_version:${REDIS_VERSION}`, 'redis_mode:standalone', 'server_name:seqsvr'],
     ['# Persistence', `loading:${Number(backend === undefined)}`],
     ['# Replication', 'role:master', 'connected_slaves:0'],
-    ['# Seqsvr', `seqsvr_ready:${Number(isReady)}`, `seqsvr_primary:${Number(isPrimary)}`, ...cluster],
+    ['# Seqsvr', ...health, ...cluster],
   ];
   return bulk(sections.map((lines) => `${lines.join('\r\n')}\r\n`).join('\r\n'));
 }

@@ -294,13 +294,13 @@ describe('the commands of the Redis port', () => {
     expect(await redis.say('INFO seqsvr')).to.equal(await redis.say('INFO'));
   });
 
-  it('reports seqsvr_primary:1 in INFO only while it is ready and active', async () => {
+  it('reports seqsvr_primary:1 in INFO only while it is ready and active, and says when it drains', async () => {
     let [isActive, isCutOff] = [false, false];
     const { gateway, connect } = await start(undefined);
     const redis = connect();
-    const expectInfo = async (ready: number, primary: number) =>
+    const expectInfo = async (ready: number, primary: number, draining = 0) =>
       expect(await redis.say('INFO'))
-        .to.include(`seqsvr_ready:${ready}\r\nseqsvr_primary:${primary}\r\n`)
+        .to.include(`seqsvr_ready:${ready}\r\nseqsvr_primary:${primary}\r\nseqsvr_draining:${draining}\r\n`)
         .and.to.include('role:master');
     await expectInfo(0, 0);
     gateway.serve(
@@ -316,7 +316,7 @@ describe('the commands of the Redis port', () => {
     await expectInfo(0, 0);
     isCutOff = false;
     gateway.drain();
-    await expectInfo(0, 0);
+    await expectInfo(0, 0, 1);
   });
 
   it('fails PING for health checks, but not for regular clients, while the cluster is unreachable', async () => {

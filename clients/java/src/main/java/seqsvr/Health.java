@@ -4,11 +4,16 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.stream.Stream;
 
-/** What a node's INFO has shown. {@code identity} is null if the node did not report one. */
-record Health(Rank rank, Identity identity) {
-  static final Health FOREIGN = new Health(Rank.FOREIGN, null);
-  static final Health DOWN = new Health(Rank.DOWN, null);
-  static final Health REFUSING = new Health(Rank.REFUSING, null);
+/**
+ * What a node's INFO has shown. {@code identity} is null if the node did not report one. {@code
+ * mayBeStopping} says that it drains or has closed its port. Such a node answers the commands that
+ * it has received, so a resend would skip their numbers.
+ */
+record Health(Rank rank, Identity identity, boolean mayBeStopping) {
+  static final Health FOREIGN = new Health(Rank.FOREIGN, null, false);
+  static final Health DOWN = new Health(Rank.DOWN, null, false);
+  static final Health CLOSED = new Health(Rank.DOWN, null, true);
+  static final Health REFUSING = new Health(Rank.REFUSING, null, false);
 
   /** The client uses a node of the highest rank. */
   enum Rank {
@@ -35,7 +40,8 @@ record Health(Rank rank, Identity identity) {
       if (field.length == 2) fields.put(field[0], field[1]);
     }
     if (!"seqsvr".equals(fields.get("server_name"))) return FOREIGN;
-    return new Health(rankOf(fields), identityOf(fields));
+    return new Health(
+        rankOf(fields), identityOf(fields), "1".equals(fields.get("seqsvr_draining")));
   }
 
   /** Returns false if the node has not answered, or is still learning its identity. */

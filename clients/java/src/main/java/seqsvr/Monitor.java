@@ -113,7 +113,8 @@ final class Monitor {
         if (Errors.isFromRedis(cause)) return Health.FOREIGN;
         if (!hasWarned && !isStopped) LOG.log(WARNING, node + " failed its health check: " + cause);
         hasWarned = true;
-        return Errors.isTransient(Errors.of(cause)) ? Health.DOWN : Health.REFUSING;
+        if (cause instanceof TimeoutException) return Health.DOWN;
+        return Errors.isTransient(Errors.of(cause)) ? Health.CLOSED : Health.REFUSING;
       }
     }
 

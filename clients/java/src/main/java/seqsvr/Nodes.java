@@ -14,10 +14,14 @@ import seqsvr.Health.Rank;
 
 /** Chooses one of several nodes from the results of their health checks. It does no I/O. */
 final class Nodes {
+  /** Covers the 5 s for which a stopping node still replies after it has closed its port. */
+  static final int CLOSED_CHECKS_MAX = 10;
+
   private static final class State {
     Rank rank = Rank.DOWN;
     Health report = Health.DOWN;
     boolean isFailing = true;
+    int downChecks;
     String refusal;
   }
 
@@ -49,9 +53,11 @@ final class Nodes {
     Rank before = state.rank;
     state.rank = now.rank();
     noteIdentity(node, now);
-    // A draining node has until its next check to answer the commands that it has received.
-    state.isFailing =
-        state.rank == Rank.DOWN || (before.isBelow(Rank.LEGACY) && state.rank.isBelow(Rank.LEGACY));
+    state.downChecks = state.rank == Rank.DOWN ? state.downChecks + 1 : 0;
+    // A node before 0.7.0 does not say that it drains, so an unready one has until its next check.
+    boolean staysUnready = before.isBelow(Rank.LEGACY) && state.rank.isBelow(Rank.LEGACY);
+    if (now.mayBeStopping()) state.isFailing |= state.downChecks > CLOSED_CHECKS_MAX;
+    else state.isFailing = state.rank == Rank.DOWN || staysUnready;
     return before;
   }
 

@@ -5,7 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static seqsvr.FakeGateway.HANG_UP;
 import static seqsvr.FakeGateway.SILENCE;
+import static seqsvr.FakeGateway.bulks;
 import static seqsvr.FakeGateway.error;
 
 import io.lettuce.core.RedisConnectionException;
@@ -109,6 +111,18 @@ class FailoverTest extends ClientFixture {
   }
 
   @Test
+  void chooseAbandonsANodeWhosePortStaysClosed() {
+    Nodes nodes = threeNodes();
+    Node node = nodes.listed.get(report(nodes, PRIMARY, STANDBY, STANDBY));
+    for (int check = 0; check <= Nodes.CLOSED_CHECKS_MAX; check++) {
+      assertFalse(node.isAbandoned);
+      nodes.noteHealth(node, Health.CLOSED);
+      nodes.choose();
+    }
+    assertTrue(node.isAbandoned);
+  }
+
+  @Test
   void callsAndFollowersFollowAPlannedMove() throws Exception {
     standby.publish(2);
     try (var follower = new Follower(client, Runnable::run)) {
@@ -121,6 +135,19 @@ class FailoverTest extends ClientFixture {
     client.next(A);
     assertEquals(0, count("SEQ.NEXT"));
     assertTrue(standby.calls("HELLO").stream().allMatch(words -> words.contains("token")));
+  }
+
+  @Test
+  void nextAwaitsTheReplyOfANodeThatDrainsAndThenClosesItsPort() throws Exception {
+    gateway.script("SEQ.NEXT", SILENCE);
+    var call = inThread(() -> client.next(A));
+    until(() -> count("SEQ.NEXT") == 1);
+    String draining = bulks(UNREADY + "seqsvr_draining:1\r\n");
+    gateway.script("INFO", draining, draining, HANG_UP, HANG_UP);
+    int checkCount = count("INFO");
+    until(() -> count("INFO") >= checkCount + 4);
+    gateway.breakSilence(bulks("7"));
+    assertEquals(7, call.get());
   }
 
   @Test

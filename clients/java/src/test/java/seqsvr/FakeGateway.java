@@ -35,6 +35,7 @@ final class FakeGateway {
   private final Queue<List<String>> commands = new ConcurrentLinkedQueue<>();
   private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
   private final Map<String, Socket> subscribers = new HashMap<>();
+  private final List<Socket> silenced = new ArrayList<>();
   private long lastSeq;
   private String state = "1 1";
 
@@ -71,6 +72,12 @@ final class FakeGateway {
 
   synchronized void tell(String channel, String text) throws IOException {
     subscribers.get(channel).getOutputStream().write(message(channel, text).getBytes(UTF_8));
+  }
+
+  /** Sends a late reply to each command that got SILENCE. */
+  synchronized void breakSilence(String reply) throws IOException {
+    for (Socket socket : silenced) socket.getOutputStream().write(reply.getBytes(UTF_8));
+    silenced.clear();
   }
 
   synchronized void disconnect() throws IOException {
@@ -120,6 +127,7 @@ final class FakeGateway {
           String reply = replyTo(words, socket);
           if (reply.equals(HANG_UP)) return;
           isSilent = reply.equals(SILENCE);
+          if (isSilent) silenced.add(socket);
           socket.getOutputStream().write(reply.getBytes(UTF_8));
         }
       }
