@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs and starts the nodes of one host: sudo ./install.sh [--no-start]. `seqctl init --release` copies this script
+# Installs and starts the nodes of one host: sudo sh install.sh [--no-start]. `seqctl init --release` copies this file
 # into each bundle, beside the release, the files for /etc/seqsvr (etc) and the units to enable (units).
 # It only adds files that are missing, so it is safe to run again. It exits with 5, and changes nothing, on a machine
 # that has the files or the data of another node. A bundle with the file `adopt` continues a `seqsvr serve` node.
@@ -35,6 +35,7 @@ add() {
     cmp -s "$from" "$to" || echo "kept $to, which differs from the bundle's"
   else
     install -D "$@" "$from" "$to.part"
+    sync "$to.part"
     mv -T "$to.part" "$to"
   fi
 }
@@ -87,7 +88,7 @@ restore_data() {
   find "$restore/data" -mindepth 1 -maxdepth 1 ! -name identity.json -exec cp -R -t "$store" {} +
   find "$store/" -name lost+found -prune -o -exec chown -h seqsvr: {} +
   # The identity comes LAST, because it marks the copy as complete.
-  sync -f "$store"
+  sync -f "$DATA" "$store"
   add "$restore/data/identity.json" "$store/identity.json" -m 600 -o seqsvr -g seqsvr
   sync -f "$store"
 }
@@ -109,6 +110,7 @@ restore_configs() {
         else installed.delete(key);
       }
       console.log(installed.toString({ lineWidth: 0 }));' "$ETC/$name" "etc/$name")
+    sync -f "$ETC"
     rewrite "$ETC/$name" "$merged"
   done
 }
@@ -223,6 +225,7 @@ for config in etc/*.yaml; do add "$config" "$ETC/$(basename "$config")" -m 640 -
 [ ! -e etc/environment ] || add etc/environment "$ETC/environment" -m 644
 [ ! -e etc/tls ] || (cd etc && find tls -type f) |
   while read -r file; do add "etc/$file" "$ETC/$file" -m 600 -o seqsvr -g seqsvr; done
+sync -f "$ETC"
 rm -rf "$restore"
 # The operator may have created a directory under a strict umask.
 (cd etc && find . -type d) | while read -r directory; do
@@ -233,6 +236,7 @@ done
 if $is_adopting; then
   # A container writes as another user. Starting seqsvr.service stops seqsvr-serve.service.
   find "$DATA/" -name lost+found -prune -o ! -user seqsvr -exec chown -h seqsvr: {} +
+  sync -f "$DATA"
   systemctl disable --quiet seqsvr-serve
 fi
 
@@ -264,5 +268,7 @@ done
 
 systemctl daemon-reload
 systemctl enable --quiet ${now:+"$now"} -- "$@"
+# A power cut must neither undo a reported success, nor bring back the restored data in this bundle.
+sync -f . "$ETC" "$UNITS"
 [ -z "$now" ] || await_nodes
 echo "enabled${now:+ and started}:" "$@"

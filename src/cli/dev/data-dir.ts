@@ -67,13 +67,14 @@ function isUnusedBackup(folder: string, name: string): boolean {
  * Creates the directory and its missing parents, and removes them again on failure. Node's recursive mkdir is not used
  * because it hangs if the kernel returns ENOENT although the parent exists, as under /proc.
  */
-export function makeFolder(folder: string): void {
+export function makeFolder(folder: string): { readonly created: readonly string[] } {
   const created: string[] = [];
   try {
     for (const path of missingDirectories(folder)) {
       mkdirSync(path);
       created.push(path);
     }
+    return { created };
   } catch (error) {
     for (const path of created.reverse()) rmdirSync(path);
     throw error;

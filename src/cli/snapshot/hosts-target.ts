@@ -1,5 +1,6 @@
-import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.js';
 import { invalid } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { parseAllocId } from '../../model/ids.js';
@@ -51,16 +52,19 @@ export async function hostsTarget(
     const folder = resolve(args.out, `.restore-${clusterId}`);
     const report = await restoreStores({ ...options, folder, allocs: allocs.map(({ name }) => parseAllocId(name)) });
     for (const bundle of bundles) writeBundle(args.out, bundle);
-    const dataDirs = stores.map((store) => {
+    const dataDirs: string[] = [];
+    for (const store of stores) {
       const restore = join(folderOf(store), `restore-${clusterId}`);
       mkdirSync(`${restore}.part`);
       writeFileSync(`${restore}.part/replaces`, `${[...replaces].join('\n')}\n`);
       writeFileSync(`${restore}.part/expires`, `${Math.floor(options.wallMs / 1000) + INSTALL_WITHIN_HOURS * 3600}\n`);
-      renameSync(join(folder, store.name), `${restore}.part/data`);
-      renameSync(`${restore}.part`, restore);
-      return join(restore, 'data');
-    });
+      await renameDurably(join(folder, store.name), `${restore}.part/data`);
+      await syncTree(folderOf(store));
+      await renameDurably(`${restore}.part`, restore);
+      dataDirs.push(join(restore, 'data'));
+    }
     rmdirSync(folder);
+    for (const parent of [join(args.out, 'hosts'), args.out]) await syncDirectory(parent);
     return { ...report, dataDirs };
   };
   const successor = earlier.find((config) => {

@@ -1,7 +1,7 @@
-import { existsSync, lchownSync, lstatSync, readdirSync, renameSync, statSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { existsSync, lchownSync, lstatSync, readdirSync, statSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
 import { KnownStoresFile } from '../../alloc/known-stores.js';
-import { syncDirectory } from '../../base/durable-file.js';
+import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.js';
 import { invalid, show } from '../../base/errors.js';
 import { statIfExists } from '../../base/file-stats.js';
 import { systemRandom } from '../../base/random.js';
@@ -47,12 +47,15 @@ async function replaceStore(options: RestoreOptions): Promise<RestoreReport> {
     throw invalid(`a rehearsal needs a new directory, but ${folder} belongs to a node`);
   await requireUnlocked(store);
   // This comes FIRST: `serve` refuses an AllocSvr's directory without a store, so an interruption cannot start it at 1.
-  withPathErrors(folder, () => makeFolder(alloc), 'serve');
+  const { created } = withPathErrors(folder, () => makeFolder(alloc), 'serve');
+  for (const path of created) await syncDirectory(dirname(path));
   const oldData = existsSync(store) ? join(folder, `replaced-${Math.floor(wallMs)}`) : undefined;
-  if (oldData !== undefined) renameSync(store, oldData);
-  await syncDirectory(folder);
+  if (oldData !== undefined) await renameDurably(store, oldData);
   const report = await restoreStores(options);
-  if (process.getuid?.() === 0) for (const path of [store, alloc]) chownTree(path, statSync(folder));
+  for (const path of [store, alloc]) {
+    if (process.getuid?.() === 0) chownTree(path, statSync(folder));
+    await syncTree(path);
+  }
   return { ...report, ...(oldData !== undefined && { oldData }) };
 }
 

@@ -1,11 +1,11 @@
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { open } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { sealedFrom, SectionCounters } from '../../../../src/alloc/counters/counters.js';
 import { CountersFile } from '../../../../src/alloc/handoff/counters-file.js';
 import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
+import { onEachSync } from '../../../harness/sync-record.js';
 
 const CLUSTER = 'c'.repeat(32);
 const UID_COUNT = 2500;
@@ -101,8 +101,10 @@ describe('CountersFile', () => {
   it('syncs the file, renames it, then syncs the directory, so a power cut leaves a whole file', async () => {
     await file.save(all, CLUSTER);
     const syncs: (readonly string[])[] = [];
-    const restore = await onSync(path, () => syncs.push(readdirSync(folder)));
-    await file.save(all.slice(1), CLUSTER).finally(restore);
+    await onEachSync(
+      () => syncs.push(readdirSync(folder)),
+      () => file.save(all.slice(1), CLUSTER),
+    );
     expect(syncs).to.deep.equal([['counters', 'counters.new'], ['counters']]);
   });
 
@@ -151,16 +153,3 @@ describe('CountersFile', () => {
     expect(await refusal()).to.include('cannot be read');
   });
 });
-
-/** Calls `tell` with every sync of a file or a folder, until what it returns is called. `path`: any file. */
-async function onSync(path: string, tell: () => void): Promise<() => void> {
-  const handle = await open(path);
-  const prototype: { sync: (this: unknown) => Promise<void> } = Object.getPrototypeOf(handle);
-  await handle.close();
-  const { sync } = prototype;
-  prototype.sync = async function (this: unknown) {
-    tell();
-    await sync.call(this);
-  };
-  return () => void (prototype.sync = sync);
-}

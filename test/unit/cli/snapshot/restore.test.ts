@@ -1,13 +1,15 @@
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chownSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
 import { packTar } from 'modern-tar';
 import { loadConfig } from '../../../../src/config/config.js';
+import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { findIdentity } from '../../../../src/store/storage/data-dir.js';
-import { CLUSTER_ID, GEOMETRY, TestReplica } from '../../../harness/fixtures/store.js';
+import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../../harness/fixtures/store.js';
+import { leftUnsynced } from '../../../harness/sync-record.js';
 import { writeSnapshot } from '../../store/snapshot/fixture.js';
 
 const BUNDLES = '--out ./nodes --release ./release.tgz';
@@ -33,7 +35,8 @@ describe('snapshot restore', function () {
     const { runProgram } = await import('../../../../src/cli/program.js');
     const lines: string[] = [];
     const output = { out: () => undefined, talk: (text: string) => void lines.push(text) };
-    const code = await runProgram(line.replaceAll('./', `${folder}/`).split(' '), { name: 'seqctl', output });
+    const args = line.split(' ').map((word) => word.replace('./', `${folder}/`));
+    const code = await runProgram(args, { name: 'seqctl', output });
     expect(code, lines.join('\n')).to.equal(expectedCode);
     return lines.join('\n');
   }
@@ -69,6 +72,17 @@ describe('snapshot restore', function () {
     expect(await run(line, 5)).to.include('was restored after this snapshot');
     expect(await run(line.replace('auto', '900000000000'))).to.include('warning: cluster');
   });
+
+  for (const flags of ['--data ./data', '--data ./new/data', `--hosts a.example,d.example,e.example ${BUNDLES}`])
+    it(`syncs every file, directory and owner before it reports success with ${flags}`, async () => {
+      const replica = new TestReplica();
+      replica.run({ ...INIT, geometry: DEFAULT_GEOMETRY });
+      await writeSnapshot(at('node.snap'), replica);
+      mkdirSync(at('data'));
+      if (process.getuid?.() === 0) chownSync(at('data'), 900, 900);
+      const restore = () => run(`snapshot restore ./node.snap ${flags} ${CONFIRMED}`);
+      expect(await leftUnsynced(folder, restore)).to.deep.equal([]);
+    });
 
   it('writes nothing if the destination, the bump or the confirmation is wrong', async () => {
     writeFileSync(at('identity.json'), '');
