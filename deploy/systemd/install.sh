@@ -117,6 +117,14 @@ if [ "$(realpath "$CURRENT")" != "$release" ]; then
 fi
 for program in seqsvr seqctl; do
   [ -e "/usr/local/bin/$program" ] || ln -sfn "$CURRENT/bin/$program" "/usr/local/bin/$program"
+  # On RHEL, sudo's path lacks /usr/local/bin. A link would not do, because node may be there too.
+  if [ ! -s "/usr/bin/$program" ] && [ -w /usr/bin ]; then
+    launcher="PATH=\$PATH:/usr/local/bin exec $CURRENT/bin/$program"
+    printf '#!/bin/sh\n%s "$@"\n' "$launcher" >"/usr/bin/$program.part"
+    chmod 755 "/usr/bin/$program.part"
+    mv -T "/usr/bin/$program.part" "/usr/bin/$program"
+  fi
 done
+sync -f "$(dirname "$CURRENT")" "$RELEASES" "$UNITS" /usr/local/bin /usr/bin
 systemctl daemon-reload
 echo "$CURRENT is seqsvr $(version_of "$release"); a running node keeps its version until it restarts"

@@ -10,6 +10,8 @@ mount -t overlay -o "lowerdir=$1,upperdir=/run/changes,workdir=/run/work" overla
 cd /run/disk
 echo "$name" >etc/hostname
 echo "127.0.0.1 localhost $name" >etc/hosts
+# This is sudo's path on RHEL. It lacks /usr/local/bin, where node is.
+echo 'Defaults secure_path=/sbin:/bin:/usr/sbin:/usr/bin' >etc/sudoers.d/path
 install -D -m 644 "$3" home/ops/.ssh/authorized_keys
 cat >etc/systemd/network/00-lan.network <<END
 [Match]

@@ -102,6 +102,16 @@ describe('one node that follows the manual under load', function () {
     expect(runsNextRelease(1, 'seqsvr-serve')).to.equal(true);
   });
 
+  it('is uninstalled, and continues without a gap when it is installed again', async () => {
+    onNode(quotedCommandsOf('Uninstall')[0]!);
+    const paths = '/opt/seqsvr-releases/* /opt/seqsvr /opt/seqsvr.old /usr/bin/seq??? /usr/local/bin/seq???';
+    expect(machine(1).run(`ls -d ${paths} || true; find /etc/systemd -name 'seqsvr*'`)).to.equal('');
+    expect(machine(1).run("systemctl list-units --quiet 'seqsvr*'; ss -Hltn sport 7070")).to.equal('');
+    onNode(`sudo ${RELEASE}/deploy/systemd/uninstall.sh`);
+    onNode(scriptOf('Install', ONE_NODE));
+    await underLocalLoad();
+  });
+
   it('is opened to other machines with TLS, and keeps its backups', async () => {
     onNode(scriptOf('Open it to other machines', ONE_NODE));
     run("scp 10.0.0.1:ca.crt '10.0.0.1:orders.*' .");
