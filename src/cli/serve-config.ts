@@ -21,6 +21,8 @@ export const [STORE, ALLOC] = ['store-1', 'alloc-1'];
 /** How far the loopback ports lie above --port, as for the first nodes of a dev cluster. */
 const OWN_OFFSETS = [1, 11, 21];
 const PORT_MAX = 65_535 - Math.max(...OWN_OFFSETS);
+/** A year at this rate stays below the largest bump of a restore. */
+const JUMP_RATE_MAX = 1_000_000;
 const LOOPBACK = '127.0.0.1';
 
 export interface ServeFlags {
@@ -36,6 +38,8 @@ export interface ServeFlags {
   readonly insecure: boolean;
   /** Refuses to create a cluster. */
   readonly requireData: boolean;
+  /** Numbers per second, in [0, JUMP_RATE_MAX]. */
+  readonly jumpRate: number;
   readonly tls: { readonly [File in Exclude<keyof TlsConfig, 'peer'>]?: string | undefined };
 }
 
@@ -43,6 +47,9 @@ type PublicPorts = Readonly<Record<'grpc' | 'redis' | 'admin' | 'http', number>>
 
 /** Checks the flags of `serve`, and then creates its directory. Throws INVALID_ARGUMENT or RefusedError. */
 export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeConfig> {
+  const { jumpRate } = flags;
+  if (jumpRate < 0 || jumpRate > JUMP_RATE_MAX)
+    throw invalid(`--jump-rate must be a whole number in [0, ${JUMP_RATE_MAX}], got ${jumpRate}`);
   const publicPorts = publicPortsOf(flags);
   const gateway = gatewayOf(flags, publicPorts);
   requireTls(gateway.tls);
@@ -69,7 +76,7 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
     standbys: [ALLOC],
   });
   const alloc = configOf('alloc', { ...node(ALLOC), listen: allocAddress, stores: [address] });
-  return { gateway, store, alloc, isNew };
+  return { gateway, store, alloc, isNew, jumpRate };
 }
 
 function publicPortsOf({ port, redisPort, adminPort, httpPort }: ServeFlags): PublicPorts {

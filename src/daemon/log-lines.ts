@@ -77,6 +77,22 @@ export const LINE_DOCS = {
         'To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
       fields: ['found', 'tested', 'leftOut'],
     },
+    countersJumped: {
+      level: 'warn',
+      when: '`serve` added `bump` to every counter, because its data may be an old copy.',
+      fields: ['age', 'jumpRate', 'bump'],
+    },
+    dataAgeDoubted: {
+      level: 'warn',
+      when: 'The time that `serve` saved is damaged, in the future, or over a year old.',
+      fields: ['file', 'why'],
+    },
+    jumpRateExceeded: {
+      level: 'warn',
+      when: 'For an hour, a counter grew faster than `--jump-rate` allows for.',
+      fields: ['perSecond', 'jumpRate', 'advice'],
+    },
+    timeNotSaved: { level: 'warn', when: '`serve` could not save its time.', fields: ['error'] },
     clusterCreated: {
       level: 'warn',
       when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',
@@ -122,7 +138,7 @@ export const LINE_DOCS = {
     },
     leadershipHandedOver: {
       level: 'info',
-      when: 'A combined process no longer leads, because it is stopping or is the only active node.',
+      when: 'A combined process no longer leads, because it is stopping, is the only active node, or hears no other.',
       fields: ['to'],
     },
     leadershipNotHandedOver: {

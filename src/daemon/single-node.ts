@@ -1,11 +1,12 @@
 import type { AllocConfig, GatewayConfig, StoreConfig } from '../config/config.js';
 import { GrpcGateway } from '../gateway/grpc/server.js';
 import type { StoreNode } from '../store/node.js';
+import type { OpenedStorage } from '../store/storage/raft-storage.js';
 import { withAdmin } from './admin.js';
 import { type AllocContext, startBehindGateways } from './alloc.js';
 import { serveCombined } from './combined.js';
-import { RefusedError } from './exit.js';
 import { gatewayPortsOf, withGateways } from './gateways.js';
+import { OldDataGuard } from './old-data.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, withSecurity } from './security.js';
 import { serveDataDir, type StoreContext } from './store.js';
@@ -24,6 +25,8 @@ export interface SingleNodeConfig {
   readonly gateway: GatewayConfig & { readonly listen: string; readonly adminListen: string };
   /** True if the directory holds no cluster yet. */
   readonly isNew: boolean;
+  /** See OldDataGuard. */
+  readonly jumpRate: number;
   /** Receives the bound `host:port` of each protocol, the admin port and the store, once the node serves. */
   readonly onReady?: ((addresses: Readonly<Record<string, string | undefined>>) => void) | undefined;
 }
@@ -57,26 +60,21 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
       return { ...running, address: grpc?.address ?? '' };
     });
 
+  const guard = new OldDataGuard({ ...context, dataDir: config.store.dataDir, jumpRate: config.jumpRate });
+  const prepare = (opened: OpenedStorage) => guard.prepare(opened);
   const onOpened = (node: StoreNode): void => {
     const { cluster, dataDir } = config.store;
     if (config.isNew) context.log.write('warn', 'clusterCreated', { cluster, dataDir, advice: NEW_CLUSTER_ADVICE });
-    leadAlone(node);
+    guard.watch(node);
+    // A sole member need not wait for an election timeout.
+    node.raft.campaign();
   };
 
   // The store starts first, so that a second process fails on the directory's lock, whatever its ports.
   const admin = { address: gateway.adminListen, config: gateway, telemetry, context, security: outer.callers };
   const roles = {
-    store: (own: StoreContext) => serveDataDir(config.store, { ...own, onOpened }, security, store),
+    store: (own: StoreContext) => serveDataDir(config.store, { ...own, prepare, onOpened }, security, store),
     alloc: (own: AllocContext) => withAdmin({ ...admin, start: () => startAlloc(own) }),
   };
   return withSecurity(outer, () => serveCombined(roles, context));
-}
-
-/** A sole member need not wait for an election timeout. One that has peers would give them its loopback address. */
-function leadAlone({ raft, state: { members } }: StoreNode): void {
-  if (members.length <= 1) return raft.campaign();
-  throw new RefusedError(
-    `this data belongs to a cluster of ${members.length} stores, and serve runs only a single node; ` +
-      "use 'seqsvr start --combined --config STORE --config ALLOC'",
-  );
 }

@@ -1,3 +1,4 @@
+import type { Arbiter } from '../arbiter/arbiter.js';
 import { messageOf } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { StoreConfig } from '../config/config.js';
@@ -6,7 +7,7 @@ import type { Transport } from '../rpc/transport.js';
 import { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
 import type { StoreNode } from '../store/node.js';
-import { StoreServer } from '../store/server.js';
+import { StoreServer, type StoreServerOptions } from '../store/server.js';
 import { findIdentity, type Identity, readQuarantine, setAside, writeQuarantine } from '../store/storage/data-dir.js';
 import { CorruptionError } from '../store/storage/errors.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
@@ -44,11 +45,11 @@ export const STORE_LEVELS = {
   settingIgnored: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
-export interface StoreContext extends ProcessContext {
+export interface StoreContext extends ProcessContext, Pick<StoreServerOptions, 'prepare'> {
   /** The absolute path of the store's config, if it has a file. */
   readonly configFile?: string | undefined;
-  /** Called once the data is loaded, BEFORE the store listens or dials. It may throw to refuse the start. */
-  readonly onOpened?: (node: StoreNode) => void;
+  /** Called once the data is loaded, BEFORE the store listens or dials. */
+  readonly onOpened?: (node: StoreNode, arbiter: Arbiter) => void;
   /** Called when the cluster has removed the store. It must end the process, and defaults to `fail`. */
   readonly onRemoved?: (refusal: RefusedError) => void;
 }
@@ -135,6 +136,7 @@ async function startStore(
   );
   const server = await StoreServer.start({
     ...config,
+    prepare: context.prepare,
     alarms,
     isCertificateExpired: security.callers?.hasExpired,
     diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
@@ -156,8 +158,7 @@ async function startStore(
     keySlotsInFile: config.keySlots,
     build: { version: programVersion(), pid: process.pid },
     makeArbiter: (node) => {
-      onOpened?.(node);
-      return arbiterRole(node, {
+      const role = arbiterRole(node, {
         clock,
         allocsAwaited: config.awaitAllocs,
         onFatal: fail,
@@ -167,6 +168,8 @@ async function startStore(
         },
         onTakenOver: (takeover) => telemetry?.takenOver(takeover),
       });
+      onOpened?.(node, role.authority);
+      return role;
     },
     observe,
     onFatal,

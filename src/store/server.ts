@@ -20,6 +20,7 @@ import { levelNotesFile } from './cluster-level.js';
 import type { StoreEvent } from './events.js';
 import { StoreNode, type StoreNodeListener, type StoreNodeOptions } from './node.js';
 import { type Identity, isJoiningMember, openDataDir } from './storage/data-dir.js';
+import { LastRunFile } from './storage/last-run.js';
 import { DiskStorage, type InitMode, type OpenedStorage } from './storage/raft-storage.js';
 
 /** The arbiter as the server sees it. It starts and stops with this node's leadership. */
@@ -40,6 +41,8 @@ export interface StoreServerOptions {
   /** The Raft id of an initial member. `undefined` for a joining node, whose new directory picks a random id. */
   readonly nodeId: number | undefined;
   readonly dataDir: string;
+  /** May change the data under the database's lock, before the store starts. Absent unless `serve` runs the store. */
+  readonly prepare?: ((opened: OpenedStorage) => Promise<OpenedStorage>) | undefined;
   /** `host:port` of the store API, used by AllocSvrs, tools and clients without a routing table. */
   readonly listen: string;
   /** `host:port` of the peer listener, used by other StoreSvrs. */
@@ -123,9 +126,12 @@ export class StoreServer {
       : { type: 'founding', voters: options.members.map(({ id }) => id) };
     const opened = await DiskStorage.open(dataDir, begin, options.onFatal);
     try {
+      // Only `serve` keeps its saved time current.
+      if (options.prepare === undefined) await new LastRunFile(options.dataDir).remove();
+      const prepared = (await options.prepare?.(opened)) ?? opened;
       const file = levelNotesFile(options.dataDir);
       const levelNotes = { file, notes: await file.read() };
-      return await StoreServer.serve({ ...options, levelNotes }, dataDir.identity, opened);
+      return await StoreServer.serve({ ...options, levelNotes }, dataDir.identity, prepared);
     } catch (error) {
       await opened.storage.close();
       throw error;

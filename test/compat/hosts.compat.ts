@@ -2,6 +2,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { LastRunFile } from '../../src/store/storage/last-run.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { expectSeq } from '../harness/expect-seq.js';
@@ -57,6 +58,20 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     running.delete(1);
     await serve(PROGRAM);
     expect((await increment()) > lastSeq, violation('a number was repeated after kill -9')).to.equal(true);
+  });
+
+  it('rolls a serve directory back after a jump, healthy and without a gap', async () => {
+    await serve(PROGRAM);
+    await increment();
+    await running.get(1)!.stop('SIGKILL');
+    running.delete(1);
+    await new LastRunFile(pathOn(1, 'data/store-1')).write(Date.now() - 86_400_000);
+    await serve(PROGRAM);
+    lastSeq = await increment();
+    expect(Number(lastSeq)).to.be.above(864_000);
+    await serve(released.main);
+    expectSeq(await increment(), lastSeq + 1n);
+    await seqctl(released.main, `cluster status --endpoints ${addressOf(1)}`);
   });
 
   it('creates a cluster from released bundles, and runs them with either version', async () => {

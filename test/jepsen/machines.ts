@@ -3,8 +3,10 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { loadConfig } from '../../src/config/config.js';
+import type { ClusterReport } from '../../src/telemetry/cluster-health.js';
 import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { RespClient } from '../harness/interfaces/resp.js';
+import type { Network } from '../harness/network/network.js';
 import { freeBasePort } from '../harness/ports.js';
 import { run } from '../harness/processes/run.js';
 import { projectRoot } from '../harness/project-root.js';
@@ -14,22 +16,27 @@ import { makeScratch } from '../harness/scratch.js';
 const REPLY_LIMIT_MS = 1_000;
 const ADMIN_OFFSETS = [101, 121];
 
-/** Machines that run host bundles. Machine N has the address 127.0.0.N, and a folder in place of its disks. */
+/**
+ * Machines that run host bundles. Machine N has a folder in place of its disks, and the address 127.0.0.N or the place
+ * `N` of a network.
+ */
 export class Machines {
   readonly running = new Map<number, ServedNode>();
   /** The --port of a `serve` node whose other ports are those of machine 1. */
   readonly port: number;
   readonly #scratch = makeScratch('machines');
   readonly #seqctl: Seqctl;
+  readonly #network: Network | undefined;
 
-  private constructor(port: number, seqctl: Seqctl) {
+  private constructor(port: number, seqctl: Seqctl, network?: Network) {
+    this.#network = network;
     this.port = port;
     this.#seqctl = seqctl;
   }
 
-  static async prepare(): Promise<Machines> {
+  static async prepare(network?: Network): Promise<Machines> {
     const port = await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]);
-    const machines = new Machines(port, await Seqctl.of(projectRoot));
+    const machines = new Machines(port, await Seqctl.of(projectRoot), network);
     // A bundle needs only these files of a release.
     writeFileSync(machines.path('SHA256SUMS'), '');
     const files = ['./SHA256SUMS', '-C', projectRoot, './deploy/systemd'];
@@ -41,8 +48,20 @@ export class Machines {
     return join(this.#scratch.folder, name);
   }
 
+  hostOf(machine: number): string {
+    return this.#network?.hostOf(`${machine}`) ?? `127.0.0.${machine}`;
+  }
+
+  /** Reads the status through `machines`, whatever the health. */
+  async status(machines: readonly number[]): Promise<ClusterReport> {
+    const endpoints = machines.map((machine) => this.addressOf(machine)).join();
+    return JSON.parse(
+      (await this.#seqctl.run(['cluster', 'status', '--timeout', '20s'], endpoints)).out,
+    ) as ClusterReport;
+  }
+
   addressOf(machine: number): string {
-    return `127.0.0.${machine}:${this.port + SERVE_OFFSETS.store}`;
+    return `${this.hostOf(machine)}:${this.port + SERVE_OFFSETS.store}`;
   }
 
   /** Runs a command that must succeed, and that takes no endpoints. */
@@ -82,7 +101,7 @@ export class Machines {
       const { name, cluster } = loadConfig(this.path(`${machine}/store.yaml`));
       const dataDir = this.path(`${machine}/data/${name}`);
       rmSync(dataDir, { recursive: true, force: true });
-      cpSync(this.path(`nodes/hosts/127.0.0.${machine}/restore-${cluster}/data`), dataDir, { recursive: true });
+      cpSync(this.path(`nodes/hosts/${this.hostOf(machine)}/restore-${cluster}/data`), dataDir, { recursive: true });
     }
     await Promise.all(machines.map((machine) => this.start(machine)));
   }
@@ -91,7 +110,7 @@ export class Machines {
   install(machine: number): void {
     mkdirSync(this.path(`${machine}/data`), { recursive: true });
     for (const file of ['store.yaml', 'alloc.yaml']) {
-      const text = readFileSync(this.path(`nodes/hosts/127.0.0.${machine}/etc/${file}`), 'utf8');
+      const text = readFileSync(this.path(`nodes/hosts/${this.hostOf(machine)}/etc/${file}`), 'utf8');
       writeFileSync(this.path(`${machine}/${file}`), text.replaceAll('/var/lib/seqsvr', this.path(`${machine}/data`)));
     }
   }
@@ -99,7 +118,9 @@ export class Machines {
   /** Resolves once the store listens. */
   async start(machine: number): Promise<ServedNode> {
     const configs = ['store', 'alloc'].flatMap((role) => ['--config', this.path(`${machine}/${role}.yaml`)]);
-    const node = new ServedNode(['start', '--combined', ...configs]);
+    const node = new ServedNode(['start', '--combined', ...configs], {
+      prefix: this.#network?.prefixOf(`${machine}`) ?? [],
+    });
     this.running.set(machine, node);
     await node.logged('started');
     return node;
@@ -112,7 +133,7 @@ export class Machines {
 
   /** Sends INCR on a new connection. Resolves to `undefined` if the machine returns no number. */
   async increment(machine: number): Promise<bigint | undefined> {
-    const socket = connect(this.port + SERVE_OFFSETS.redis, `127.0.0.${machine}`);
+    const socket = connect(this.port + SERVE_OFFSETS.redis, this.hostOf(machine));
     socket.setTimeout(REPLY_LIMIT_MS, () => socket.destroy());
     const reply = await new RespClient(socket).say('INCR orders');
     socket.destroy();

@@ -15,6 +15,7 @@ import {
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { readSnapshotFile } from '../../src/store/snapshot/file.js';
+import type { BumpEstimate } from '../../src/store/snapshot/restart-state.js';
 import { findIdentity } from '../../src/store/storage/data-dir.js';
 import { runProgram } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
@@ -167,6 +168,42 @@ describe('snapshot restore', function () {
       await machines.kill(1);
       await machines.offline(lineOf());
       await serve();
+    });
+
+    it("refuses --bump auto for another cluster's snapshot, and warns with a given bump", async () => {
+      data = machines.path('production');
+      await launch().logged('processReady');
+      await machines.seqctl('seq advance --key orders --to 50000000');
+      await machines.kill(1);
+      await expectRefusal(lineOf(), 5, 'is it the right file?');
+      expect((await machines.offline(lineOf('3000000000'))).talk).to.match(
+        /warning: the snapshot is unrelated.*\nwarning: .*2\^31/,
+      );
+    });
+
+    it('warns if its own data has outgrown the bump', async () => {
+      await serve();
+      await machines.seqctl('seq advance --key orders --to 50000000');
+      await machines.kill(1);
+      expect((await machines.offline(lineOf())).talk).to.match(/warning: .* a --bump of at least \d{8}\n/);
+    });
+
+    it('does not take the bump of one restore for traffic in the next', async () => {
+      await machines.offline(lineOf());
+      await serve();
+      snapshot = await save('second.snap');
+      await machines.kill(1);
+      const { out, talk } = await machines.offline(lineOf());
+      expect((JSON.parse(out) as { arithmetic: BumpEstimate }).arithmetic.meanPerSecond).to.be.at.most(10_000);
+      expect(talk).to.not.include('warning');
+    });
+
+    it('warns if bundles are restored from the snapshot of another cluster', async () => {
+      await machines.init([1, 2, 3]);
+      const hosts = [1, 2, 3].map((machine) => machines.addressOf(machine)).join();
+      const flags = `--bump auto --out ${machines.path('nodes')} --release ${machines.path('release.tgz')}`;
+      const { talk } = await machines.offline(`snapshot restore ${snapshot} --hosts ${hosts} ${flags}`);
+      expect(talk).to.include('warning: the snapshot is unrelated');
     });
 
     it('makes an old copy of the directory safe', async () => {

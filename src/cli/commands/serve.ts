@@ -19,6 +19,12 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
             type: 'boolean',
             describe: 'Fail if the directory is empty or missing, instead of creating a new cluster',
           }),
+          'jump-rate': fromEnv('jump-rate', {
+            ...TEXT,
+            default: '10',
+            describe:
+              'After a crash, numbers to skip per second of downtime, in case the disk is an old copy (0: none)',
+          }),
           port: fromEnv('port', {
             ...TEXT,
             default: String(DEFAULT_PORT),
@@ -49,7 +55,8 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
         const requireData = parseSwitch('SEQSVR_REQUIRE_DATA', args.requireData);
         const redisIgnoreExpire = parseSwitch('SEQSVR_REDIS_IGNORE_EXPIRE', args.redisIgnoreExpire);
         const port = parseInteger('--port', args.port);
-        const flags = { ...args, port, insecure, requireData, redisIgnoreExpire, tls };
+        const jumpRate = parseInteger('--jump-rate', args.jumpRate);
+        const flags = { ...args, port, jumpRate, insecure, requireData, redisIgnoreExpire, tls };
         // Set the V8 flags BEFORE the modules of the node are loaded.
         setUpHeap();
         const config = await (await import('../serve-config.js')).singleNodeConfig(flags);

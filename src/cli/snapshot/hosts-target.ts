@@ -10,6 +10,7 @@ import { parseLayout } from '../commands/init.js';
 import { hostOf } from '../host-bundle.js';
 import { bundledConfigs, type BundleSource, joiningBundles, writeBundle } from '../host/bundle.js';
 import { type NamedAddress, peerAddressFor } from '../init/configs.js';
+import { idsOf } from './replaced-data.js';
 import type { RestoreTarget } from './target.js';
 
 /** Once the cluster has served, the data in a bundle is an old copy. The installer refuses it after this time. */
@@ -45,7 +46,8 @@ export async function hostsTarget(
   const hasTls = stores.some(({ template }) => template.tls !== undefined);
   const cluster = { clusterId, geometry: old.geometry, members, hasTls, isRestored: true };
   const bundles = await joiningBundles([...stores, ...allocs], cluster, args);
-  const replaces = new Set([old.clusterId, ...state.lineage, ...earlier.flatMap((config) => config.cluster ?? [])]);
+  const earlierIds = earlier.flatMap((config) => config.cluster ?? []);
+  const replaces = new Set([...idsOf(state), ...earlierIds]);
   const folderOf = (store: NamedAddress): string => resolve(args.out, 'hosts', hostOf(store));
 
   const write: RestoreTarget['write'] = async (options) => {
@@ -76,7 +78,16 @@ export async function hostsTarget(
     ...stores.map((store) => `  ${folderOf(store)}`),
     'once the cluster runs, delete restore-*/data in each bundle: installing that data again would repeat numbers',
   ];
-  return { clusterId, members, successorId: successor?.cluster, write, nextSteps };
+  const isRelated = successor !== undefined || earlierIds.some((id) => idsOf(state).includes(id));
+  const [replaced] = earlierIds.map((id) => ({ clusterId: id, isRelated }));
+  return {
+    clusterId,
+    members,
+    successorId: successor?.cluster,
+    inspect: () => Promise.resolve(replaced),
+    write,
+    nextSteps,
+  };
 }
 
 /** A known address keeps its name. Every other takes the first of the listed names that is still free. */

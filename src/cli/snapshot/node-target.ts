@@ -14,6 +14,7 @@ import { requireUnlocked } from '../../store/storage/classic-level.js';
 import { makeFolder, withPathErrors } from '../dev/data-dir.js';
 import { parseHost, peerAddressFor } from '../init/configs.js';
 import { ALLOC, STORE } from '../serve-config.js';
+import { idsOf, inspectReplaced } from './replaced-data.js';
 import type { RestoreTarget } from './target.js';
 
 /** The entries of a store's own directory, a dev cluster, and another machine of a cluster. */
@@ -30,11 +31,13 @@ export async function nodeTarget(data: string, state: StoreState, old: Cluster):
   // The node commits its real address when it starts.
   const address = state.members.map((member) => member.address).find(isLoopback) ?? parseHost('127.0.0.1');
   const served = await new KnownStoresFile(join(folder, ALLOC)).read();
-  const isLater = ![old.clusterId, ...state.lineage].some((id) => id === served?.clusterId);
+  const isLater = !idsOf(state).some((id) => id === served?.clusterId);
+  const known = served && { clusterId: served.clusterId, isRelated: !isLater || served.foundingId === old.foundingId };
   return {
     clusterId: systemRandom.id128(),
     members: [{ id: 1, name: STORE, address, peerAddress: peerAddressFor(address) }],
     successorId: isLater && served?.foundingId === old.foundingId ? served?.clusterId : undefined,
+    inspect: async () => (await inspectReplaced(join(folder, STORE), state)) ?? known,
     write: (options) => replaceStore({ ...options, folder, isFolderShared: true, allocs: [parseAllocId(ALLOC)] }),
     nextSteps: [`start the node on ${folder}, with --require-data, and take a new snapshot`],
   };

@@ -13,7 +13,13 @@ import { keySetOf, setOf } from '../../model/sets.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
-import { BUMP_MAX, type BumpEstimate, highestTraffic, safeBump } from '../../store/snapshot/restart-state.js';
+import {
+  BUMP_MAX,
+  BUMP_PER_SECOND_OF_AGE,
+  type BumpEstimate,
+  safeBump,
+  trafficOf,
+} from '../../store/snapshot/restart-state.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
 import type { Cluster, StoreState } from '../../store/state/state.js';
 import { joinOrWarn } from '../config-join.js';
@@ -23,7 +29,9 @@ import { type Format, print } from '../output.js';
 import { confirm, type Streams } from '../terminal.js';
 import { hostsTarget } from './hosts-target.js';
 import { nodeTarget } from './node-target.js';
-import type { RestoreTarget } from './target.js';
+import type { ReplacedCluster, RestoreTarget } from './target.js';
+
+const INT32_END = 2n ** 31n;
 
 export interface RestoreArgs {
   readonly file: string;
@@ -76,7 +84,12 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     if (given === undefined) throw new RefusedError(`nothing was done: ${risk}`);
     voices.output.talk(`warning: ${risk}`);
   }
+  const replaced = args.isRehearsal ? undefined : await target.inspect?.();
+  const mismatch = replaced && checkReplaced(replaced, { bump, isAuto: given === undefined });
   voices.output.talk(explainBump(estimate, bump));
+  if (mismatch !== undefined) voices.output.talk(`warning: ${mismatch}`);
+  if (passesInt32(replica.state, bump))
+    voices.output.talk('warning: this bump takes counters past 2^31, which a 32-bit column cannot store');
   const importedPercent = given === undefined ? estimate?.importedPercent : undefined;
   const { size } = replica.state.imports;
   if (importedPercent !== undefined && size > 0)
@@ -136,6 +149,24 @@ async function targetOf({ to }: RestoreArgs, state: StoreState, voices: Streams)
   if (config.members.length === 1 && config.name === 'store-1')
     nextSteps.push(`for a 'serve' node, move nothing and run: seqsvr serve --data ${to.dataDir}`);
   return { clusterId: config.cluster, members: config.members, tls: config.tls, write, nextSteps };
+}
+
+/** Returns a warning, if any. Throws RefusedError if an estimate for another cluster would repeat numbers. */
+function checkReplaced(
+  { clusterId, isRelated, neededBump = 0n }: ReplacedCluster,
+  { bump, isAuto }: { readonly bump: bigint; readonly isAuto: boolean },
+): string | undefined {
+  const unrelated = `the snapshot is unrelated to cluster ${clusterId}, which it replaces: is it the right file?`;
+  if (neededBump <= bump) return isRelated ? undefined : unrelated;
+  const repeats = `numbers would repeat unless you pass a --bump of at least ${neededBump}`;
+  if (isRelated) return `the data that is replaced has grown by more than the bump: ${repeats}`;
+  if (isAuto) throw new RefusedError(`nothing was done: ${unrelated} That cluster's ${repeats}`);
+  return `${unrelated} That cluster's ${repeats}`;
+}
+
+function passesInt32({ sections }: StoreState, bump: bigint): boolean {
+  const passes = (ceiling: bigint): boolean => ceiling < INT32_END && ceiling + bump >= INT32_END;
+  return sections.some(({ maxSeq, ceilings }) => passes(maxSeq) || ceilings?.some(({ ceiling }) => passes(ceiling)));
 }
 
 /** What the snapshot cannot know, and the operator must check. `state` is the restored state. */
@@ -221,16 +252,9 @@ function checkCluster(config: StoreConfig, { clusterId, geometry }: Cluster): vo
     );
 }
 
-function estimateBump({ takenAtMs, version, growth }: SnapshotHeader, state: StoreState): BumpEstimate | undefined {
+function estimateBump({ takenAtMs, growth }: SnapshotHeader, state: StoreState): BumpEstimate | undefined {
   const { raiseBy } = countsOf(state);
-  return safeBump({
-    raiseBy,
-    maxSeq: highestTraffic(state),
-    generation: version.generation,
-    takenAtMs,
-    growth,
-    nowMs: systemClock.wallMs(),
-  });
+  return safeBump({ raiseBy, ...trafficOf(state), takenAtMs, growth, nowMs: systemClock.wallMs() });
 }
 
 function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {
@@ -244,12 +268,13 @@ function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {
 function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
   if (estimate === undefined)
     return `bump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
-  const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least } = estimate;
+  const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least, byAge } = estimate;
   const seen = observedPerSecond === undefined ? 'no rate was observed' : `${observedPerSecond} observed at most`;
   const lines = [
     `age of the snapshot: ${formatAge(ageMs)}; ` +
       `numbers per second in the busiest section: ${seen}, ${meanPerSecond} on average`,
     `age x rate x ${safetyFactor} = ${byRate}; one window of a section = ${least}`,
+    `added to the larger of them: ${BUMP_PER_SECOND_OF_AGE} for each second of age = ${byAge}`,
     `bump: ${bump}${bump === estimate.bump ? '' : `, as given; auto would be ${estimate.bump}`}`,
   ];
   return lines.join('\n');

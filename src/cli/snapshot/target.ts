@@ -10,7 +10,18 @@ export interface RestoreTarget {
   readonly tls?: TlsFiles | undefined;
   /** A cluster that has continued the snapshot's history already. No estimate covers its numbers. */
   readonly successorId?: string | undefined;
+  /** Resolves to `undefined` if nothing is known about the cluster that the restore replaces. */
+  inspect?(): Promise<ReplacedCluster | undefined>;
   /** Called after the confirmation. Nothing may be written before. */
   write(options: Omit<RestoreOptions, 'folder'>): Promise<RestoreReport>;
   readonly nextSteps: readonly string[];
+}
+
+/** The cluster whose data a restore replaces. */
+export interface ReplacedCluster {
+  readonly clusterId: string;
+  /** Whether it shares its history with the snapshot. */
+  readonly isRelated: boolean;
+  /** The least bump that repeats none of its numbers. Absent if its data cannot be read. */
+  readonly neededBump?: bigint;
 }

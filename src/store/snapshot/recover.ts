@@ -108,8 +108,7 @@ export async function reidentify(
 
 async function recover(opened: OpenedStorage, identity: Identity, options: RecoverOptions): Promise<RecoveryReport> {
   const { storage, hardState, appliedIndex } = opened;
-  const replica = new Replica(opened.state, () => undefined);
-  applyAll(replica, opened);
+  const replica = applyAll(opened);
   const { cluster, members } = replica.state;
   const oldGeneration = cluster?.version.generation ?? 0;
   const newGeneration = generationAfter(oldGeneration, options.wallMs);
@@ -141,7 +140,8 @@ async function recover(opened: OpenedStorage, identity: Identity, options: Recov
 }
 
 /** Applies the whole log, because no majority is left to decide which entries were committed. */
-function applyAll(replica: Replica, { storage, appliedIndex }: OpenedStorage): void {
+export function applyAll({ state, storage, appliedIndex }: OpenedStorage): Replica {
+  const replica = new Replica(state, () => undefined);
   for (let index = appliedIndex + 1; index <= storage.lastIndex; index += 1) {
     const [entry] = storage.entries(index, index, 0);
     assert(entry !== undefined, 'the log has every entry up to its last');
@@ -151,4 +151,5 @@ function applyAll(replica: Replica, { storage, appliedIndex }: OpenedStorage): v
       replica.applyConfChange(entry, change);
     } else if (entry.data.length > 0) replica.apply(entry);
   }
+  return replica;
 }

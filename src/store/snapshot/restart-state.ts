@@ -17,6 +17,9 @@ const RECOVERY_RAISES = 100n;
 /** A restore assumes that numbers were used at most this many times faster than ever before the snapshot. */
 const SAFETY_FACTOR = 10;
 
+/** Added for each second of a snapshot's age, so that a later restore of it starts above an earlier one. */
+export const BUMP_PER_SECOND_OF_AGE = 100;
+
 /** A placeholder for the incarnation of a retired AllocSvr. */
 export const NO_INCARNATION = '0'.repeat(32) as Incarnation;
 
@@ -28,6 +31,8 @@ interface RestartOptions {
   readonly bump: bigint;
   /** Each ceiling also rises by this percentage of what was imported into it. See BumpEstimate. */
   readonly importedPercent?: number | undefined;
+  /** A ceiling stops at 2^63-1, instead of failing the whole change. */
+  readonly isSaturating?: boolean;
 }
 
 export interface Recovery extends RestartOptions {
@@ -49,9 +54,9 @@ export interface Restoration extends RestartOptions {
 /** The facts from which the bump of a restore is estimated. */
 export interface BumpInput {
   readonly raiseBy: bigint;
-  /** The highest ceiling in the snapshot, without recorded imports (`highestTraffic`). */
+  /** How far traffic has lifted the highest ceiling since `generation` began (`trafficOf`). */
   readonly maxSeq: bigint;
-  /** The Unix time in seconds of the bootstrap, or of the last recovery or restore. */
+  /** The Unix time in seconds of the bootstrap, or of the oldest generation that the snapshot knows. */
   readonly generation: number;
   readonly takenAtMs: number;
   readonly growth: Growth | undefined;
@@ -70,6 +75,7 @@ export interface BumpEstimate {
   readonly byRate: bigint;
   /** One window, which a single raise may have added right after the snapshot. */
   readonly least: bigint;
+  readonly byAge: bigint;
   readonly bump: bigint;
   /**
    * The traffic of counters below an imported one does not show in maxSeq, and one of them may be about to overtake it.
@@ -94,6 +100,14 @@ export function recoverState(state: StoreState, { member, ...options }: Recovery
   const liftedCount = retire(state, options);
   for (const { id } of state.members) state.removeMember(id);
   setInitialMembers(state, [member]);
+  state.setCluster({ ...cluster, version: { generation: options.generation, value: 1 } });
+  return liftedCount;
+}
+
+/** Rewrites the state of a single node whose disk may be an old copy. Like `recoverState`, but the member stays. */
+export function jumpState(state: StoreState, options: RestartOptions): number {
+  const cluster = requireCluster(state, options);
+  const liftedCount = retire(state, { ...options, isSaturating: true });
   state.setCluster({ ...cluster, version: { generation: options.generation, value: 1 } });
   return liftedCount;
 }
@@ -161,17 +175,21 @@ function restoredMap(
  * at cluster level 0, so this reads their traces. Where the audit trail cannot rule them out, it errs towards true.
  */
 export function mayHaveLostEntries(state: StoreState): boolean {
-  const { audit, cluster, version, lineage, removed, members } = state;
-  if (
-    lineage.length > 0 ||
-    audit.some((entry) => entry.kind === 'restore' || entry.version.generation !== version.generation)
-  )
-    return true;
+  const { cluster, removed, members } = state;
+  if (wasBumped(state)) return true;
   // A recovery before the first decision leaves no trace in the audit trail, but it replaces every initial member.
   const isReplaced = removed.length > 0 && members.every(({ id }) => isJoiningMember({ nodeId: id }));
   const isInDoubt = isReplaced || (cluster?.auditCount ?? 0) > AUDIT_MAX;
   // Both lift every section, and a base never decreases.
   return isInDoubt && state.uniformRanges().every(({ value }) => value.base > 0n);
+}
+
+/** Whether the state records a restore, a forced recovery or a jump. */
+function wasBumped({ audit, version, lineage }: StoreState): boolean {
+  return (
+    lineage.length > 0 ||
+    audit.some((entry) => entry.kind === 'restore' || entry.version.generation !== version.generation)
+  );
 }
 
 /** Whether the audit trail shows that the current generation began with a forced recovery. */
@@ -195,8 +213,8 @@ export function recoveryBump(raiseBy: bigint): bigint {
 
 /**
  * Computes max(one window, age x rate x safety factor), which covers the numbers issued since the snapshot unless the
- * rate grew by more than the safety factor. Returns `undefined` if the clocks put the snapshot in the future or before
- * the bootstrap.
+ * rate grew by more than the safety factor, and adds BUMP_PER_SECOND_OF_AGE. Returns `undefined` if the clocks put the
+ * snapshot in the future or before the bootstrap.
  */
 export function safeBump({
   raiseBy,
@@ -216,7 +234,22 @@ export function safeBump({
   const least = largest(raiseBy, RAISE_AHEAD_MAX);
   const rates = { observedPerSecond: growth?.maxSeqPerSecond, meanPerSecond };
   const importedPercent = Math.min(100, Math.ceil((100 * SAFETY_FACTOR * ageMs) / Math.max(1000, lifeMs)));
-  return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, bump: largest(byRate, least), importedPercent };
+  const byAge = BigInt(Math.floor(ageMs / 1000) * BUMP_PER_SECOND_OF_AGE);
+  const bump = largest(byRate, least) + byAge;
+  return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, byAge, bump, importedPercent };
+}
+
+/**
+ * The growth and the period of the average rate. Bumps lift all sections alike, so the least used section shows their
+ * sum. The rest has grown since the bootstrap. Once the audit trail has lost that time, the rate errs upwards.
+ */
+export function trafficOf(state: StoreState): Pick<BumpInput, 'maxSeq' | 'generation'> {
+  const { sections, imports, audit, version } = state;
+  const highest = highestTraffic(state);
+  if (!wasBumped(state)) return { maxSeq: highest, generation: version.generation };
+  const bases = sections.map(({ base }, at) => largest(0n, base - importedInto(imports, at)));
+  const lowest = bases.reduce((least, base) => (base < least ? base : least));
+  return { maxSeq: highest - lowest, generation: (audit[0]?.version ?? version).generation };
 }
 
 /** The highest ceiling, shared or own, without the growth that is known to come from imports. */
@@ -240,7 +273,7 @@ function requireCluster({ cluster }: StoreState, { generation }: RestartOptions)
 }
 
 /** Also bumps sections that never had an owner, because a lost entry may have assigned them. */
-function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions): number {
+function retire(state: StoreState, { bump, importedPercent = 0, isSaturating }: RestartOptions): number {
   // The extra lift is no traffic either, so it counts as imported.
   const spans: ImportedSpan[] = [];
   // Sections that shared a value also share the bumped value.
@@ -249,8 +282,11 @@ function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions
     const extraOf = (slot?: number): bigint =>
       (importedInto(state.imports, number, slot) * BigInt(importedPercent)) / 100n;
     const isPlain = extraOf() === 0n;
-    const lifted =
-      (isPlain ? known.get(section) : undefined) ?? liftedFrom(section, number, (slot) => bump + extraOf(slot));
+    const bumpOf = (slot?: number): bigint => {
+      const [wanted, room] = [bump + extraOf(slot), SEQ_MAX - ceilingOf(section, slot)];
+      return isSaturating && wanted > room ? room : wanted;
+    };
+    const lifted = (isPlain ? known.get(section) : undefined) ?? liftedFrom(section, number, bumpOf);
     if (isPlain) known.set(section, lifted);
     state.setSection(number, lifted);
     for (const slot of slotsOf(lifted)) {

@@ -16,7 +16,7 @@ describe('singleNodeConfig with --require-data', () => {
 
   function outcome(): Promise<unknown> {
     const flags = { data: join(root, 'data'), host: '127.0.0.1', port: 7070, insecure: false, tls: {} };
-    return singleNodeConfig({ ...flags, requireData: true }).catch((error: unknown) => error);
+    return singleNodeConfig({ ...flags, requireData: true, jumpRate: 10 }).catch((error: unknown) => error);
   }
 
   for (const left of ['.', 'data', 'data/lost+found', 'data/store-1', 'data/store-1/db', 'data/alloc-1'])
@@ -44,7 +44,16 @@ describe('singleNodeConfig', () => {
   afterEach(() => rmSync(data, { recursive: true }));
 
   const configOf = (flags: Partial<ServeFlags> = {}) =>
-    singleNodeConfig({ data, host: '127.0.0.1', port: 7070, insecure: false, requireData: false, tls: {}, ...flags });
+    singleNodeConfig({
+      data,
+      host: '127.0.0.1',
+      port: 7070,
+      insecure: false,
+      requireData: false,
+      jumpRate: 10,
+      tls: {},
+      ...flags,
+    });
 
   it('moves only the port that is chosen', async () => {
     const { gateway, store } = await configOf({ redisPort: '6379' });

@@ -39,7 +39,7 @@ describe('serveCombined', () => {
     const running = await serveCombined(
       {
         store: async (context) => {
-          context.onOpened?.(node as unknown as StoreNode);
+          context.onOpened?.(node as unknown as StoreNode, {} as never);
           onRemoved = context.onRemoved;
           return { address: 'store', stop: async () => void steps.push('store stopped') };
         },

@@ -1,13 +1,16 @@
 import { expect } from 'chai';
 import { Preallocator } from '../../../../src/alloc/counters/preallocator.js';
-import type { Seq } from '../../../../src/model/ids.js';
+import { type Seq, SEQ_MAX } from '../../../../src/model/ids.js';
 import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
 import {
   generationAfter,
   type BumpInput,
   recoveryBump,
+  jumpState,
   safeBump,
+  trafficOf,
 } from '../../../../src/store/snapshot/restart-state.js';
+import { GENERATION, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const HOUR_MS = 3_600_000;
 const FOUNDED_S = 1_700_000_000;
@@ -23,7 +26,7 @@ describe('safeBump for a restore', () => {
     nowMs: TAKEN_AT_MS + HOUR_MS,
   };
 
-  it('is the age times the fastest rate ever observed times ten', () => {
+  it('is the age times the fastest rate ever observed times ten, plus 100 for each second', () => {
     expect(safeBump(past)).to.deep.equal({
       ageMs: HOUR_MS,
       observedPerSecond: 2_000,
@@ -31,7 +34,8 @@ describe('safeBump for a restore', () => {
       safetyFactor: 10,
       byRate: 72_000_000n,
       least: RAISE_AHEAD_MAX,
-      bump: 72_000_000n,
+      byAge: 360_000n,
+      bump: 72_360_000n,
       importedPercent: 10,
     });
   });
@@ -50,13 +54,13 @@ describe('safeBump for a restore', () => {
     expect(safeBump({ ...fast, growth: undefined })).to.deep.include({
       observedPerSecond: undefined,
       meanPerSecond: 1_000_000,
-      bump: 36_000_000_000n,
+      bump: 36_000_360_000n,
     });
-    expect(safeBump(fast)?.bump).to.equal(36_000_000_000n);
+    expect(safeBump(fast)?.bump).to.equal(36_000_360_000n);
   });
 
   it('grows with the snapshot age, and is undefined if the snapshot or bootstrap is in the future', () => {
-    expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 10 * HOUR_MS })?.bump).to.equal(720_000_000n);
+    expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 10 * HOUR_MS })?.bump).to.equal(723_600_000n);
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS - 1 })).to.equal(undefined);
     expect(safeBump({ ...past, generation: TAKEN_AT_MS / 1000 + 1 })).to.equal(undefined);
   });
@@ -86,5 +90,35 @@ describe('recoveryBump', () => {
 describe('generationAfter', () => {
   it('returns the time in seconds, or the old generation plus 1 if the clock is behind', () => {
     expect([generationAfter(50, 70_999), generationAfter(50, 1_000)]).to.deep.equal([70, 51]);
+  });
+});
+
+describe('earlier bumps', () => {
+  function used() {
+    const store = TestReplica.with(run('a1'));
+    store.assign(run('a1'), 3);
+    store.raise(run('a1'), raiseOf(3, 1, 900n));
+    return store;
+  }
+
+  it('change neither the growth nor the period of the average rate', () => {
+    const { state } = used();
+    for (const later of [1_000, 2_000, 3_000]) {
+      expect(trafficOf(state)).to.deep.equal({ maxSeq: 900n, generation: GENERATION });
+      jumpState(state, { generation: GENERATION + later, bump: 10_000_000n });
+    }
+  });
+
+  it('are not assumed in a cluster whose sections are all in use', () => {
+    const store = used();
+    for (let round = 0; round < 2; round++) store.assign(run('a1'), 0, 70);
+    expect(store.section(0).base).to.not.equal(0n);
+    expect(trafficOf(store.state).maxSeq).to.equal(store.section(3).maxSeq);
+  });
+
+  it('stop a jump at 2^63-1', () => {
+    const store = used();
+    jumpState(store.state, { generation: GENERATION + 1, bump: SEQ_MAX - 500n });
+    expect([store.section(0).maxSeq, store.section(3).maxSeq]).to.deep.equal([SEQ_MAX - 500n, SEQ_MAX]);
   });
 });
