@@ -29,6 +29,8 @@ export interface CallLog {
   readonly log: ((line: string) => void) | undefined;
   /** Called if no flag, variable or context names a cluster, so that the calls go to a dev cluster's address. */
   readonly onDefaultEndpoints?: () => void;
+  /** Receives a line that names the cluster, if the user has several contexts and gave no --endpoints. */
+  readonly onContext?: (line: string) => void;
 }
 
 /** The paths of a command's TLS credentials. */
@@ -137,7 +139,14 @@ export const REASON = {
 /** Resolves the connection settings from flags, environment and context. Throws INVALID_ARGUMENT. */
 export function parseConnection(flags: ConnectionFlags, timeoutDefault: string = TIMEOUT_DEFAULT): ConnectionArgs {
   const settings = new Settings(flags.context);
-  const named = settings.valueOf('endpoints', flags.endpoints).value;
+  const { value: named, source } = settings.valueOf('endpoints', flags.endpoints);
+  const context = source === 'flag' ? undefined : settings.chosenContext;
+  if (context !== undefined)
+    flags.calls?.onContext?.(
+      source === 'environment'
+        ? `using SEQSVR_ENDPOINTS=${named}, which overrides context ${context}`
+        : `using context ${context}`,
+    );
   if (named === undefined) flags.calls?.onDefaultEndpoints?.();
   const text = named ?? CONNECTION_DEFAULTS.endpoints;
   const endpoints = text.split(',').map((endpoint) => endpoint.trim());

@@ -177,6 +177,12 @@ export class Settings {
     return inContext === undefined ? { value: undefined, source: 'default' } : { value: inContext, source: 'context' };
   }
 
+  /** The name of the context in use, or `undefined` unless it is one of several. */
+  get chosenContext(): string | undefined {
+    const { current, contexts } = readContexts(contextFile(this.#environment));
+    return Object.keys(contexts).length > 1 ? (this.#named ?? current) : undefined;
+  }
+
   /** Saves new endpoints in the context in use, if it has exactly the old ones. Returns whether it did. */
   replaceEndpoints({ from, to }: { readonly from: readonly string[]; readonly to: readonly string[] }): boolean {
     const path = contextFile(this.#environment);

@@ -67,6 +67,9 @@ export async function runProgram(
   if (args[0] === COMPLETE) return complete(args.slice(1), name, { output, terminal });
   const request = systemRandom.id128().slice(0, REQUEST_DIGITS);
   let devCommand: string | undefined;
+  const commandOutput = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
+  // Scripts take and read numbers in loops, so those commands print nothing else.
+  let mayNameContext = pathOf(args)[0] !== 'seq' || pathOf(args)[1] === 'advance';
   const calls: CallLog = {
     request,
     log: args.includes('--verbose') ? (line) => output.talk(line) : undefined,
@@ -74,8 +77,11 @@ export async function runProgram(
       // Only a checkout has the script of `npm start`.
       devCommand = existsSync(join(packageFolder(), 'scripts', 'boot.mjs')) ? 'npm start' : 'seqsvr dev';
     },
+    onContext: (line) => {
+      if (mayNameContext) commandOutput.talk(line);
+      mayNameContext = false;
+    },
   };
-  const commandOutput = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
   let chosen: (() => number | Promise<number>) | undefined;
   try {
     chosen = await chooseCommand(args, name, { output: commandOutput, terminal, calls });
