@@ -11,6 +11,8 @@ const STORES_MAX = 64;
 interface Known extends KnownStores {
   /** The IP addresses of the AllocSvr that wrote the file. They are only a hint, which older releases ignore. */
   readonly hostAddresses?: readonly string[] | undefined;
+  /** The `host:port` of the AllocSvrs that its probes have reached. They are such a hint too. */
+  readonly reached?: readonly string[] | undefined;
 }
 
 /**
@@ -48,18 +50,24 @@ export class KnownStoresFile {
     return rm(join(this.#folder, FILE), { force: true });
   }
 
-  async #write({ clusterId, foundingId, stores, hostAddresses }: Known): Promise<void> {
+  async #write({ clusterId, foundingId, stores, hostAddresses, reached }: Known): Promise<void> {
     await mkdir(this.#folder, { recursive: true });
-    const content = { format: 1, clusterId, foundingId, stores, hostAddresses };
+    const content = { format: 1, clusterId, foundingId, stores, hostAddresses, reached };
     await writeFileDurably(join(this.#folder, FILE), `${JSON.stringify(content, undefined, 2)}\n`);
   }
 }
 
 function parse(value: unknown): Known | undefined {
   if (typeof value !== 'object' || value === null) return undefined;
-  const { clusterId, foundingId, stores, hostAddresses } = value as Partial<Record<string, unknown>>;
+  const { clusterId, foundingId, stores, hostAddresses, reached } = value as Partial<Record<string, unknown>>;
   if (!isId(clusterId) || !isList(stores) || (foundingId !== undefined && !isId(foundingId))) return undefined;
-  return { clusterId, ...optional('foundingId', foundingId), stores, ...(isList(hostAddresses) && { hostAddresses }) };
+  return {
+    clusterId,
+    ...optional('foundingId', foundingId),
+    stores,
+    ...(isList(hostAddresses) && { hostAddresses }),
+    ...(isList(reached) && { reached }),
+  };
 }
 
 function isList(value: unknown): value is string[] {

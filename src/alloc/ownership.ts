@@ -27,11 +27,11 @@ import type { PullCounters } from './handoff/receiver.js';
 import { type ReleaseBatch, Releaser } from './handoff/releaser.js';
 import { LeaseKeeper } from './lease/lease-keeper.js';
 import { SelfFence, OwnershipConfirmer } from './lease/ownership-check.js';
-import { type ProbeAddress, Prober } from './lease/prober.js';
+import { type ProbeAddress, Prober, type ReachedAddresses } from './lease/prober.js';
 import { ServingGuard } from './lease/serving-guard.js';
 import { TableWatch } from './lease/table-watch.js';
 import { type StabilityLimits, StabilityTracker } from './readers/stability.js';
-import { isSuperseded, register, type StorePort } from './registration.js';
+import { type CheckName, isSuperseded, register, type StorePort } from './registration.js';
 import { RoutingState } from './routing-state.js';
 
 /** Minimum interval between unscheduled requests for the newest table. */
@@ -46,6 +46,8 @@ export interface OwnershipOptions {
   readonly standbyRenewEveryMs?: number | undefined;
   /** Without it, this AllocSvr probes no other, and never loses sections for being unreachable. */
   readonly probe?: ProbeAddress | undefined;
+  readonly reached?: ReachedAddresses | undefined;
+  readonly checkName?: CheckName | undefined;
   /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number;
   /** Defaults to STABILITY_LIMITS. */
@@ -109,7 +111,7 @@ export class Ownership {
     this.routing = new RoutingState({ clock, stopped });
     this.sections = new OwnedSections({ open: (range, section, installed) => this.#open(range, section, installed) });
     this.stability = new StabilityTracker(options.stabilityLimits);
-    this.#prober = options.probe && new Prober(clock, options.probe);
+    this.#prober = options.probe && new Prober(clock, options.probe, options.reached);
     this.lease = this.#createLeaseKeeper(callCount);
     this.guard = new ServingGuard({
       id,

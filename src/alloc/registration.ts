@@ -3,44 +3,67 @@ import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import { backoffMs, type Random } from '../base/random.js';
 import type { Caller, Registration, StoreClient } from '../store/client/client.js';
+import type { StoreCall } from '../store/client/retry.js';
 import type { AllocEvent } from './events.js';
 
 /** Timeout of one attempt. Registration is retried until it succeeds or is aborted. */
 const REGISTER_TIMEOUT_MS = 5_000;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 1_000;
+/** How long a registration waits for another process to give up its name. */
+export const NAME_WAIT_MS = 10_000;
+
+/** Another process has a better claim to this AllocSvr's name. */
+export class NameInUseError extends SeqError {
+  constructor(message: string) {
+    super('UNAVAILABLE', message, { definite: true });
+  }
+}
+
+/** Rejects if the AllocSvr must not register at `address` now. */
+export type CheckName = (address: string, call: StoreCall) => Promise<void>;
 
 /**
  * Registers an incarnation. It retries without limit, because the whole cluster may still be starting. Rejects with the
- * signal's reason if aborted, or with a non-retryable store error.
+ * signal's reason if aborted, with NameInUseError after NAME_WAIT_MS, or with a non-retryable store error.
  */
 export async function register(options: {
   readonly store: StorePort;
   readonly caller: Caller;
   readonly address: string;
   readonly zone: string;
+  readonly checkName?: CheckName | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly observe: Observer<AllocEvent>;
   readonly signal: AbortSignal;
 }): Promise<Registration> {
-  const { store, caller, address, zone, clock, random, observe, signal } = options;
+  const { store, caller, address, zone, checkName, clock, random, observe, signal } = options;
+  const call = { timeoutMs: REGISTER_TIMEOUT_MS, signal };
+  let inUseSinceMs: number | undefined;
   for (let attempt = 0; ; attempt++) {
     signal.throwIfAborted();
     try {
-      const registration = await store.register(
-        { ...caller, address, zone, clusterId: '' },
-        { timeoutMs: REGISTER_TIMEOUT_MS, signal },
-      );
+      if (checkName !== undefined) await checkName(address, call);
+      const registration = await store.register({ ...caller, address, zone, clusterId: '' }, call);
       signal.throwIfAborted();
       return registration;
     } catch (error) {
       signal.throwIfAborted();
-      if (!SeqError.is(error) || !error.retryable || isSuperseded(error)) throw error;
+      if (!SeqError.is(error) || !error.retryable) throw error;
+      if (isNameInUse(error)) {
+        inUseSinceMs ??= clock.nowMs();
+        if (clock.nowMs() - inUseSinceMs >= NAME_WAIT_MS) throw new NameInUseError(error.message);
+      } else if (isSuperseded(error)) throw error;
       observe({ type: 'registerFailed', error });
     }
     await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), signal);
   }
+}
+
+/** The store adds a retry hint if it refuses a machine that was replaced. */
+function isNameInUse(error: SeqError): boolean {
+  return (error.superseded === true && error.retryAfterMs !== undefined) || error instanceof NameInUseError;
 }
 
 /** The store calls that an AllocSvr makes. StoreClient implements them; tests and the simulator use fakes. */

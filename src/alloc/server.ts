@@ -18,7 +18,7 @@ import { GrpcHealth } from '../rpc/server/health.js';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
 import { Handlers } from '../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../rpc/transport.js';
-import { StoreClient } from '../store/client/client.js';
+import { type KnownStores, StoreClient } from '../store/client/client.js';
 import type { ExchangeStats } from './api/exchange-stream.js';
 import { type AdvanceLimits, callerQuotas, type QuotaLimits } from './api/limits.js';
 import type { LocalOwner } from './api/local.js';
@@ -30,6 +30,8 @@ import { CountersFile } from './handoff/counters-file.js';
 import type { SavedCounters } from './handoff/handoff.js';
 import { pullOver } from './handoff/service.js';
 import { KnownStoresFile } from './known-stores.js';
+import type { ReachedAddresses } from './lease/prober.js';
+import { requireNoNamesake } from './namesake.js';
 import { AllocNode } from './node.js';
 import type { StabilityLimits } from './readers/stability.js';
 
@@ -54,6 +56,8 @@ export interface AllocServerOptions {
   readonly knownStores?: Pick<KnownStoresFile, 'read' | 'write'>;
   /** The IP addresses of this process, to be saved with the known stores. */
   readonly hostAddresses?: readonly string[] | undefined;
+  /** Asks at the advertised address for another process with this name, before it registers. Defaults to false. */
+  readonly mayHaveNamesake?: boolean;
   /** Chosen by the supervisor that spawned this process. Defaults to a random one. */
   readonly incarnation?: Incarnation;
   /** Interval between lease renewals, at most a quarter of the lease. */
@@ -127,8 +131,8 @@ export class AllocServer {
     const { clock, wire = grpcTransport, isStrict = false, onFatal } = options;
     const id = parseAllocId(options.id);
     if (options.advertise !== undefined) splitAddress(options.advertise);
-    const store = await connectToStores(options);
-    const { node, peers } = createNode(options, { id, store });
+    const { store, reached } = await connectToStores(options);
+    const { node, peers } = createNode(options, { id, store, reached });
     const handlers = new Handlers({
       clock,
       onBug: onFatal,
@@ -231,32 +235,46 @@ export class AllocServer {
   }
 }
 
-/** Dials the last known stores as well as the configured ones, and saves the stores that it discovers. */
-async function connectToStores(options: AllocServerOptions): Promise<StoreClient> {
+/** Dials the last known stores as well as the configured ones, and saves the addresses that it discovers. */
+async function connectToStores(
+  options: AllocServerOptions,
+): Promise<{ store: StoreClient; reached: ReachedAddresses }> {
   const { dataDir, clock, random, observe, wire = grpcTransport } = options;
   let file = options.knownStores;
   if (file === undefined && dataDir !== undefined) file = new KnownStoresFile(dataDir);
   const known = await file?.read();
-  return new StoreClient({
+  let found: KnownStores | undefined;
+  let reached = known?.reached;
+  const save = (): void => {
+    if (found === undefined) return;
+    // A full disk must not end the process here, because the next start can still use the configured stores.
+    file
+      ?.write({ ...found, ...optional('hostAddresses', options.hostAddresses), ...optional('reached', reached) })
+      .catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
+  };
+  const saveReached = (addresses: readonly string[]): void => {
+    reached = addresses;
+    save();
+  };
+  const store = new StoreClient({
     endpoints: [...new Set([...(known?.stores ?? []), ...options.stores])],
     clusterId: options.clusterId ?? known?.clusterId,
     founding: known,
-    onStores: (found) => {
-      // A full disk must not end the process here, because the next start can still use the configured stores.
-      file
-        ?.write({ ...found, ...optional('hostAddresses', options.hostAddresses) })
-        .catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
+    onStores: (stores) => {
+      found = stores;
+      save();
     },
     clock,
     random,
     wire,
   });
+  return { store, reached: { saved: reached ?? [], save: saveReached } };
 }
 
 /** Creates the node and the connections over which it pulls counters from other AllocSvrs. */
 function createNode(
   options: AllocServerOptions,
-  { id, store }: { readonly id: AllocId; readonly store: StoreClient },
+  { id, store, reached }: { readonly id: AllocId; readonly store: StoreClient; readonly reached: ReachedAddresses },
 ): { readonly node: AllocNode; readonly peers: ChannelPool } {
   const {
     clock,
@@ -288,6 +306,10 @@ function createNode(
     stabilityLimits: options.stabilityLimits,
     standbyRenewEveryMs: options.standbyRenewEveryMs,
     probe: probe && ((address) => probe(address, clock)),
+    reached,
+    checkName: options.mayHaveNamesake
+      ? (address, call) => requireNoNamesake({ id, address, store, clock, wire }, call)
+      : undefined,
     pull: pullOver(peers, { allocId: id, incarnation }),
     ...optional('saved', saved),
     ...optional('limits', options.limits),

@@ -56,8 +56,13 @@ export class Arbiter {
     return this.#term?.probes.exchange(incarnation, report, this.#options.clock.nowMs());
   }
 
-  isUnreachable(incarnation: Incarnation): boolean {
-    return this.#term?.probes.isUnreachable(incarnation) ?? false;
+  isUnreachable(incarnation: Incarnation, forMs?: number): boolean {
+    return this.#term?.probes.isUnreachable(incarnation, forMs) ?? false;
+  }
+
+  /** Whether the incarnation has missed at least two renewals with this leader. */
+  isSilent(incarnation: Incarnation): boolean {
+    return this.#term?.isSilent(incarnation) ?? false;
   }
 
   heardMsAgo(incarnation: Incarnation): number | undefined {

@@ -108,6 +108,11 @@ export class ArbiterTerm {
     if (isNew) this.wake();
   }
 
+  isSilent(incarnation: Incarnation): boolean {
+    const view = this.#options.port.view();
+    return view !== undefined && this.#liveness.isSilent(incarnation, this.#clock.now(), view.lease);
+  }
+
   heardMsAgo(incarnation: Incarnation): number | undefined {
     return this.#liveness.heardMsAgo(incarnation, this.#clock.now());
   }

@@ -40,10 +40,10 @@ export class ProbeTracker {
     return { probeAddresses: targets.map(({ address }) => address), mustRelease: this.#releasing.has(incarnation) };
   }
 
-  /** Whether all probers of the AllocSvr have once reached it, and have failed for UNREACHABLE_AFTER_MS. */
-  isUnreachable(incarnation: Incarnation): boolean {
+  /** Whether all probers of the AllocSvr have once reached it, and have failed for `forMs`. */
+  isUnreachable(incarnation: Incarnation, forMs = UNREACHABLE_AFTER_MS): boolean {
     const results = this.#resultsOf(incarnation);
-    return results.length > 0 && results.every((failingMs = 0) => failingMs >= UNREACHABLE_AFTER_MS);
+    return results.length > 0 && results.every((failingMs = 0) => failingMs >= forMs);
   }
 
   /** Evaluates the reports, and returns the input in which the AllocSvrs that must own nothing are draining. */

@@ -1,4 +1,5 @@
 import type { AllocEvent } from '../alloc/events.js';
+import { NameInUseError } from '../alloc/registration.js';
 import { AllocServer, type AllocServerOptions } from '../alloc/server.js';
 import { assert } from '../base/assert.js';
 import { optional } from '../base/errors.js';
@@ -14,8 +15,10 @@ import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
 import { outlastDnsCaches } from './dns-caches.js';
 import { ExitReporter, reportLogger } from './exit-reporter.js';
+import { RefusedError } from './exit.js';
 import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import { Incarnations } from './incarnations.js';
+import { isLocalAddress } from './own-address.js';
 import { ProcessNote, RUNTIME_DIR_ENV } from './process-note.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
@@ -137,7 +140,7 @@ async function startAlloc(
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
   let started: AllocServer | undefined;
-  const updateNote = keepNote(config, context, transport);
+  const { updateNote, isPredecessorDead } = keepNote(config, context, transport);
   const onTable = (): void => {
     if (started === undefined) return;
     preloadHosts(started);
@@ -181,7 +184,9 @@ async function startAlloc(
       const own = besideStore === undefined ? optional('incarnation', context.incarnation) : { onEnded };
       // The gateways know the first address, so a port that was picked then must stay.
       const listen = config.advertise === undefined ? (started?.address ?? config.listen) : config.listen;
-      started = await AllocServer.start({ ...options, ...own, listen });
+      const isRestart = isPredecessorDead && started === undefined;
+      const mayHaveNamesake = !isRestart && config.advertise !== undefined && !isLocalAddress(config.advertise);
+      started = await AllocServer.start({ ...options, ...own, listen, mayHaveNamesake }).catch(refuseIfNameInUse);
       onTable();
       telemetry?.watch(started);
       return started;
@@ -200,14 +205,27 @@ async function startAlloc(
   return { address: server().address, server, stop };
 }
 
+/** A refusal ends the whole process for good, because a store beside such an AllocSvr is a copy too. */
+function refuseIfNameInUse(error: unknown): never {
+  if (!(error instanceof NameInUseError)) throw error;
+  throw new RefusedError(
+    `${error.message}: this machine is a clone or was replaced; ` +
+      'disable its services, or remove its data and configs and set it up as a new machine',
+  );
+}
+
 /**
- * Reports a predecessor that is proven dead, without delaying the start. Returns a function that notes the running
+ * Reports a predecessor that is proven dead, without delaying the start. `updateNote` notes the running
  * incarnation, or removes the note after a clean stop.
  */
-function keepNote(config: AllocConfig, context: ProcessContext, wire: Transport): (server?: AllocServer) => void {
+function keepNote(
+  config: AllocConfig,
+  context: ProcessContext,
+  wire: Transport,
+): { readonly updateNote: (server?: AllocServer) => void; readonly isPredecessorDead: boolean } {
   const { clock, random, log } = context;
   const folder = process.env[RUNTIME_DIR_ENV];
-  if (!folder) return () => undefined;
+  if (!folder) return { updateNote: () => undefined, isPredecessorDead: false };
   const note = new ProcessNote({ folder, name: config.name });
   const withSeeds = (stores: readonly string[]): string[] => [...new Set([...stores, ...config.stores])];
   const dead = note.provenDead(config.cluster);
@@ -221,7 +239,7 @@ function keepNote(config: AllocConfig, context: ProcessContext, wire: Transport)
     });
     void new ExitReporter({ store, clock, observe: reportLogger(log) }).reportProven(dead);
   }
-  return (server) => {
+  const updateNote = (server?: AllocServer): void => {
     const table = server?.node.table;
     try {
       if (server === undefined || table?.clusterId === undefined) return note.remove();
@@ -232,6 +250,7 @@ function keepNote(config: AllocConfig, context: ProcessContext, wire: Transport)
       log.write('warn', 'processNoteFailed', { error });
     }
   };
+  return { updateNote, isPredecessorDead: dead !== undefined };
 }
 
 /** Looks up the other nodes before they are needed, because the leader or an owner may change during a DNS outage. */

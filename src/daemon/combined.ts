@@ -3,7 +3,13 @@ import { every, sleep } from '../base/clock.js';
 import { refusalOf } from '../base/errors.js';
 import type { StoreNode } from '../store/node.js';
 import type { AllocContext } from './alloc.js';
-import { LeaderPlacement, PLACEMENT_CHECK_EVERY_MS, standbyVoterOf } from './leader-placement.js';
+import {
+  type CombinedStore,
+  LeaderIsolation,
+  LeaderPlacement,
+  nextLeaderOf,
+  PLACEMENT_CHECK_EVERY_MS,
+} from './leader-placement.js';
 import type { ProcessContext, Running } from './process.js';
 import { HAND_OVER_MS, STARTING_GRACE_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
 import type { StoreContext } from './store.js';
@@ -16,7 +22,7 @@ const DRAIN_POLL_EVERY_MS = 100;
 interface CombinedRoles {
   readonly store: (context: StoreContext) => Promise<Running>;
   readonly alloc: (context: AllocContext) => Promise<Running>;
-  /** The AllocSvr's name. If it is given, the store avoids leading while that is the only active AllocSvr. */
+  /** The AllocSvr's name. If it is given, the store avoids leading while only that one is active or heard. */
   readonly allocId?: string;
 }
 
@@ -27,14 +33,14 @@ interface CombinedRoles {
 export async function serveCombined(roles: CombinedRoles, context: ProcessContext): Promise<Running> {
   const { clock, fail, stopLimitMs = STOP_LIMIT_MS } = context;
   /** `undefined` while the store is quarantined. */
-  let node: StoreNode | undefined;
+  let own: CombinedStore | undefined;
   let stopBeganMs = 0;
   let stopPlacing: (() => void) | undefined;
 
   const stopStore = once(async () => {
-    if (node !== undefined && node.state.members.length > 1) {
-      await outlastDrains(node, stopBeganMs, context);
-      await Promise.race([handOver(node, context), sleep(clock, HAND_OVER_MS)]);
+    if (own !== undefined && own.node.state.members.length > 1) {
+      await outlastDrains(own.node, stopBeganMs, context);
+      await Promise.race([handOver(own, context), sleep(clock, HAND_OVER_MS)]);
     }
     await store.stop();
   });
@@ -48,8 +54,8 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
 
   const store = await roles.store({
     ...context,
-    onOpened: (opened) => {
-      node = opened;
+    onOpened: (node, arbiter) => {
+      own = { node, arbiter };
     },
     onRemoved: (refusal) => {
       clock.after(stopLimitMs, () => fail(refusal));
@@ -58,8 +64,11 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   });
   if (roles.allocId !== undefined) {
     const placement = new LeaderPlacement(roles.allocId);
+    const isolation = new LeaderIsolation(roles.allocId);
     stopPlacing = every(clock, PLACEMENT_CHECK_EVERY_MS, () => {
-      if (node !== undefined && placement.shouldLeave(node, clock.nowMs())) handOver(node, context).catch(fail);
+      const nowMs = clock.nowMs();
+      if (own !== undefined && (isolation.shouldLeave(own, nowMs) || placement.shouldLeave(own.node, nowMs)))
+        handOver(own, context).catch(fail);
     });
   }
   // The store stops while the gateways close, so that callers who stay long cannot use up its time.
@@ -89,10 +98,11 @@ function drainingSectionCountOf({ state }: StoreNode): number {
 }
 
 /** A failed transfer costs only an election. */
-async function handOver(node: StoreNode, { log }: ProcessContext): Promise<void> {
+async function handOver(own: CombinedStore, { log }: ProcessContext): Promise<void> {
+  const { node } = own;
   if (!node.isLeading) return;
   try {
-    log.write('info', 'leadershipHandedOver', { to: (await node.transferLeader(standbyVoterOf(node))).name });
+    log.write('info', 'leadershipHandedOver', { to: (await node.transferLeader(nextLeaderOf(own))).name });
   } catch (error) {
     log.write('warn', 'leadershipNotHandedOver', { error: refusalOf(error) });
   }

@@ -1,7 +1,11 @@
+import type { Arbiter } from '../arbiter/arbiter.js';
+import { SeqError } from '../base/errors.js';
 import { activeAllocsOf } from '../model/active.js';
 import { bareHostOf } from '../model/address.js';
 import { keepsTogether } from '../store/api/store-service.js';
+import type { MemberView } from '../store/membership.js';
 import type { StoreNode } from '../store/node.js';
+import { wasRemoved } from '../store/snapshot/restart-state.js';
 import type { Alloc } from '../store/state/state.js';
 
 export const PLACEMENT_CHECK_EVERY_MS = 1_000;
@@ -10,8 +14,16 @@ export const LEAVE_AFTER_MS = 5_000;
 /** The least time between two attempts of one process. */
 export const LEAVE_EVERY_MIN_MS = 600_000;
 const VOTERS_MIN = 3;
+/** One silent AllocSvr has probably failed by itself. */
+const SILENT_MIN = 2;
 
 type PlacedStore = Pick<StoreNode, 'isLeading' | 'raft' | 'state' | 'members'>;
+
+/** The store of a combined process. */
+export interface CombinedStore {
+  readonly node: StoreNode;
+  readonly arbiter: Pick<Arbiter, 'heardMsAgo' | 'isSilent' | 'isUnreachable'>;
+}
 
 /**
  * Decides when the store of a combined process gives up its leadership because its own AllocSvr is the only active
@@ -44,11 +56,65 @@ export class LeaderPlacement {
   }
 }
 
-/** Names a healthy follower on another host than the only active AllocSvr, or returns `undefined` if none is known. */
-export function standbyVoterOf(node: PlacedStore): string | undefined {
+/**
+ * Decides when the store of a combined process gives up its leadership because no AllocSvr but its own can reach it, as
+ * behind a firewall. It would otherwise assign all sections to its own machine. The caller passes the time.
+ */
+export class LeaderIsolation {
+  readonly #allocId: string;
+  #isolatedSinceMs: number | undefined;
+  #leftAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(allocId: string) {
+    this.#allocId = allocId;
+  }
+
+  /** Call every PLACEMENT_CHECK_EVERY_MS. If it returns true, the caller transfers the leadership. */
+  shouldLeave({ node, arbiter }: CombinedStore, nowMs: number): boolean {
+    const allocs = node.isLeading ? node.state.allocs.filter((alloc) => !wasRemoved(alloc)) : [];
+    const own = allocs.find(({ id }) => id === this.#allocId);
+    const others = allocs.filter((alloc) => alloc !== own);
+    // In a new cluster, only the policy knows the AllocSvrs that could never register.
+    const unregistered = node.state.cluster?.policy.standbys.filter((id) => node.state.alloc(id) === undefined) ?? [];
+    const isIsolated =
+      own !== undefined &&
+      arbiter.heardMsAgo(own.incarnation) !== undefined &&
+      !arbiter.isSilent(own.incarnation) &&
+      others.length + unregistered.length >= SILENT_MIN &&
+      others.every(({ incarnation }) => arbiter.isSilent(incarnation)) &&
+      healthyFollowersOf(node).length >= SILENT_MIN;
+    this.#isolatedSinceMs = isIsolated ? (this.#isolatedSinceMs ?? nowMs) : undefined;
+    if (this.#isolatedSinceMs === undefined) return false;
+    // Those that have joined are about to lose their sections. Any other may only be starting.
+    const waitMs = others.filter(({ state }) => state === 'joined').length >= SILENT_MIN ? 0 : LEAVE_AFTER_MS;
+    if (nowMs < Math.max(this.#isolatedSinceMs + waitMs, this.#leftAtMs + LEAVE_EVERY_MIN_MS)) return false;
+    this.#leftAtMs = nowMs;
+    return true;
+  }
+}
+
+/**
+ * Chooses the next leader among the healthy followers that probes reach, preferably on another host than the only
+ * active AllocSvr. Returns `undefined` if Raft may choose any. Throws UNAVAILABLE if probes rule out all.
+ */
+export function nextLeaderOf({ node, arbiter }: CombinedStore): string | undefined {
   const active = soleActiveOf(node);
-  const followers = node.members.list().filter(({ role, isLeader, fault }) => role === 'voter' && !isLeader && !fault);
-  return active && followers.find(({ address }) => bareHostOf(address) !== bareHostOf(active.address))?.name;
+  const closed = node.state.allocs.filter(
+    ({ state, incarnation }) => state === 'joined' && arbiter.isUnreachable(incarnation, 1),
+  );
+  const reachable = healthyFollowersOf(node).filter((voter) => !closed.some((alloc) => shareHost(voter, alloc)));
+  const standby = active && reachable.find((voter) => !shareHost(voter, active));
+  if (closed.length === 0) return standby?.name;
+  if (reachable.length === 0) throw new SeqError('UNAVAILABLE', 'probes reach the machine of no healthy voter');
+  return (standby ?? reachable[0])?.name;
+}
+
+function healthyFollowersOf({ members }: PlacedStore): readonly MemberView[] {
+  return members.list().filter(({ role, isLeader, fault }) => role === 'voter' && !isLeader && !fault);
+}
+
+function shareHost(voter: MemberView, alloc: Alloc): boolean {
+  return bareHostOf(voter.address) === bareHostOf(alloc.address);
 }
 
 function soleActiveOf({ state }: PlacedStore): Alloc | undefined {

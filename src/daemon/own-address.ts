@@ -1,7 +1,9 @@
 import { connect, createServer, isIP, type Socket } from 'node:net';
+import { networkInterfaces } from 'node:os';
 import { type Clock, systemClock } from '../base/clock.js';
+import { hasCode } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
-import { bareHostOf, splitAddress } from '../model/address.js';
+import { bareHostOf, isLoopback, splitAddress } from '../model/address.js';
 
 /** How long the probe may take after its lookup, which the system's resolver limits. */
 const PROBE_LIMIT_MS = 4_000;
@@ -47,6 +49,18 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
   for (const socket of sockets) socket.destroy();
   if (server.listening) await new Promise<void>((resolve) => void server.close(() => resolve()));
   return isReached;
+}
+
+/** Whether the host of `host:port` is certainly an address of this machine. It looks up no name. */
+export function isLocalAddress(address: string): boolean {
+  if (isLoopback(address)) return true;
+  try {
+    return Object.values(networkInterfaces()).some((all) => all?.some((own) => own.address === bareHostOf(address)));
+  } catch (error) {
+    // A sandbox may hide the interfaces.
+    if (hasCode(error, 'ERR_SYSTEM_ERROR')) return false;
+    throw error;
+  }
 }
 
 function socketOptions(address: string): { readonly host?: string; readonly port: number } {

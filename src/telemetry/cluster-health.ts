@@ -1,5 +1,6 @@
 import { type Clock, isoTime, sleep } from '../base/clock.js';
 import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.js';
+import { bareHostOf } from '../model/address.js';
 import type { RoutingTable } from '../model/routing.js';
 import { type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
@@ -256,7 +257,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
       (deleted.length > 0
         ? { command: 'seqctl snapshot save FILE', why: 'now, before any store restarts' }
         : undefined) ??
-      (split && stepToOneHistory(nodes)) ??
+      (split && stepToOneHistory(split, nodes)) ??
       stepToRightNode(nodes) ??
       stepToServe(leader, nodes) ??
       stepToRepair(leader, nodes) ??
@@ -390,9 +391,12 @@ function isLoneSurvivor(store: StoreStatus | undefined): boolean {
   return store?.isRecovered === true && store.members.filter(({ role }) => role !== 'learner').length === 1;
 }
 
-function stepToOneHistory(nodes: readonly NodeView[]): NextStep {
+function stepToOneHistory({ strays }: Split, nodes: readonly NodeView[]): NextStep {
   const names = nodes.filter(({ state }) => state === 'stray').map(({ name }) => name);
   const manual = 'see "Two histories" in docs/operations/monitoring.md';
+  // A stray node at no member's address may share its name with a member, so only its host identifies it.
+  const hosts = [...new Set(strays.map(({ address }) => bareHostOf(address)))].join(' and ');
+  const wrong = hosts === '' ? 'the wrong one' : `the stray one on ${hosts}`;
   return names.length > 0
     ? {
         command: `seqctl cluster can-stop ${names.join(' ')}`,
@@ -400,7 +404,7 @@ function stepToOneHistory(nodes: readonly NodeView[]): NextStep {
       }
     : {
         command: 'seqctl cluster status --endpoints HOST:PORT',
-        why: `for each history, and then remove the wrong one from all endpoints or stop it (${manual})`,
+        why: `for each history, and then remove ${wrong} from all endpoints or stop it (${manual})`,
       };
 }
 
@@ -435,6 +439,12 @@ function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]
 
 /** The next step that restores redundancy. Stores come first in `nodes`, so they are repaired first. */
 function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
+  const closed = leader?.allocs.find(({ isUnreachable }) => isUnreachable);
+  if (closed !== undefined)
+    return {
+      command: 'seqctl check network',
+      why: `after you have opened the ports of ${bareHostOf(closed.address)} in its firewall`,
+    };
   for (const node of nodes) {
     const { name, state, address, fault } = node;
     if (state === 'unreachable') return startStep(node);

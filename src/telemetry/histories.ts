@@ -26,7 +26,11 @@ export function judgeHistories(
   if (groups.length < 2) return first;
   const inspections = [first, ...others];
   const strongest = groups.find((group) => groups.every((other) => other === group || outweighs(group, other)));
-  const prevailing = inspections.find((inspection) => strongest !== undefined && isOf(strongest, inspection));
+  // A restored cluster also answers calls for its predecessor, so `first` has its statuses.
+  const restored = strongest?.find(({ identity }) => identity.formerClusterIds?.includes(first.table.clusterId ?? ''));
+  const prevailing =
+    inspections.find((inspection) => strongest !== undefined && isOf(strongest, inspection)) ??
+    (restored && { ...first, table: restored.table });
   const own = prevailing ?? first;
   const foreign = groups.filter((group) => !isOf(group, own));
   const answers = inspections.flatMap((inspection) => inspection.answers);
@@ -39,7 +43,12 @@ export function judgeHistories(
   // A replicated cluster that is merely among the endpoints has a quorum of its own to lose.
   const strays = foreign
     .flat()
-    .filter(({ address, table }) => table.stores.length === 1 || own.answers.some((one) => one.address === address))
+    .filter(
+      (node) =>
+        node.table.stores.length === 1 ||
+        own.answers.some(({ address }) => address === node.address) ||
+        isSucceeded(node, sightings),
+    )
     .map((node) => ({ name: nameOf(node), address: node.address }));
   const fact = `the nodes belong to ${groups.length} histories, so numbers can repeat`;
   const split: Split =
@@ -112,14 +121,27 @@ export async function fetchSighting(address: string, { pool, timeoutMs, signal }
 
 function historiesOf(sightings: readonly Sighting[]): Sighting[][] {
   const sorted = sightings.toSorted((one, other) => one.address.localeCompare(other.address));
-  return groupByHistory(sorted, ({ identity }) => identity);
+  // An AllocSvr moves on to a restored cluster by itself, but a store from before the restore never does.
+  const isAlloc = ({ address, table }: Sighting): boolean => table.allocs.some((alloc) => alloc.address === address);
+  const succeeded = sorted.filter((node) => isSucceeded(node, sorted));
+  const former = succeeded.every(isAlloc) ? [] : succeeded;
+  const current = sorted.filter((node) => !former.includes(node));
+  return [current, former].flatMap((nodes) => groupByHistory(nodes, ({ identity }) => identity));
+}
+
+/** Whether the cluster of any of `others` was restored from that of the node. */
+function isSucceeded({ identity: { clusterId } }: Sighting, others: readonly Sighting[]): boolean {
+  return others.some(({ identity }) => identity.formerClusterIds?.includes(clusterId));
 }
 
 /**
- * Two facts speak for a history: more of its stores respond, and it lists an address of the other as a member's. If
- * they disagree, neither history prevails, because the operator would be told to stop the wrong nodes.
+ * A restored cluster always prevails over its predecessor. Otherwise two facts speak for a history: more of its stores
+ * respond, and it lists an address of the other as a member's. If they disagree, neither history prevails, because the
+ * operator would be told to stop the wrong nodes.
  */
 function outweighs(one: readonly Sighting[], other: readonly Sighting[]): boolean {
+  if (one.some((node) => isSucceeded(node, other))) return false;
+  if (other.some((node) => isSucceeded(node, one))) return true;
   const storeCount = (group: readonly Sighting[]): number =>
     group.filter(({ address, table }) => table.stores.some((store) => store.address === address)).length;
   const lists = (group: readonly Sighting[], nodes: readonly Sighting[]): number =>
@@ -139,6 +161,7 @@ function nameAt(address: string, { stores, allocs }: RoutingTable): string | und
 
 function originOf(group: readonly Sighting[], own: Inspection): string {
   const id = group[0]?.identity.clusterId;
+  if (own.table.formerClusterIds?.includes(id ?? '')) return `cluster ${id}, which a restore has replaced`;
   return id === own.table.clusterId && !isOf(group, own) ? 'another founding of the same cluster id' : `cluster ${id}`;
 }
 

@@ -200,7 +200,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
   mutant('prober-reports-unreached-address', {
     rule: 'peers that never connected report nothing',
     file: 'alloc/lease/prober.ts',
-    from: '&& this.#reached.has(address)',
+    from: '&& this.#counts(address, failingMs)',
     to: '',
     test: ['alloc/lease/prober.test.ts', 'that it once reached'],
   }),

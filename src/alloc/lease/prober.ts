@@ -1,9 +1,20 @@
+import { isIP } from 'node:net';
 import { type Clock, every } from '../../base/clock.js';
+import { bareHostOf } from '../../model/address.js';
 import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
 
 export const PROBE_EVERY_MS = 2_000;
 /** Above this many reached addresses, the one that was reached longest ago is forgotten. */
 const REACHED_MAX = 1_024;
+/** How long a host name from an earlier run must fail. Until then, DNS caches may have the address of a former pod. */
+export const SAVED_NAME_COUNTS_AFTER_MS = 35_000;
+
+/** Carries the reached addresses over a restart, so that a firewall that appears with a reboot is noticed too. */
+export interface ReachedAddresses {
+  readonly saved: readonly string[];
+  /** Receives at most PROBED_MAX addresses. */
+  save(addresses: readonly string[]): void;
+}
 
 /** Resolves with whether `host:port` accepts a connection, within PROBE_EVERY_MS. Never rejects. */
 export type ProbeAddress = (address: string) => Promise<boolean>;
@@ -20,17 +31,21 @@ export class Prober {
   readonly #clock: Clock;
   readonly #probe: ProbeAddress;
   readonly #reached = new Set<string>();
+  readonly #memory: ReachedAddresses | undefined;
+  #saved: readonly string[];
   #targets = new Map<string, ProbedAddress>();
   #stopTimer: (() => void) | undefined;
 
-  constructor(clock: Clock, probe: ProbeAddress) {
+  constructor(clock: Clock, probe: ProbeAddress, memory?: ReachedAddresses) {
     this.#clock = clock;
     this.#probe = probe;
+    this.#memory = memory;
+    this.#saved = memory?.saved ?? [];
   }
 
   get results(): ProbeReport['results'] {
     return [...this.#targets].flatMap(([address, { failingMs }]) =>
-      failingMs !== undefined && this.#reached.has(address) ? { address, failingMs } : [],
+      failingMs !== undefined && this.#counts(address, failingMs) ? { address, failingMs } : [],
     );
   }
 
@@ -50,6 +65,14 @@ export class Prober {
     this.#stopTimer = undefined;
   }
 
+  /** An address that was never reached may be closed to peers on purpose. */
+  #counts(address: string, failingMs: number): boolean {
+    if (this.#reached.has(address)) return true;
+    return (
+      this.#saved.includes(address) && (isIP(bareHostOf(address)) !== 0 || failingMs >= SAVED_NAME_COUNTS_AFTER_MS)
+    );
+  }
+
   async #run(address: string, target: ProbedAddress): Promise<void> {
     const beganMs = this.#clock.nowMs();
     if (!(await this.#probe(address))) {
@@ -59,6 +82,10 @@ export class Prober {
     }
     target.failingSinceMs = undefined;
     target.failingMs = 0;
+    if (!this.#reached.has(address) && !this.#saved.includes(address)) {
+      this.#saved = [...this.#saved, address].slice(-PROBED_MAX);
+      this.#memory?.save(this.#saved);
+    }
     this.#reached.delete(address);
     this.#reached.add(address);
     const [oldest = address] = this.#reached;

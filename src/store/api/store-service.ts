@@ -66,7 +66,7 @@ import type { RenewalLoad } from '../client/types.js';
 import type { StoreNode } from '../node.js';
 import { raiseFromWire } from '../state/command-codec.js';
 import type { Caller } from '../state/command.js';
-import { refusalError, refuseSuperseded } from '../state/result.js';
+import { refusalError, refuse, refuseSuperseded } from '../state/result.js';
 import type { RaiseOutcome, ApplyResult } from '../state/state-machine.js';
 import type { Cluster, StoreState } from '../state/state.js';
 import type { TableWatchers } from './watchers.js';
@@ -75,6 +75,8 @@ import type { TableWatchers } from './watchers.js';
 const STARTING_RETRY_AFTER_MS = 200;
 /** The retry hint while the caller's sections are being reassigned, about one commit. */
 const DECIDING_RETRY_AFTER_MS = 50;
+/** The retry hint while another machine has the caller's name. */
+const REPLACED_RETRY_AFTER_MS = 500;
 /** A page ends with the block that reaches this many windows. Encoding or decoding it takes about 10 ms. */
 export const WINDOWS_PER_PAGE = 2_048;
 
@@ -90,7 +92,7 @@ export function storeService(parts: {
   return {
     definition: StoreServiceService,
     implementation: {
-      register: handlers.unary<RegisterRequest, RegisterResponse>((request) => register(node, request)),
+      register: handlers.unary<RegisterRequest, RegisterResponse>((request) => register(node, authority, request)),
       renew: handlers.unary<RenewRequest, RenewResponse>((request) => renew(node, authority, request)),
       raise: handlers.unary<RaiseRequest, RaiseResponse>((request) => raise(node, request)),
       release: handlers.unary<ReleaseRequest, ReleaseResponse>((request) => release(node, request)),
@@ -206,7 +208,11 @@ function changedWindowsOf(
   return { windows, page: { since, blocks, leaving, nextBlock: 0 } };
 }
 
-async function register(node: StoreNode, request: RegisterRequest): Promise<RegisterResponse> {
+async function register(
+  node: StoreNode,
+  authority: LeaseAuthority,
+  request: RegisterRequest,
+): Promise<RegisterResponse> {
   const caller = callerFromWire(request);
   splitAddress(request.address);
   if (request.zone !== '') parseName(request.zone, 'zone');
@@ -218,6 +224,7 @@ async function register(node: StoreNode, request: RegisterRequest): Promise<Regi
     !isSameCluster(clusterId, { clusterId: cluster.clusterId, formerClusterIds: node.state.lineage })
   )
     throw misdirected('cluster', `this is cluster ${cluster.clusterId}, the caller is of ${clusterId}`);
+  if (node.state.lineage.includes(clusterId)) requireUnreplaced(node, authority, { ...request, ...caller });
   node.level.admitAlloc(caller, request.knownLevel ?? 0);
   const { result } = await node.propose({ type: 'register', ...caller, address: request.address, zone: request.zone });
   throwRefusal(result);
@@ -227,6 +234,28 @@ async function register(node: StoreNode, request: RegisterRequest): Promise<Regi
     raiseBy: cluster.raiseBy,
     lease: leaseTermsToWire(cluster.lease, cluster.waitMs),
   };
+}
+
+/**
+ * Keeps a machine from before a restore from superseding its replacement. The retry hint distinguishes this refusal
+ * from that of an incarnation that is over for good.
+ */
+function requireUnreplaced(node: StoreNode, authority: LeaseAuthority, request: RegisterRequest & Caller): void {
+  const known = node.state.alloc(request.allocId);
+  if (known === undefined || known.state === 'gone' || known.address === request.address) return;
+  if (!mayBeAlive(node, authority, known.incarnation)) return;
+  const why = `${known.id} runs at ${known.address}, and the caller has the former cluster id ${request.clusterId}`;
+  // One that drains is about to make room, so the caller may wait as long as that takes.
+  const refusal = known.state === 'draining' ? refuse('UNAVAILABLE', why) : refuseSuperseded(why);
+  throw refusalError(refusal).with({ retryAfterMs: REPLACED_RETRY_AFTER_MS });
+}
+
+/** A new leader has heard nobody yet, so an incarnation counts until its lease has certainly expired. */
+function mayBeAlive(node: StoreNode, authority: LeaseAuthority, incarnation: Incarnation): boolean {
+  const heardMsAgo = authority.heardMsAgo(incarnation);
+  return heardMsAgo === undefined
+    ? (authority.waitLeftMs(incarnation) ?? 0) > 0
+    : heardMsAgo < clusterOf(node).lease.leaseMs;
 }
 
 /**
@@ -322,13 +351,9 @@ async function drain(
     });
     throwRefusal(result);
   }
-  const { leaseMs } = clusterOf(node).lease;
-  const isAlive = (incarnation: Incarnation): boolean => {
-    const heardMsAgo = authority.heardMsAgo(incarnation);
-    // A new leader has heard nobody yet. If it reported no successor, the caller would stop handing off.
-    return heardMsAgo === undefined ? (authority.waitLeftMs(incarnation) ?? 0) > 0 : heardMsAgo < leaseMs;
-  };
-  const successors = node.state.allocs.filter(({ state, incarnation }) => state === 'joined' && isAlive(incarnation));
+  const successors = node.state.allocs.filter(
+    ({ state, incarnation }) => state === 'joined' && mayBeAlive(node, authority, incarnation),
+  );
   // The drain is applied, so this state contains every earlier grant, and no more will follow.
   return { assignment: assignmentOf(node, caller, request.windowQuery), successorCount: successors.length };
 }

@@ -7,10 +7,12 @@ import { isDialable, splitAddress } from '../../model/address.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import type { Founding } from '../../model/identity.js';
 import type { ProbeReport } from '../../model/probes.js';
+import type { RoutingTable } from '../../model/routing.js';
 import type { Version } from '../../model/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { Channel } from '../../rpc/client/channel.js';
-import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
+import { leaseTermsFromWire, tableFromWire, versionToWire } from '../../rpc/codec/model.js';
+import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import {
   type Assignment as WireAssignment,
   type RegisterResponse,
@@ -337,6 +339,16 @@ export class StoreClient {
   async load(caller: Caller, call: StoreCall): Promise<Assignment> {
     const cache = this.#cacheOf(caller);
     return this.#learnStores(await cache.complete(await this.#loadPage(caller, cache.query, call)));
+  }
+
+  /** The routing table of any store, which may be stale. The caller need not be registered. */
+  async route(call: StoreCall): Promise<RoutingTable | undefined> {
+    const { routing } = await this.#retry(
+      'route',
+      (channel, options) => channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, options),
+      call,
+    );
+    return routing && tableFromWire(routing);
   }
 
   /** Opens a stream of routing tables from the presumed leader. The returned function cancels it without `onEnd`. */

@@ -2,14 +2,15 @@ import { expect } from 'chai';
 import {
   LEAVE_AFTER_MS,
   LEAVE_EVERY_MIN_MS,
+  LeaderIsolation,
   LeaderPlacement,
-  standbyVoterOf,
+  nextLeaderOf,
 } from '../../../src/daemon/leader-placement.js';
 import { DEFAULT_POLICY, type Policy } from '../../../src/model/policy.js';
 import type { StoreNode } from '../../../src/store/node.js';
 import { run, TestReplica } from '../../harness/fixtures/store.js';
 
-const [A, B] = [run('a1'), run('a2')];
+const [A, B, C] = [run('a1'), run('a2'), run('a3')];
 
 describe('LeaderPlacement', () => {
   /** Machine a1 leads and is active. */
@@ -34,7 +35,13 @@ describe('LeaderPlacement', () => {
     /** Returns the times at which it decides to leave. */
     const pass = (seconds: number) =>
       Array.from({ length: seconds }, () => 1_000 * second++).filter((atMs) => placement.shouldLeave(node, atMs));
-    return { store, setPolicy, members, raft, node, pass };
+    const [silent, unreachable] = [new Set<string>(), new Set<string>()];
+    const arbiter = {
+      heardMsAgo: (): number | undefined => 0,
+      isSilent: (incarnation: string) => silent.has(incarnation),
+      isUnreachable: (incarnation: string) => unreachable.has(incarnation),
+    };
+    return { silent, unreachable, arbiter, store, setPolicy, members, raft, node, pass };
   }
 
   it('leaves the active node after a calm period, and at most every ten minutes', () => {
@@ -69,8 +76,55 @@ describe('LeaderPlacement', () => {
   });
 
   it('prefers a successor on another host than the active node', () => {
-    const { store, node } = machine();
-    store.assign(B, 0, 70);
-    expect(standbyVoterOf(node)).to.equal('s3');
+    const given = machine();
+    given.store.assign(B, 0, 70);
+    expect(nextLeaderOf(given)).to.equal('s3');
+  });
+
+  it('hands over to no machine that probes cannot reach', () => {
+    const given = machine();
+    given.store.register(C);
+    given.store.assign(B, 0, 70);
+    given.unreachable.add(C.incarnation);
+    expect(nextLeaderOf(given)).to.equal('s2');
+    given.unreachable.add(B.incarnation);
+    expect(() => nextLeaderOf(given)).to.throw('probes reach the machine of no healthy voter');
+  });
+
+  describe('of a leader that hears only its own AllocSvr', () => {
+    function leavesAtMs(arrange: (given: ReturnType<typeof machine>) => unknown): number[] {
+      const given = machine();
+      given.store.register(C);
+      given.silent.add(B.incarnation).add(C.incarnation);
+      arrange(given);
+      const isolation = new LeaderIsolation('a1');
+      return Array.from({ length: 900 }, (_, at) => 1_000 * at).filter((atMs) => isolation.shouldLeave(given, atMs));
+    }
+
+    it('leaves immediately, even if a transfer elected it, and then every ten minutes', () => {
+      expect(leavesAtMs(({ raft }) => (raft.transferTerm = raft.term))).to.deep.equal([0, LEAVE_EVERY_MIN_MS]);
+    });
+
+    it('first gives AllocSvrs that had stopped the time to start', () => {
+      expect(leavesAtMs(({ store }) => store.drain(B))[0]).to.equal(LEAVE_AFTER_MS);
+    });
+
+    it('counts a standby that has never registered', () => {
+      const [first] = leavesAtMs(({ store, setPolicy }) => {
+        setPolicy({ standbys: [B.allocId, C.allocId] });
+        store.state.removeAlloc(C.allocId);
+      });
+      expect(first).to.equal(LEAVE_AFTER_MS);
+    });
+
+    const exceptions: typeof reasons = {
+      'one other AllocSvr renews, as in an ordinary failover': ({ silent }) => silent.delete(C.incarnation),
+      'a store is down too': ({ members }) => Object.assign(members[2]!, { fault: { kind: 'disconnected' } }),
+      'its own AllocSvr is silent too': ({ silent }) => silent.add(A.incarnation),
+      'its own AllocSvr has not renewed yet': ({ arbiter }) => (arbiter.heardMsAgo = () => undefined),
+      'there is only one other AllocSvr': ({ store }) => store.state.removeAlloc(C.allocId),
+    };
+    for (const [reason, arrange] of Object.entries(exceptions))
+      it(`stays if ${reason}`, () => void expect(leavesAtMs(arrange)).to.deep.equal([]));
   });
 });

@@ -30,7 +30,7 @@ function clusterOf(identity: Partial<RoutingTable>, hosts = NAMES, removed = '')
   const sample = sampleOf();
   const base = leaderAmong(sample.answers)!;
   const placed = (name: string) => hosts.filter((host) => host.startsWith(name)).map((host) => `${host}:1`);
-  const uuidOf = (name: string) => `${identity.foundingId}${name}`;
+  const uuidOf = (name: string) => `${identity.clusterId}${identity.foundingId}${name}`;
   const members = base.members.flatMap((one) =>
     placed(one.name).map((address) => ({ ...one, address, nodeUuid: uuidOf(one.name) })),
   );
@@ -68,7 +68,8 @@ async function inspect(nodes: Nodes, endpoints: readonly string[]) {
       const node = nodes[address.slice(0, -2)];
       if (node === undefined) throw new SeqError('UNAVAILABLE', 'refused');
       const { cluster = node.status.clusterId } = target();
-      if (cluster !== node.status.clusterId) throw misdirected('cluster', 'another cluster');
+      if (cluster !== node.status.clusterId && !node.table?.formerClusterIds?.includes(cluster))
+        throw misdirected('cluster', 'another cluster');
       if (method !== RouteServiceService.getRoute) return node.status;
       tableRequests.push(address);
       if (node.table === undefined) throw new SeqError('UNAVAILABLE', 'no table yet');
@@ -91,6 +92,30 @@ describe('the search for two histories', () => {
     OTHER,
     NAMES.map((name) => `${name}.far`),
   );
+
+  describe('after a restore', () => {
+    const successor = { ...OWN, clusterId: 'd'.repeat(32), formerClusterIds: [OWN.clusterId] };
+    const restored = clusterOf({ ...successor, version: { generation: 5, value: 1 } }, ['s1.new', 's2', 's3', 'a2']);
+
+    for (const endpoints of [['s1', 's2'], ['s2', 's1'], ['s1']])
+      it(`names the host of a replaced store, and not its replacement, from ${endpoints.join()}`, async () => {
+        const { split, view, canStop } = await inspect({ s1: own['s1'], ...restored }, endpoints);
+        expect(split?.strays).to.deep.equal([{ name: 's1', address: 's1:1' }]);
+        expect(split?.problem).to.include('which a restore has replaced');
+        expect(view).to.include({ health: 'degraded', clusterId: successor.clusterId });
+        expect(view.next?.why).to.include('the stray one on s1 ');
+        expect(canStop('s1')).to.equal(false);
+      });
+
+    it('calls the predecessor stray even if more of its stores run', async () => {
+      const { split } = await inspect({ ...own, 's1.new': restored['s1.new'] }, ['s1', 's1.new']);
+      expect(split?.strays.map(({ address }) => address)).to.have.members(NAMES.map((name) => `${name}:1`));
+    });
+
+    it('accepts an AllocSvr that has yet to join the restored cluster', async () => {
+      expect((await inspect({ ...restored, a2: own['a2'] }, ['s2'])).split).to.equal(undefined);
+    });
+  });
 
   for (const [title, nodes, endpoints, strays] of [
     ['names a machine that founded again', refounded, ['s1', 's2', 's3'], ['s1', 'a1']],
@@ -143,11 +168,6 @@ describe('the search for two histories', () => {
     Object.entries({ ...own, ...far }).map(([host, node]) => [host, { ...node!, sets }]),
   );
   for (const [title, nodes, endpoints] of [
-    [
-      'a restored cluster beside its predecessor',
-      clusterOf({ ...OWN, clusterId: OTHER.clusterId, formerClusterIds: [OWN.clusterId] }, ['s1.far']),
-      ['s1', 's1.far'],
-    ],
     ['a linked set', linked, ['s1', 's1.far']],
     ['a store that waits to join', { s1: { ...refounded['s1']!, table: undefined } }, ['s1', 's2']],
     [

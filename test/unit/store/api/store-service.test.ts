@@ -149,6 +149,22 @@ describe('StoreService', () => {
       CALL,
     );
 
+  it('refuses a former cluster id only while the name renews from another address', async () => {
+    const clusterId = 'd'.repeat(32);
+    node.state.setLevel(3);
+    node.state.setLineage([clusterId]);
+    const moved = () => register({ ...run('a1', 3), clusterId, address: 'b:1' }).catch((error: unknown) => error);
+    authority.leftMs = 1;
+    expect(await moved()).to.include({ superseded: true, retryAfterMs: 500 });
+    await register({ ...LATER_A, clusterId });
+    node.store.drain(LATER_A);
+    expect(await moved()).to.include({ code: 'UNAVAILABLE' });
+    authority.leftMs = 0;
+    expect(await moved()).to.include({ clusterId: CLUSTER_ID });
+    authority.leftMs = 1;
+    await register({ ...run('a1', 4), clusterId: CLUSTER_ID });
+  });
+
   it('refuses to register or renew an AllocSvr that is too old for the cluster, and keeps no lease', async () => {
     node.outdated.add(A.allocId);
     for (const [call, words] of [
