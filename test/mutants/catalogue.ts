@@ -13,6 +13,7 @@ import { HANDOFF_MUTANTS } from './handoff-mutants.js';
 import { IDENTITY_MUTANTS } from './identity-mutants.js';
 import { MISTAKE_MUTANTS } from './mistake-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
+import { OLD_MACHINE_MUTANTS } from './old-machine-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
 import { READER_MUTANTS } from './reader-mutants.js';
 import { REDIS_MUTANTS } from './redis-mutants.js';
@@ -43,6 +44,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...IDENTITY_MUTANTS,
   ...MISTAKE_MUTANTS,
   ...MODEL_MUTANTS,
+  ...OLD_MACHINE_MUTANTS,
   ...RAFT_MUTANTS,
   ...READER_MUTANTS,
   ...REDIS_MUTANTS,

@@ -326,8 +326,8 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('counters-below-an-import-not-lifted', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
     file: 'store/snapshot/restart-state.ts',
-    from: '=> bump + extraOf(slot)',
-    to: '=> bump',
+    from: '[bump + extraOf(slot),',
+    to: '[bump,',
     test: [
       'store/state/imports.test.ts',
       'makes a restore bump only that section by importedPercent, which does not count as traffic',
