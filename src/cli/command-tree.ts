@@ -177,7 +177,7 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
   cert: {
     summary: 'Create and inspect TLS certificates',
     load: async () => (await import('./commands/cert.js')).certCommand,
-    subcommands: ['create-ca', 'create-node', 'create-client', 'inspect'],
+    subcommands: ['create-ca', 'create-node', 'create-client', 'renew', 'inspect'],
     seeAlso: ['config check'],
   },
   config: {

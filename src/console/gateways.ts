@@ -1,6 +1,7 @@
 import type { Clock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
 import { parseName } from '../model/ids.js';
+import { ANNOUNCED_COUNT_MAX, HOLDER_LENGTH_MAX } from '../rpc/auth/expiry.js';
 import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { type CheckInRequest, type CheckInResponse, ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Handlers, Service } from '../rpc/server/service.js';
@@ -82,7 +83,7 @@ export function gatewayIdOf({ name, host }: Pick<GatewayStatus, 'name' | 'host'>
   return `${name}@${host}`;
 }
 
-function checkStatus({ name, host, version, protocols, calls, alarms }: GatewayStatus): void {
+function checkStatus({ name, host, version, protocols, calls, alarms, expiring }: GatewayStatus): void {
   parseName(name, 'the name of a gateway');
   const text = [host, version, ...protocols].join(' ');
   if (text.length > TEXT_MAX)
@@ -94,6 +95,16 @@ function checkStatus({ name, host, version, protocols, calls, alarms }: GatewayS
     throw new SeqError('INVALID_ARGUMENT', `the alarms of a gateway must have at most ${ALARMS_TEXT_MAX} characters`);
   if (alarms.some(({ sinceUnixMs, lastUnixMs }) => sinceUnixMs > UNIX_MS_MAX || lastUnixMs > UNIX_MS_MAX))
     throw new SeqError('INVALID_ARGUMENT', `the time of an alarm must be at most ${UNIX_MS_MAX} ms`);
+  const { certificates = [] } = expiring ?? {};
+  if (
+    certificates.length > ANNOUNCED_COUNT_MAX ||
+    certificates.some(({ holder, endUnixMs }) => holder.length > HOLDER_LENGTH_MAX || endUnixMs > UNIX_MS_MAX)
+  )
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a gateway must report at most ${ANNOUNCED_COUNT_MAX} certificates, ` +
+        `with names of up to ${HOLDER_LENGTH_MAX} characters and times of up to ${UNIX_MS_MAX} ms`,
+    );
   for (const count of [calls?.servedCount ?? 0, calls?.refusedCount ?? 0])
     if (!Number.isSafeInteger(count) || count < 0)
       throw new SeqError('INVALID_ARGUMENT', `a count of calls must be a whole number from 0, got ${count}`);

@@ -133,7 +133,7 @@ export async function startBehindGateways(
 async function startAlloc(
   config: AllocConfig,
   context: AllocContext,
-  { transport, alarms, callers }: NodeSecurity,
+  { transport, alarms, callers, expiryStatus }: NodeSecurity,
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly server: () => AllocServer }> {
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
@@ -157,7 +157,7 @@ async function startAlloc(
     hostAddresses,
     alarms,
     isCertificateExpired: callers?.hasExpired,
-    adminStatus: () => telemetry?.adminStatus(),
+    adminStatus: () => ({ ...telemetry?.adminStatus(), ...expiryStatus() }),
     id: config.name,
     listen: config.listen,
     ...optional('advertise', config.advertise),

@@ -216,9 +216,11 @@ function hasListenCause(error: Error): boolean {
   );
 }
 
-/** Recognises that only one side uses TLS, in which case a longer timeout would not help. */
+/** Recognises an expired certificate, or that only one side uses TLS. A longer timeout would not help. */
 function tlsAdvice(error: unknown): string | undefined {
   if (!SeqError.is(error, 'UNAVAILABLE') && !SeqError.is(error, 'TIMEOUT')) return undefined;
+  if (chainOf(error).some(({ message }) => message.includes('certificate has expired')))
+    return "the certificate of the node or of its CA has expired: see 'seqctl cert renew --help'";
   const fault = connectionFaultOf(error);
   const override = `give --ca '' to override a context or SEQSVR_CA`;
   if (fault === 'notTls') return `does that port speak TLS at all? if not, leave --ca out, or ${override}`;

@@ -215,8 +215,13 @@ export const LINE_DOCS = {
     },
     certificateEndsSoon: {
       level: 'warn',
-      when: 'A certificate expires within 14 days.',
-      fields: ['cert', 'endsAt', 'days'],
+      when: 'Daily, in the last 30 days of a certificate of the node, a CA or a caller, or its last tenth if shorter.',
+      fields: ['cert', 'holder', 'endsAt', 'days', 'advice'],
+    },
+    callerCertificateRejected: {
+      level: 'warn',
+      when: 'A caller presented an invalid certificate. At most ten different ones are logged each minute.',
+      fields: ['holder', 'reason'],
     },
     tokensReplaced: { level: 'info', when: 'The changed token file was loaded.', fields: ['file', 'count'] },
     tokensRefused: {

@@ -6,10 +6,13 @@ import { bareHostOf } from '../model/address.js';
 import { ActiveAlarms } from '../model/alarms.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
 import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.js';
-import type { TlsIdentity } from '../rpc/auth/tls.js';
+import { CallerCertificates } from '../rpc/auth/caller-certificates.js';
+import { ANNOUNCED_COUNT_MAX, isExpiring } from '../rpc/auth/expiry.js';
+import type { ExpiringCertificates } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import { nodeTransport, type Transport } from '../rpc/transport.js';
 import { eventLogger } from '../telemetry/log.js';
+import { CertificateLog, type KnownCertificate } from './certificate-log.js';
 import type { NodeLog } from './log-lines.js';
 import type { Running } from './process.js';
 import { earliestExpiryMs, type WatchedFiles, watchTlsFiles } from './tls-files.js';
@@ -33,6 +36,8 @@ export interface NodeSecurity {
    * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts; 'caller:ROLE/NAME' is a recent caller's.
    */
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
+  /** The part of a status that names the certificates which expire soon. */
+  readonly expiryStatus: () => { readonly expiring?: ExpiringCertificates };
   /** The alarms of the process. CERTIFICATE and TOKENS are kept up to date here. */
   readonly alarms: ActiveAlarms;
   /** Reports that a client sent a password. A node without tokens warns of the first. */
@@ -68,11 +73,14 @@ export function nodeSecurity(
       alarms,
       onPassword,
       certificatesLeft: () => ({}),
+      expiryStatus: () => ({}),
       close: () => undefined,
     };
   }
   const closers: (() => void)[] = [];
-  const certificates: WatchedFiles[] = [];
+  const certificates = new Map<'listen' | 'peerListen', WatchedFiles>();
+  const presented = new CallerCertificates(clock);
+  const certificateLog = new CertificateLog(clock, log);
   /** By the file of each certificate. */
   const troubles = new Map<string, string>();
   const tokens =
@@ -85,12 +93,23 @@ export function nodeSecurity(
   // Streams between stores last for a day, and would hide a certificate that the others do not trust yet.
   const peerTransport = peers === undefined ? transport : transportOf({ ...peers, closesOnRenewal: true });
   const certificatesLeft = (): Readonly<Record<string, number>> => ({
-    ...secondsLeft('listen', callers.identity, clock),
-    ...callers.authenticator.certificatesLeft(clock.wallMs()),
-    ...(peers === undefined ? {} : secondsLeft('peerListen', peers.identity, clock)),
+    ...Object.fromEntries([...certificates].flatMap(([port, watched]) => secondsLeft(port, watched, clock))),
+    ...presented.secondsLeft,
   });
+  certificateLog.announce(expiring());
   const close = (): void => closers.forEach((closer) => closer());
-  return { transport, callers, peerTransport, certificatesLeft, alarms, onPassword, close };
+  return { transport, callers, peerTransport, certificatesLeft, expiryStatus, alarms, onPassword, close };
+
+  /** The node's own come first, so that many callers cannot hide them. */
+  function expiring(): KnownCertificate[] {
+    const own = [...certificates.values()].flatMap(({ lifetimes }) => Object.values(lifetimes()).flat());
+    return [...own, ...presented.recent].filter((each) => isExpiring(each, clock.wallMs()));
+  }
+
+  function expiryStatus(): ReturnType<NodeSecurity['expiryStatus']> {
+    const all = expiring().map(({ holder, toMs }) => ({ holder, endUnixMs: BigInt(Math.max(0, toMs)) }));
+    return all.length === 0 ? {} : { expiring: { certificates: all.slice(0, ANNOUNCED_COUNT_MAX) } };
+  }
 
   function track<Watcher extends { readonly close: () => void }>(watcher: Watcher): Watcher {
     closers.push(watcher.close);
@@ -110,16 +129,23 @@ export function nodeSecurity(
   }
 
   function securityOf(port: 'listen' | 'peerListen', files: TlsFiles, lookup: TokenLookup | undefined): PortSecurity {
-    const onChecked = (trouble: string | undefined): void => noteTrouble(files.cert, trouble);
+    const onChecked = (trouble: string | undefined): void => {
+      noteTrouble(files.cert, trouble);
+      certificateLog.announce(expiring());
+    };
     const watched = track(watchTlsFiles(files, { clock, log, host: dialedHostOf(config, port), onChecked }));
-    certificates.push(watched);
+    certificates.set(port, watched);
     return {
       identity: watched.identity,
-      hasExpired: () => certificates.some((certificate) => certificate.hasExpired()),
+      hasExpired: () => [...certificates.values()].some((certificate) => certificate.hasExpired()),
       // With a token file, a caller may present a token instead of a certificate.
       isCertificateRequired: lookup === undefined,
       authenticator: new Authenticator(lookup),
-      onRefused: (reason) => log.write('debug', 'handshakeRefused', { port, reason }),
+      onVerified: (lifetime) => presented.open(lifetime),
+      onRefused: (reason, lifetime) => {
+        log.write('debug', 'handshakeRefused', { port, reason });
+        if (lifetime !== undefined) certificateLog.reject(lifetime, reason);
+      },
     };
   }
 
@@ -155,11 +181,10 @@ export async function withSecurity(security: NodeSecurity, start: () => Promise<
   }
 }
 
-function secondsLeft(
-  port: string,
-  { material: { ca, cert = '' } }: TlsIdentity,
-  clock: Clock,
-): Readonly<Record<string, number>> {
-  const leftOf = (pem: string): number => (earliestExpiryMs(pem) - clock.wallMs()) / 1_000;
-  return { [port]: leftOf(cert), [`${port}_roots`]: leftOf(ca) };
+function secondsLeft(port: string, { lifetimes }: WatchedFiles, clock: Clock): [string, number][] {
+  const leftOf = (part: 'cert' | 'ca'): number => (earliestExpiryMs(lifetimes()[part]) - clock.wallMs()) / 1_000;
+  return [
+    [port, leftOf('cert')],
+    [`${port}_roots`, leftOf('ca')],
+  ];
 }

@@ -140,7 +140,7 @@ async function startStore(
     alarms,
     isCertificateExpired: security.callers?.hasExpired,
     diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
-    adminStatus: () => ({ ...telemetry?.adminStatus(), ...founder?.status() }),
+    adminStatus: () => ({ ...telemetry?.adminStatus(), ...founder?.status(), ...security.expiryStatus() }),
     consoleService: telemetry?.consoleService,
     nodeId: join ? undefined : config.nodeId,
     wire: security.transport,

@@ -4,6 +4,7 @@ import { messageOf, SeqError } from '../base/errors.js';
 import { decodeText, readSmallFile } from '../base/text-file.js';
 import type { TlsConfig, TlsFiles } from '../config/tls.js';
 import { principalOfAltNames, uriOf } from '../rpc/auth/access.js';
+import { type Lifetime, lifetimesIn } from '../rpc/auth/expiry.js';
 import {
   chainsToRoot,
   invalidMaterial,
@@ -13,12 +14,11 @@ import {
   usableMaterial,
 } from '../rpc/auth/tls-material.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
+import type { KnownCertificate } from './certificate-log.js';
 import type { ComponentLog } from './log-lines.js';
 
 /** How often the files are checked for changes. Renewal tools replace certificates days before they expire. */
 export const RELOAD_EVERY_MS = 10_000;
-/** A certificate that expires within this time causes a warning. */
-export const EXPIRES_SOON_MS = 14 * 86_400_000;
 /** The extended key usages of a server and of a client (RFC 5280, 4.2.1.12). */
 const TLS_USES = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
 
@@ -52,6 +52,8 @@ export interface WatchedFiles {
   readonly identity: TlsIdentity;
   /** Whether the certificate in use had expired at the last check. */
   readonly hasExpired: () => boolean;
+  /** The certificates in use, by their file. */
+  readonly lifetimes: () => Readonly<Record<'cert' | 'ca', readonly KnownCertificate[]>>;
   readonly close: () => void;
 }
 
@@ -66,15 +68,14 @@ interface FileWatchOptions {
 
 /**
  * Loads a TLS identity and reloads it when its files change. An update that is invalid, half-written or worse than the
- * identity in use is logged once and ignored. Each load warns if the certificate expires soon. Throws INVALID_ARGUMENT
- * if the files are invalid at the start.
+ * identity in use is logged once and ignored. Throws INVALID_ARGUMENT if the files are invalid at the start.
  */
 export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: FileWatchOptions): WatchedFiles {
   let loaded = readTls(files);
   const identity = new TlsIdentity(loaded, { allowsNoRoots: true });
   for (const reason of identity.problems)
     log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
-  warnIfExpiring(identity.material);
+  let lifetimes = lifetimesOf(identity.material, files);
   const flawOf = (material: TlsMaterial): string | undefined =>
     findFlaw(material, { inUse: identity.material, host, wallMs: clock.wallMs() });
   let refusal: string | undefined;
@@ -91,12 +92,12 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
     }
     check();
   });
-  return { identity, hasExpired: () => hasExpired, close };
+  return { identity, hasExpired: () => hasExpired, lifetimes: () => lifetimes, close };
 
   function check(): void {
     const flaw = flawOf(identity.material);
     // The file may hold an expired intermediate that the chain does not need.
-    hasExpired = flaw !== undefined && earliestExpiryMs(identity.material.cert ?? '') <= clock.wallMs();
+    hasExpired = flaw !== undefined && earliestExpiryMs(lifetimes.cert) <= clock.wallMs();
     onChecked?.(refusal ?? flaw);
   }
 
@@ -109,13 +110,7 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
     identity.replace(found);
     loaded = found;
     log.write('info', 'certificateReplaced', { cert: files.cert, ...expiryOf(identity.material) });
-    warnIfExpiring(identity.material);
-  }
-
-  function warnIfExpiring(material: TlsMaterial): void {
-    const { endsAt, endsInMs } = expiryOf(material);
-    if (endsInMs < EXPIRES_SOON_MS)
-      log.write('warn', 'certificateEndsSoon', { cert: files.cert, endsAt, days: Math.floor(endsInMs / 86_400_000) });
+    lifetimes = lifetimesOf(identity.material, files);
   }
 
   function expiryOf({ cert }: TlsMaterial): { readonly endsAt: string; readonly endsInMs: number } {
@@ -148,9 +143,14 @@ function findFlaw(
   return isNarrower ? 'the certificate must allow both server and client authentication' : undefined;
 }
 
-/** The earliest expiry among the certificates in a PEM text, in ms since 1970. */
-export function earliestExpiryMs(pem: string): number {
-  return Math.min(...readCertificates(pem).certificates.map(({ certificate }) => wallMsOf(certificate.validTo)));
+function lifetimesOf(material: TlsMaterial, files: TlsFiles): ReturnType<WatchedFiles['lifetimes']> {
+  const read = (part: 'cert' | 'ca') => lifetimesIn(material[part]).map((each) => ({ ...each, file: files[part] }));
+  return { cert: read('cert'), ca: read('ca') };
+}
+
+/** In ms since 1970. */
+export function earliestExpiryMs(lifetimes: readonly Lifetime[]): number {
+  return Math.min(...lifetimes.map(({ toMs }) => toMs));
 }
 
 /**

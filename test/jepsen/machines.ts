@@ -109,16 +109,21 @@ export class Machines {
   /** Installs the configs of the kept bundle, over any that the machine has. */
   install(machine: number): void {
     mkdirSync(this.path(`${machine}/data`), { recursive: true });
+    cpSync(this.path(`nodes/hosts/${this.hostOf(machine)}/etc`), this.path(`${machine}`), { recursive: true });
     for (const file of ['store.yaml', 'alloc.yaml']) {
-      const text = readFileSync(this.path(`nodes/hosts/${this.hostOf(machine)}/etc/${file}`), 'utf8');
+      const text = readFileSync(this.path(`${machine}/${file}`), 'utf8').replaceAll(
+        '/etc/seqsvr',
+        this.path(`${machine}`),
+      );
       writeFileSync(this.path(`${machine}/${file}`), text.replaceAll('/var/lib/seqsvr', this.path(`${machine}/data`)));
     }
   }
 
   /** Resolves once the store listens. */
-  async start(machine: number): Promise<ServedNode> {
+  async start(machine: number, env = {}): Promise<ServedNode> {
     const configs = ['store', 'alloc'].flatMap((role) => ['--config', this.path(`${machine}/${role}.yaml`)]);
     const node = new ServedNode(['start', '--combined', ...configs], {
+      env,
       prefix: this.#network?.prefixOf(`${machine}`) ?? [],
     });
     this.running.set(machine, node);

@@ -307,7 +307,7 @@ export function whyNotFaketime(): string | undefined {
   return existsSync(FAKETIME) ? undefined : 'the clock of a process cannot be faked here (package faketime)';
 }
 
-function clockEnv(folder: string, name: string): Record<string, string> {
+export function clockEnv(folder: string, name: string): Record<string, string> {
   const file = join(folder, `clock-${name}`);
   mkdirSync(folder, { recursive: true });
   writeFileSync(file, offset(0));

@@ -120,6 +120,14 @@ describe('one node that follows the manual under load', function () {
     await expectNewBackup(1);
   });
 
+  it('renews its certificates without a restart', async () => {
+    onNode(scriptOf('Renew the certificates', ONE_NODE));
+    await eventually('it reloads', () =>
+      expect(machine(1).journal('-u seqsvr-serve')).to.include('certificateReplaced'),
+    );
+    onNode('seqctl cluster status --fail-on-expiry');
+  });
+
   it('gets certificates and an address from a bundle that refuses a machine without its data', () => {
     machine(1).run(`cd /etc/seqsvr; chmod 700 .; echo SEQSVR_RUNTIME_DIR= >>serve.env
       printf 'TZ=UTC\\nSEQSVR_ENDPOINTS=127.0.0.1:7071' >environment`);

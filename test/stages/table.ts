@@ -130,6 +130,7 @@ const LIVE: Stage = {
     'old-disks': 1,
     'returning-machines': 0.8,
     firewalls: 0.8,
+    certificates: 0.8,
   }).map(([name, cores]) => ({ ...liveJob(name), cores })),
 };
 

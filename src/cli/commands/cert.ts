@@ -10,7 +10,8 @@ import { EXIT } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { parseName } from '../../model/ids.js';
 import { principalOfAltNames, type Role } from '../../rpc/auth/access.js';
-import { chainFrom, type PemCertificate, readCertificates, showName } from '../../rpc/auth/tls-material.js';
+import { showName } from '../../rpc/auth/tls-material.js';
+import { certificatesOf, DAY_MS, expiryMsOf, NODE_DAYS, requireDays, validityFrom } from '../cert/lifetime.js';
 import type { KeyedCertificate, Validity } from '../cert/x509.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, parseFormat, parseInteger } from '../connection.js';
@@ -31,21 +32,14 @@ const days = (count: number) =>
   ({ type: 'string', default: String(count), describe: 'Validity period in days', requiresArg: true }) as const;
 const name = (describe: string) => ({ type: 'string', demandOption: true, describe, requiresArg: true }) as const;
 
-/** The default validity for nodes, operators and monitors, so that all of them are renewed together. */
-export const NODE_DAYS = 365;
 /** The default validity for applications. */
 const CLIENT_DAYS = 90;
-const DAYS_MAX = 36_500;
-
-const DAY_MS = 86_400_000;
-/** Certificates are backdated to tolerate clocks that are behind. */
-const BACKDATED_MS = 3_600_000;
 
 /** `seqctl cert ...` creates certificates for sites without their own PKI. It works offline. */
 export function certCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options({ output: CONNECTION_OPTIONS.output });
-    for (const add of [addCreateCa, addCreateNode, addCreateClient, addInspect]) add(group, streams, choose);
+    for (const add of [addCreateCa, addCreateNode, addCreateClient, addRenew, addInspect]) add(group, streams, choose);
     return group
       .example('$0 cert create-ca', 'Create a CA to sign other certificates')
       .example('$0 cert inspect node.crt', 'Show the role, names and expiry of a certificate');
@@ -144,6 +138,42 @@ function addCreateClient(group: Argv<Pick<ConnectionFlags, 'output'>>, { output 
         const dayCount = args.days === undefined ? defaultDays(args, systemClock) : parseInteger('--days', args.days);
         const options = { ...args, hosts: [], isServer: false, days: dayCount, output: parseFormat(args.output) };
         return createLeaf(options, output);
+      }),
+  );
+}
+
+function addRenew(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: Streams, choose: Choose): void {
+  const text = (describe: string) => ({ type: 'string', describe, requiresArg: true }) as const;
+  group.command(
+    'renew <paths..>',
+    'Replace certificates and their keys with new ones for the same names, even after they have expired',
+    (leaf) =>
+      asLeaf(leaf)
+        .parserConfiguration({ 'duplicate-arguments-array': true })
+        .middleware((args) => keepLastValues(args, new Set(['paths'])))
+        .positional('paths', {
+          type: 'string',
+          array: true,
+          demandOption: true,
+          describe: 'NAME.crt files or directories',
+        })
+        .options({
+          roots: text('The two CAs that init wrote (default: tls/roots in one of the paths)'),
+          'ca-cert': {
+            ...text('CA certificate file (PEM), instead of --roots'),
+            implies: 'ca-key',
+            conflicts: 'roots',
+          },
+          'ca-key': { ...text('CA private key file (PEM)'), implies: 'ca-cert' },
+          days: text('Validity period in days (default: that of the old certificate)'),
+        })
+        .example('$0 cert renew nodes orders', 'Renew all that init wrote, and an application')
+        .example('$0 cert renew node.crt --ca-cert ca.crt --ca-key ca.key', 'Renew one certificate'),
+    (args) =>
+      choose(async () => {
+        const dayCount = args.days === undefined ? undefined : requireDays(parseInteger('--days', args.days));
+        const { renewCertificates } = await import('../cert/renew.js');
+        return renewCertificates({ ...args, days: dayCount, output: parseFormat(args.output) }, output);
       }),
   );
 }
@@ -247,13 +277,6 @@ export function defaultDays({ role, caCert }: Pick<LeafArgs, 'role' | 'caCert'>,
   return Math.max(CLIENT_DAYS, Math.min(NODE_DAYS, caDays));
 }
 
-/** When the first CA of the file expires, or a CA above it if that is earlier. */
-function expiryMsOf(file: string): number {
-  const certificates = certificatesOf(file);
-  const chain = certificates.slice(0, 1).flatMap((signer) => chainFrom(signer, certificates));
-  return Math.min(...chain.map(({ certificate }) => wallMsOf(certificate.validTo)));
-}
-
 /** `seqctl cert inspect FILE...`. Exits with 4 if a certificate is not valid now or expires within `warnDays`. */
 export function inspectCerts(
   args: { readonly files: readonly string[]; readonly warnDays: number; readonly output: Format },
@@ -275,17 +298,8 @@ export function inspectCerts(
   return rows.every(({ state }) => state === 'good') ? EXIT.ok : EXIT.unhealthy;
 }
 
-/** Reads all certificates of a file, in order. Throws INVALID_ARGUMENT if there is none or one is malformed. */
-function certificatesOf(file: string): readonly PemCertificate[] {
-  const { certificates, problems } = readCertificates(readPemFile(file));
-  if (problems.length > 0) throw new SeqError('INVALID_ARGUMENT', `${file}: ${problems.join('; ')}`);
-  return certificates;
-}
-
 function validityOf(days: number, clock: Clock): Validity {
-  if (days < 1 || days > DAYS_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `--days must be in [1, ${DAYS_MAX}], got ${days}`);
-  return validityFrom(clock.wallMs(), days);
+  return validityFrom(clock.wallMs(), requireDays(days));
 }
 
 function writeCertificate(
@@ -353,9 +367,4 @@ export function certificateRow(
     daysLeft: Math.floor((toMs - nowMs) / DAY_MS),
     state: toMs <= nowMs ? 'expired' : fromMs > nowMs ? 'not yet' : soon,
   };
-}
-
-/** Returns a validity period that starts shortly before `nowMs` (Unix time). */
-export function validityFrom(nowMs: number, days: number): Validity {
-  return { fromMs: nowMs - BACKDATED_MS, toMs: nowMs + days * DAY_MS };
 }

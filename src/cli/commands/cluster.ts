@@ -19,6 +19,7 @@ import {
   START_COMMAND,
   viewOf,
 } from '../../telemetry/cluster-health.js';
+import { expiryWarnings } from '../cert/expiry-warnings.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import {
   budgetOf,
@@ -55,9 +56,18 @@ export function clusterCommand(streams: Streams, choose: Choose): CliCommand {
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
+            .option('fail-on-expiry', {
+              type: 'boolean',
+              default: false,
+              describe: 'Also exit with 4 if a certificate expires soon',
+            })
             .example('$0 cluster status', 'Check health (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)'),
         (args) =>
-          choose(watching(args, streams, async (connection, buffered) => clusterStatus(connection, buffered.output))),
+          choose(
+            watching(args, streams, async (connection, buffered) =>
+              clusterStatus({ ...connection, failsOnExpiry: args['fail-on-expiry'] }, buffered.output),
+            ),
+          ),
       )
       .command(
         'can-stop <names..>',
@@ -167,11 +177,23 @@ export async function clusterVersion(args: ConnectionArgs, output: Output): Prom
  * `seqctl cluster status`. Exits with 0 if healthy, 4 if degraded, and 3 if unavailable or unknown. Sets share nothing,
  * so a problem of the set map makes this set degraded only if numbers can repeat.
  */
-async function clusterStatus(args: ConnectionArgs, output: Output): Promise<number> {
+async function clusterStatus(
+  args: ConnectionArgs & { readonly failsOnExpiry: boolean },
+  output: Output,
+): Promise<number> {
   const leftMs = budgetOf(args.timeoutMs, systemClock);
-  const view = await withPool(args, async (pool) => {
+  const operator = { tls: args.tls, wallMs: systemClock.wallMs() };
+  let expiries: string[] = [];
+  const report = await withPool(args, async (pool) => {
     const options = { pool, clock: systemClock };
-    const inspection = await inspectHistories(args.endpoints, { ...options, timeoutMs: leftMs() });
+    const inspection = await inspectHistories(args.endpoints, { ...options, timeoutMs: leftMs() }).catch(
+      (error: unknown) => {
+        // Nodes close the connection of an expired certificate without giving a reason.
+        for (const warning of expiryWarnings([], operator)) output.talk(`warning: ${warning}`);
+        throw error;
+      },
+    );
+    expiries = expiryWarnings(inspection.answers, operator);
     const own = viewOf(inspection);
     const leader = own.nodes.find(({ state }) => state === 'leader')?.address;
     if (leader === undefined) return withSetProblems(own, []);
@@ -182,7 +204,9 @@ async function clusterStatus(args: ConnectionArgs, output: Output): Promise<numb
     });
     return withSetProblems(own, await checkSets(finder, leader));
   });
+  const view = { ...report, warnings: [...report.warnings, ...expiries] };
   print(output, args.output, { kind: 'ClusterStatus', body: view, table: tableOf(view, args.output) });
+  if (args.failsOnExpiry && expiries.length > 0 && view.health === 'healthy') return EXIT.unhealthy;
   return exitOfHealth(view.health);
 }
 

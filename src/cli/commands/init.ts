@@ -6,8 +6,9 @@ import { type Random, systemRandom } from '../../base/random.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { splitAddress } from '../../model/address.js';
 import { parseName, parseUid } from '../../model/ids.js';
+import { NODE_DAYS, requireDays } from '../cert/lifetime.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
-import { CONNECTION_OPTIONS, DRY_RUN, parseFormat } from '../connection.js';
+import { CONNECTION_OPTIONS, DRY_RUN, parseFormat, parseInteger } from '../connection.js';
 import { contextFile, readContexts, writeContexts } from '../contexts.js';
 import type { HostBundle, NewFile } from '../host-bundle.js';
 import { ADMIN, initTls, ROOTS } from '../init/certificates.js';
@@ -76,6 +77,11 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
           default: false,
           describe: 'Enable TLS on all ports; writes two CAs and the node and admin certificates to tls/ in --out',
         })
+        .option('days', {
+          type: 'string',
+          describe: `With --tls, the validity period of the node and admin certificates in days (default ${NODE_DAYS})`,
+          requiresArg: true,
+        })
         .option('tls-dir', {
           type: 'string',
           describe:
@@ -118,6 +124,7 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
           insecure: args.insecure,
           hasAdminPorts: args['admin-ports'],
           isTls: args.tls,
+          days: args.days === undefined ? undefined : requireDays(parseInteger('--days', args.days)),
           tlsDir: args['tls-dir'],
           release: args.release,
           context: args['save-context'],
@@ -136,6 +143,8 @@ interface InitArgs extends Omit<InitOptions, 'clusterId' | 'tlsRoot'> {
   readonly out: string;
   /** Also create certificates. */
   readonly isTls: boolean;
+  /** Their lifetime. Absent: NODE_DAYS. */
+  readonly days?: number | undefined;
   /** The certificate directory on the nodes. `undefined` if it is where the files are written. */
   readonly tlsDir: string | undefined;
   /** The release that the hosts' bundles install. Absent: no bundles. */
@@ -154,10 +163,11 @@ export async function init(
   args: InitArgs,
   { output, random, clock }: { readonly output: Output; readonly random: Random; readonly clock: Clock },
 ): Promise<number> {
+  if (args.days !== undefined && !args.isTls) throw invalid('--days requires --tls');
   const clusterId = args.adopt ?? random.id128();
   const tlsRoot = tlsRootOf(args);
   const nodes = initFiles({ ...args, clusterId, tlsRoot });
-  const pems = args.isTls ? await initTls(nodes, { random, nowMs: clock.wallMs() }) : [];
+  const pems = args.isTls ? await initTls(nodes, { random, nowMs: clock.wallMs(), days: args.days }) : [];
   const bundles = await bundlesOf(args, nodes, pems);
   const saveContext = args.context === undefined ? undefined : prepareContext(args.context, args);
 

@@ -1,7 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import type { NodeConfig } from '../../config/config.js';
 import type { Finding, DoctorResult } from '../../daemon/alarms.js';
-import { EXPIRES_SOON_MS } from '../../daemon/tls-files.js';
 import { bareHostOf } from '../../model/address.js';
 import { type Principal, principalOfAltNames, uriOf } from '../../rpc/auth/access.js';
 import {
@@ -16,7 +15,7 @@ import { TlsIdentity } from '../../rpc/auth/tls.js';
 import { rejectedUses, tryHandshake } from '../cert/handshake.js';
 import { type CertificateRow, certificateRow } from '../commands/cert.js';
 
-const WARN_DAYS = EXPIRES_SOON_MS / 86_400_000;
+const WARN_DAYS = 14;
 const RENEW_ADVICE =
   'issue a new certificate (seqctl cert, or your own tools) and replace the file: ' +
   'a running node reloads it within 10 s';

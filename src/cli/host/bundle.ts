@@ -9,6 +9,7 @@ import { parseConfig } from '../../config/config.js';
 import { EXIT } from '../../daemon/exit.js';
 import { isLoopback } from '../../model/address.js';
 import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { daysOf } from '../cert/lifetime.js';
 import { below, writeNewFiles } from '../commands/init.js';
 import type { ConnectionArgs } from '../connection.js';
 import { type HostBundle, hostBundles, hostOf, type NewFile } from '../host-bundle.js';
@@ -81,8 +82,11 @@ export async function joiningBundles(
     return { ...node, role, text, tls, tokens: bundledTokens(node.template, tls?.tokens) };
   });
   const roots = cluster.hasTls ? readRoots(source.roots ?? join(source.out, 'tls', ROOTS)) : undefined;
+  // New certificates get the lifetime that `init` or the last renewal chose.
+  const models = wanted.map(({ template: { bundle, name } }) => join(bundle, 'etc', 'tls', name, `${name}.crt`));
+  const [days] = models.filter((file) => existsSync(file)).map(daysOf);
   const pems =
-    roots && (await nodeCertificates(nodes, { ...roots, random: systemRandom, nowMs: systemClock.wallMs() }));
+    roots && (await nodeCertificates(nodes, { ...roots, random: systemRandom, nowMs: systemClock.wallMs(), days }));
   return hostBundles(source.release, nodes, pems ?? [], { ...cluster, isCombined: true });
 }
 

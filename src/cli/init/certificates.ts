@@ -3,11 +3,12 @@ import { SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { splitAddress } from '../../model/address.js';
+import { NODE_DAYS, validityFrom } from '../cert/lifetime.js';
 import type { KeyedCertificate } from '../cert/x509.js';
 import type { NewFile } from '../host-bundle.js';
-import { NODE_DAYS, validityFrom } from '../commands/cert.js';
 import type { InitFile } from './configs.js';
 
+/** A CA lasts longer if that is needed for one renewal. */
 const CA_DAYS = 3_650;
 /** These directories sit next to those of the nodes, so no node may have their names. */
 export const ROOTS = 'roots';
@@ -17,13 +18,20 @@ const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
 
 type Roots = Readonly<Record<'callers' | 'peers', KeyedCertificate>>;
 
+interface IssueOptions {
+  readonly random: Random;
+  readonly nowMs: number;
+  /** The lifetime of each certificate but the CAs'. Defaults to NODE_DAYS. */
+  readonly days?: number | undefined;
+}
+
 /**
  * Creates a client CA, a peer CA, and a directory for each node and for one operator. Each directory holds only what
  * its owner needs. Throws INVALID_ARGUMENT if a node has a reserved name.
  */
 export async function initTls(
   nodes: readonly InitFile[],
-  { random, nowMs }: { readonly random: Random; readonly nowMs: number },
+  { random, nowMs, days = NODE_DAYS }: IssueOptions,
 ): Promise<NewFile[]> {
   const taken = nodes.find(({ name }) => name === ROOTS || name === ADMIN);
   if (taken !== undefined)
@@ -34,17 +42,17 @@ export async function initTls(
   // Loaded on demand, because only --tls needs the X.509 library.
   const { makeCa, issueLeaf } = await import('../cert/x509.js');
   const rootOf = (name: string): Promise<KeyedCertificate> =>
-    makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, CA_DAYS), random });
+    makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, Math.max(CA_DAYS, 2 * days)), random });
   const [callers, peers] = [await rootOf('callers'), await rootOf('peers')];
   const files = [...pair(join(ROOTS, 'callers', 'ca'), callers), ...pair(join(ROOTS, 'peers', 'ca'), peers)];
-  files.push(...(await nodeCertificates(nodes, { callers, peers, random, nowMs })));
+  files.push(...(await nodeCertificates(nodes, { callers, peers, random, nowMs, days })));
   const principal = { role: 'admin', name: ADMIN } as const;
   const admin = await issueLeaf({
     ca: callers,
     principal,
     hosts: [],
     isServer: false,
-    validity: validityFrom(nowMs, NODE_DAYS),
+    validity: validityFrom(nowMs, days),
     random,
   });
   return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
@@ -53,7 +61,7 @@ export async function initTls(
 /** Creates a directory of certificates for each node. Throws INVALID_ARGUMENT if a root cannot sign them. */
 export async function nodeCertificates(
   nodes: readonly Pick<InitFile, 'name' | 'role' | 'address'>[],
-  { callers, peers, random, nowMs }: Roots & { readonly random: Random; readonly nowMs: number },
+  { callers, peers, random, nowMs, days = NODE_DAYS }: Roots & IssueOptions,
 ): Promise<NewFile[]> {
   const { issueLeaf } = await import('../cert/x509.js');
   const files: NewFile[] = [];
@@ -65,7 +73,7 @@ export async function nodeCertificates(
         principal: { role, name },
         hosts,
         isServer: true,
-        validity: validityFrom(nowMs, NODE_DAYS),
+        validity: validityFrom(nowMs, days),
         random,
       });
     files.push(...folderOf(name, name, callers, await issue(callers)));

@@ -1,5 +1,4 @@
 import type { Metadata, ServerInterceptingCallInterface } from '@grpc/grpc-js';
-import { wallMsOf } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { Holder } from '../../base/shares.js';
 import { authorize, nameOf, type Principal, principalOfAltNames } from './access.js';
@@ -10,7 +9,6 @@ export type TokenLookup = (token: string) => Principal | undefined;
 /** The fields of a verified certificate, as Node names them. */
 interface CallerCertificate {
   readonly subjectaltname?: string | undefined;
-  readonly valid_to?: string | undefined;
 }
 
 /** The credentials presented with a call. */
@@ -21,11 +19,6 @@ export interface CallerCredentials {
   readonly authorization?: string | undefined;
 }
 
-/** The maximum number of callers whose expiry is tracked. At the limit, the one that expires last is dropped. */
-export const TRACKED_CALLERS_MAX = 100;
-/** How long an expired certificate is still reported. After that, its holder is assumed to be retired. */
-const EXPIRED_KEPT_MS = 86_400_000;
-
 const BEARER = /^bearer ([A-Za-z0-9._~+/-]{1,256}=*)$/i;
 
 /** Marks a call as already charged to a quota. A gateway sends it with every call to an AllocSvr. */
@@ -35,8 +28,6 @@ export const COUNTED_HEADER = 'seqsvr-counted';
 export class Authenticator {
   readonly #byCertificate = new WeakMap<object, { readonly principal: Principal | undefined }>();
   readonly #tokens: TokenLookup;
-  /** The expiry, in Unix ms, of the certificate with which each caller last connected. */
-  readonly #expiries = new Map<string, number>();
 
   constructor(tokens: TokenLookup = () => undefined) {
     this.#tokens = tokens;
@@ -66,30 +57,13 @@ export class Authenticator {
     return principal;
   }
 
-  /** Returns the seconds from `wallMs` until each caller's certificate expires, keyed by `caller:ROLE/NAME`. */
-  certificatesLeft(wallMs: number): Readonly<Record<string, number>> {
-    for (const [caller, expiryMs] of this.#expiries)
-      if (wallMs - expiryMs > EXPIRED_KEPT_MS) this.#expiries.delete(caller);
-    return Object.fromEntries([...this.#expiries].map(([caller, expiryMs]) => [caller, (expiryMs - wallMs) / 1_000]));
-  }
-
   #principalOf(certificate: CallerCertificate): Principal | undefined {
     let known = this.#byCertificate.get(certificate);
     if (known === undefined) {
       known = { principal: principalOfAltNames(certificate.subjectaltname) };
       this.#byCertificate.set(certificate, known);
-      if (known.principal !== undefined) this.#trackExpiry(known.principal, certificate);
     }
     return known.principal;
-  }
-
-  #trackExpiry({ role, name }: Principal, { valid_to: validTo }: CallerCertificate): void {
-    // Nodes report their own certificates.
-    if (validTo === undefined || role === 'store' || role === 'alloc' || role === 'gateway') return;
-    this.#expiries.set(`caller:${role}/${name}`, wallMsOf(validTo));
-    if (this.#expiries.size <= TRACKED_CALLERS_MAX) return;
-    const [last] = [...this.#expiries].reduce((one, other) => (other[1] > one[1] ? other : one));
-    this.#expiries.delete(last);
   }
 }
 

@@ -10,6 +10,7 @@ import {
   TLSSocket,
 } from 'node:tls';
 import { messageOf } from '../../base/errors.js';
+import { type Lifetime, lifetimeOf } from './expiry.js';
 import { invalidMaterial, type TlsMaterial, usableMaterial, type UsableMaterial } from './tls-material.js';
 
 /** Every current client supports TLS 1.2. TLS 1.3 is used whenever both sides support it. */
@@ -90,8 +91,10 @@ export interface TlsAcceptorOptions {
   readonly protocols: readonly string[];
   /** Receives a connection after the handshake and the certificate check. */
   readonly admit: (socket: TLSSocket) => void;
-  /** Called for a rejected connection, with OpenSSL's error code. */
-  readonly onRefused?: ((reason: string) => void) | undefined;
+  /** Called for a rejected connection, with OpenSSL's error code and the certificate, if it presented one. */
+  readonly onRefused?: ((reason: string, presented?: Lifetime) => void) | undefined;
+  /** Called for a connection with a valid certificate. Its result is called when the connection closes. */
+  readonly onVerified?: ((presented: Lifetime) => () => void) | undefined;
 }
 
 /** Terminates TLS for a plaintext server. It does not listen itself; connections are passed to it. */
@@ -123,9 +126,13 @@ export class TlsAcceptor {
   #onSecure(socket: TLSSocket): void {
     // Without a listener, an early connection reset would crash the process.
     socket.on('error', () => socket.destroy());
-    const reason = refusalOf(socket, this.#options.isCertificateRequired);
-    if (reason === undefined) return this.#options.admit(socket);
-    this.#options.onRefused?.(reason);
+    const { isCertificateRequired, admit, onVerified, onRefused } = this.#options;
+    const reason = refusalOf(socket, isCertificateRequired);
+    const certificate = socket.getPeerCertificate();
+    const presented = 'raw' in certificate ? lifetimeOf(certificate) : undefined;
+    if (reason === undefined && presented && onVerified) socket.once('close', onVerified(presented));
+    if (reason === undefined) return admit(socket);
+    onRefused?.(reason, presented);
     socket.destroy();
   }
 }

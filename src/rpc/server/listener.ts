@@ -2,7 +2,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import type { Clock } from '../../base/clock.js';
 import { cannotListen, splitAddress } from '../../model/address.js';
 import { principalOfAltNames } from '../auth/access.js';
-import { certificateOf, TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
+import { certificateOf, TlsAcceptor, type TlsAcceptorOptions, type TlsIdentity } from '../auth/tls.js';
 import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.js';
 import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_MS } from './connection-age.js';
 import { FileLimit } from './file-limit.js';
@@ -48,14 +48,12 @@ export const LISTENER_LIMITS: ListenerLimits = {
   ageMaxMs: MAX_CONNECTION_AGE_MS,
 };
 
-export interface ListenerSecurity {
+export interface ListenerSecurity extends Pick<TlsAcceptorOptions, 'onRefused' | 'onVerified'> {
   readonly identity: TlsIdentity;
   /** If false, a caller without a certificate may connect. An invalid certificate is always rejected. */
   readonly isCertificateRequired: boolean;
   /** Whether connections close when the identity is replaced, so that their peers must verify the new one. */
   readonly closesOnRenewal?: boolean;
-  /** Called with the reason when a handshake is rejected. */
-  readonly onRefused?: ((reason: string) => void) | undefined;
 }
 
 /** Where and how a port listens, whatever its protocol. */

@@ -407,6 +407,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   AlarmList: { alarms: [ALARM], silent: ['text'] },
   AlarmsDisarmed: { alarms: [ALARM] },
   CertificateMade: { name: 'text', role: 'text?', cert: 'text', key: 'text', validTo: 'time' },
+  CertificatesRenewed: { certificates: [{ cert: 'text', key: 'text', validTo: 'time' }], bundles: ['text'] },
   Certificates: {
     certificates: [
       {

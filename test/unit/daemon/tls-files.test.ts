@@ -144,12 +144,6 @@ describe('the certificate files of a node', () => {
     expect(() => requireTls(undefined)).not.to.throw();
   });
 
-  it('log certificateEndsSoon when they expire within two weeks', async () => {
-    put(await made(13));
-    watchTlsFiles(files, { clock, log }).close();
-    expect(said).to.deep.equal(['warn certificateEndsSoon']);
-  });
-
   it('make watchTlsFiles throw if they are missing or invalid at startup', () => {
     writeFileSync(files.key, 'no key');
     expect(() => watchTlsFiles(files, { clock, log })).to.throw('invalid TLS credentials');

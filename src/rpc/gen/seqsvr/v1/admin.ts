@@ -64,7 +64,24 @@ export interface GetStatusResponse {
     | Alarm
     | undefined;
   /** StoreSvr: the path of its config if that bootstraps without other stores, or else empty. Absent before 0.6.0. */
-  foundingFile?: string | undefined;
+  foundingFile?:
+    | string
+    | undefined;
+  /** Absent if no certificate is about to expire, and before release 0.7.0. */
+  expiring?: ExpiringCertificates | undefined;
+}
+
+/** The certificates of a node, its CAs and its callers that have expired or soon will. */
+export interface ExpiringCertificates {
+  /** At most 20: first the node's own and its CAs, and then the callers' that expire first. */
+  certificates: ExpiringCertificate[];
+}
+
+export interface ExpiringCertificate {
+  /** ROLE/NAME, or else the common name. That of a CA has the prefix 'ca/'. At most 100 characters. */
+  holder: string;
+  /** When it expires, in Unix ms. */
+  endUnixMs: bigint;
 }
 
 /** A digest of a node's metrics, for the console and for tools. */
@@ -123,6 +140,8 @@ export interface GatewayStatus {
   heardMsAgo: number;
   /** The active alarms of its process. */
   alarms: Alarm[];
+  /** Absent if no certificate is about to expire, and before release 0.7.0. */
+  expiring?: ExpiringCertificates | undefined;
 }
 
 export interface Alarm {
@@ -593,6 +612,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     vitals: undefined,
     founderAlarm: undefined,
     foundingFile: undefined,
+    expiring: undefined,
   };
 }
 
@@ -641,6 +661,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.foundingFile !== undefined) {
       writer.uint32(106).string(message.foundingFile);
+    }
+    if (message.expiring !== undefined) {
+      ExpiringCertificates.encode(message.expiring, writer.uint32(114).fork()).join();
     }
     return writer;
   },
@@ -760,6 +783,120 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             }
 
             message.foundingFile = reader.string();
+            continue;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.expiring = ExpiringCertificates.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseExpiringCertificates(): ExpiringCertificates {
+  return { certificates: [] };
+}
+
+export const ExpiringCertificates: MessageFns<ExpiringCertificates> = {
+  encode(message: ExpiringCertificates, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.certificates) {
+      ExpiringCertificate.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ExpiringCertificates {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseExpiringCertificates();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.certificates.push(ExpiringCertificate.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseExpiringCertificate(): ExpiringCertificate {
+  return { holder: "", endUnixMs: 0n };
+}
+
+export const ExpiringCertificate: MessageFns<ExpiringCertificate> = {
+  encode(message: ExpiringCertificate, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.holder !== "") {
+      writer.uint32(10).string(message.holder);
+    }
+    if (message.endUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.endUnixMs) !== message.endUnixMs) {
+        throw new globalThis.Error("value provided for field message.endUnixMs of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.endUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ExpiringCertificate {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseExpiringCertificate();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.holder = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.endUnixMs = reader.uint64() as bigint;
             continue;
           }
         }
@@ -1056,7 +1193,17 @@ export const CallCounts: MessageFns<CallCounts> = {
 };
 
 function createBaseGatewayStatus(): GatewayStatus {
-  return { name: "", host: "", version: "", uptimeMs: 0n, protocols: [], calls: undefined, heardMsAgo: 0, alarms: [] };
+  return {
+    name: "",
+    host: "",
+    version: "",
+    uptimeMs: 0n,
+    protocols: [],
+    calls: undefined,
+    heardMsAgo: 0,
+    alarms: [],
+    expiring: undefined,
+  };
 }
 
 export const GatewayStatus: MessageFns<GatewayStatus> = {
@@ -1087,6 +1234,9 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
     }
     for (const v of message.alarms) {
       Alarm.encode(v!, writer.uint32(66).fork()).join();
+    }
+    if (message.expiring !== undefined) {
+      ExpiringCertificates.encode(message.expiring, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -1166,6 +1316,14 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
             }
 
             message.alarms.push(Alarm.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.expiring = ExpiringCertificates.decode(reader, reader.uint32());
             continue;
           }
         }

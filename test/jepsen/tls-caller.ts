@@ -1,0 +1,26 @@
+// An application in a process of its own, so that its date can be faked. It prints a line for each call, and
+// reconnects with its current files on SIGHUP. Arguments: FOLDER ENDPOINTS.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { SeqClient } from '../../src/client/client.js';
+import { pause } from '../harness/until.js';
+
+const [folder = '', endpoints = ''] = process.argv.slice(2);
+const read = (name: string): string => readFileSync(join(folder, name), 'utf8');
+
+for (;;) {
+  const tls = { ca: read('ca.crt'), cert: read('orders.crt'), key: read('orders.key') };
+  const client = SeqClient.lazy({ endpoints: endpoints.split(','), tls });
+  const restart = new AbortController();
+  process.once('SIGHUP', () => restart.abort());
+  while (!restart.signal.aborted) {
+    console.log(
+      await client
+        .key('orders')
+        .next()
+        .then(String, (error: unknown) => `failed: ${String(error)}`),
+    );
+    await pause(20);
+  }
+  await client.close();
+}

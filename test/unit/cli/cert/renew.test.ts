@@ -1,0 +1,79 @@
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { cpSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { daysOf } from '../../../../src/cli/cert/lifetime.js';
+import { runProgram } from '../../../../src/cli/program.js';
+import { makeScratch } from '../../../harness/scratch.js';
+
+const STORE = 'nodes/tls/store-1/store-1';
+const PEER = 'nodes/tls/store-1/peers/store-1';
+const ADMIN = 'nodes/tls/admin/admin';
+const CALLERS = 'nodes/tls/roots/callers';
+
+describe('seqctl cert renew', () => {
+  let scratch: ReturnType<typeof makeScratch>;
+  const at = (path: string): string => join(scratch.folder, path);
+  const read = (name: string) => new X509Certificate(readFileSync(at(`${name}.crt`)));
+
+  /** A word that begins with @ is a path in the scratch folder. Returns the messages. */
+  async function seqctl(line: string, code = 0): Promise<string> {
+    let talk = '';
+    const args = line.split(' ').map((word) => (word.startsWith('@') ? at(word.slice(1)) : word));
+    const output = { out: () => undefined, talk: (text: string) => void (talk += `${text}\n`) };
+    expect(await runProgram(args, { name: 'seqctl', output }), talk).to.equal(code);
+    return talk;
+  }
+
+  beforeEach(async () => {
+    scratch = makeScratch('renew');
+    await seqctl('init --hosts seq.example --tls --days 40 --out @nodes');
+  });
+  afterEach(() => scratch.dispose());
+
+  it('keeps names, uses, issuer, lifetime and file mode, and replaces the keys', async () => {
+    const factsOf = (name: string) => {
+      const { subjectAltName, keyUsage, issuer } = read(name);
+      return [subjectAltName, keyUsage, issuer, statSync(at(`${name}.key`)).mode];
+    };
+    const before = [STORE, PEER, ADMIN].map((name) => ({ name, facts: factsOf(name), old: read(name) }));
+    cpSync(at('nodes/tls/admin'), at('copy'), { recursive: true });
+    await seqctl('cert renew @nodes @copy');
+    for (const { name, facts, old } of before) {
+      const key = createPrivateKey(readFileSync(at(`${name}.key`)));
+      expect([factsOf(name), daysOf(at(`${name}.crt`))]).to.deep.equal([facts, 40]);
+      expect([read(name).checkPrivateKey(key), old.checkPrivateKey(key)]).to.deep.equal([true, false]);
+    }
+    expect(read('copy/admin').serialNumber).to.equal(read(ADMIN).serialNumber);
+  });
+
+  it('shortens --days to the life of the CA, and warns', async () => {
+    expect(
+      await seqctl(`cert renew @${ADMIN}.crt --days 5000 --ca-cert @${CALLERS}/ca.crt --ca-key @${CALLERS}/ca.key`),
+    ).to.include('Rotate a CA');
+    expect(read(ADMIN).validTo).to.equal(read(`${CALLERS}/ca`).validTo);
+  });
+
+  it('uses the successor of a retired CA', async () => {
+    renameSync(at(CALLERS), at(`${CALLERS}-retired-2030-01-01`));
+    await seqctl(`cert create-ca --name second --out @${CALLERS}`);
+    await seqctl('cert renew @nodes');
+    expect([STORE, PEER].map((name) => read(name).issuer)).to.deep.equal(['CN=second', 'CN=seqsvr-peers']);
+  });
+
+  it('changes nothing if any input is wrong', async () => {
+    await seqctl('init --hosts seq.example --tls --out @staging');
+    rmSync(at('staging/tls/alloc-1/alloc-1.key'));
+    const { serialNumber } = read(ADMIN);
+    for (const [flags, message] of Object.entries({
+      '@staging/tls/admin': 'was not issued by',
+      '@staging/tls/alloc-1': 'alloc-1.key',
+      '@missing': 'cannot be read',
+      [`@${CALLERS}/ca.crt`]: 'Rotate a CA',
+      '--roots @missing': 'there are no CAs',
+      '--days 0': '--days must be in',
+    }))
+      expect(await seqctl(`cert renew @nodes ${flags}`, 2)).to.include(message);
+    expect(read(ADMIN).serialNumber).to.equal(serialNumber);
+  });
+});
