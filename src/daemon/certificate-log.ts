@@ -7,8 +7,8 @@ const DAY_MS = 86_400_000;
 export const REJECTION_PERIOD_MS = 60_000;
 export const REJECTIONS_MAX = 10;
 
-/** A certificate that a node knows. That of a caller has no file. */
-export type KnownCertificate = Lifetime & { readonly file?: string };
+/** A certificate that a node knows. That of a caller has a count of connections instead of a file. */
+export type KnownCertificate = Lifetime & { readonly file?: string; readonly openCount?: number };
 
 /** Logs expiring and rejected certificates at a limited rate. */
 export class CertificateLog {

@@ -107,7 +107,11 @@ export function nodeSecurity(
   }
 
   function expiryStatus(): ReturnType<NodeSecurity['expiryStatus']> {
-    const all = expiring().map(({ holder, toMs }) => ({ holder, endUnixMs: BigInt(Math.max(0, toMs)) }));
+    const all = expiring().map(({ holder, toMs, openCount }) => ({
+      holder,
+      isDisconnected: openCount === 0,
+      endUnixMs: BigInt(Math.max(0, toMs)),
+    }));
     return all.length === 0 ? {} : { expiring: { certificates: all.slice(0, ANNOUNCED_COUNT_MAX) } };
   }
 

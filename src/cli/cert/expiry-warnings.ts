@@ -1,8 +1,12 @@
 import { isoTime } from '../../base/clock.js';
 import { readTls } from '../../daemon/tls-files.js';
 import { isExpiring, lifetimesIn, renewalOf } from '../../rpc/auth/expiry.js';
+import type { ExpiringCertificate } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { NodeAnswer } from '../../telemetry/cluster-health.js';
 import type { DialFiles } from '../connection.js';
+
+/** Nodes report the time that is left on their own clocks, so only a larger difference shows another certificate. */
+const CLOCK_SKEW_MAX_MS = 3_600_000;
 
 /**
  * Describes the expiring certificates that nodes and gateways report, and those in the operator's own files. Each
@@ -17,6 +21,7 @@ export function expiryWarnings(
   const reported = answers
     .flatMap(({ status }) => [status, ...(status?.vitals?.gateways ?? [])])
     .flatMap((node) => node?.expiring?.certificates ?? [])
+    .filter((certificate) => !wasRenewed(certificate, answers, wallMs))
     .map(({ holder, endUnixMs }) => ({ holder, toMs: Number(endUnixMs) }));
   const groups = new Map<string, { readonly when: string; readonly renewal: string; readonly holders: Set<string> }>();
   for (const { holder, toMs } of [...own, ...reported].sort((one, other) => one.toMs - other.toMs)) {
@@ -29,4 +34,14 @@ export function expiryWarnings(
     ({ when, renewal, holders }) =>
       `the certificate${holders.size > 1 ? 's' : ''} of ${[...holders].sort().join(', ')} ${when}: ${renewal}`,
   );
+}
+
+/** A renewed caller need not return to every node, so some still remember its former certificate. */
+function wasRenewed(
+  { holder, endUnixMs, isDisconnected }: ExpiringCertificate,
+  answers: readonly NodeAnswer[],
+  wallMs: number,
+): boolean {
+  const secondsLeft = answers.flatMap(({ status }) => status?.vitals?.certificateSecondsLeft[`caller:${holder}`] ?? []);
+  return isDisconnected && wallMs + 1_000 * Math.max(...secondsLeft) > Number(endUnixMs) + CLOCK_SKEW_MAX_MS;
 }

@@ -47,7 +47,7 @@ export class CallerCertificates {
   }
 
   /** The certificates that were in use within RECENT_MS. */
-  get recent(): readonly Lifetime[] {
+  get recent(): readonly (Lifetime & { readonly openCount: number })[] {
     return this.#current().filter(
       ({ openCount, closedAtMs }) => openCount > 0 || this.#clock.nowMs() - closedAtMs <= RECENT_MS,
     );

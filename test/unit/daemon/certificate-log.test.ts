@@ -66,11 +66,24 @@ describe('the certificates that a running node announces', () => {
     security.callers!.onVerified!(caller('orders'));
     expect(security.expiryStatus()).to.deep.equal({});
     expect(warningsOn(85)).to.deep.equal(['ca/root', 'client/orders']);
-    const answer = { status: { vitals: { gateways: [security.expiryStatus()] } } } as never;
+    const answer = { status: { vitals: { certificateSecondsLeft: {}, gateways: [security.expiryStatus()] } } } as never;
     const lines = expiryWarnings([answer, answer], { tls: { ...tls, tokenFile: undefined }, wallMs: clock.wallMs() });
     expect(lines).to.have.length(2);
     expect(lines[0]).to.match(/^the certificate of client\/orders will expire on [\d-]{10}: run 'seqctl cert renew/);
     expect(lines[1]).to.match(/of ca\/root will .*cert create-ca/);
+  });
+
+  it('leave the status once a caller has disconnected, and another node has seen its new one', async () => {
+    const { clock, security, caller } = await start({ startDay: 85 });
+    const close = security.callers!.onVerified!(caller('orders'));
+    const countIfOtherNodeSees = (days: number): number => {
+      const vitals = { certificateSecondsLeft: { 'caller:client/orders': days * 86_400 } };
+      const answers = [{ status: security.expiryStatus() }, { status: { vitals } }] as never;
+      return expiryWarnings(answers, { tls: undefined, wallMs: clock.wallMs() }).length;
+    };
+    expect(countIfOtherNodeSees(90)).to.equal(1);
+    close();
+    expect([5, 90].map(countIfOtherNodeSees)).to.deep.equal([1, 0]);
   });
 
   it('include a limited number of rejected ones, of which a persistent one hides no other', async () => {

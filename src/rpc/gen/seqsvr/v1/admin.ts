@@ -82,6 +82,8 @@ export interface ExpiringCertificate {
   holder: string;
   /** When it expires, in Unix ms. */
   endUnixMs: bigint;
+  /** True if it is a caller's, and none of the node's open connections uses it. */
+  isDisconnected: boolean;
 }
 
 /** A digest of a node's metrics, for the console and for tools. */
@@ -853,7 +855,7 @@ export const ExpiringCertificates: MessageFns<ExpiringCertificates> = {
 };
 
 function createBaseExpiringCertificate(): ExpiringCertificate {
-  return { holder: "", endUnixMs: 0n };
+  return { holder: "", endUnixMs: 0n, isDisconnected: false };
 }
 
 export const ExpiringCertificate: MessageFns<ExpiringCertificate> = {
@@ -866,6 +868,9 @@ export const ExpiringCertificate: MessageFns<ExpiringCertificate> = {
         throw new globalThis.Error("value provided for field message.endUnixMs of type uint64 too large");
       }
       writer.uint32(16).uint64(message.endUnixMs);
+    }
+    if (message.isDisconnected !== false) {
+      writer.uint32(24).bool(message.isDisconnected);
     }
     return writer;
   },
@@ -897,6 +902,14 @@ export const ExpiringCertificate: MessageFns<ExpiringCertificate> = {
             }
 
             message.endUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isDisconnected = reader.bool();
             continue;
           }
         }
