@@ -11,6 +11,21 @@ const FOOTER = /^\((\d+) ?\p{L}[^|]*\)\s*$|^(\d+) rows? in set\b/u;
 /** Blank lines, and the timings and prompts of a copied session. */
 const SESSION_LINE = /^(?:\s*$|Time: |Bye$|\w+=\*?[#>]|(?:mysql|\w+ \[.*\])>)/;
 
+/** A line of each layout that cannot be read. None of them is a valid row of another layout. */
+const OTHER_LAYOUTS: readonly (readonly [line: RegExp, description: string])[] = [
+  [/^\*+ 1\. row \*+$/, "a line for each column, as from mysql's \\G"],
+  [/^(?:\W{1,2}\[ RECORD 1 \]\W*|\* Record 1)$/, "a line for each column, as from psql's \\x"],
+  [/^[\u2500-\u257f][\u2500-\u257f ]{4,}$/, 'borders of box-drawing characters'],
+  [/^\|?[ :]*-+[ :]*[|,;\t][-|,;\t :]*$/, 'a rule below its header, as in Markdown'],
+  [/^-+ +-[- ]*$/, 'columns that only spaces separate'],
+];
+
+/** Throws INVALID_ARGUMENT if the first lines of a table show a layout that cannot be read. */
+export function rejectOtherLayouts(lines: readonly string[], name: string): void {
+  for (const [pattern, description] of OTHER_LAYOUTS)
+    if (lines.some((line) => pattern.test(line.trim()))) throw invalid(`${name} has ${description}: ${EXPORT_ADVICE}`);
+}
+
 /** True if a table begins at this line: with its top border in mysql, or with its underlined header in psql. */
 export function beginsAlignedTable(lines: readonly string[], at: number): boolean {
   const [line = '', next = ''] = lines.slice(at, at + 2);

@@ -47,6 +47,11 @@ const COLUMN_DAMAGES: readonly {
     why: 'seems to have lost its last digits in a spreadsheet or a script, like every long number in this column',
   },
   { affects: /^/, shows: (key) => /^".*"$/.test(key), why: 'is in quotes, like every key in this column' },
+  {
+    affects: /^/,
+    shows: isTextInHex,
+    why: 'is text in hexadecimal, like every key in this column (mysql needs --skip-binary-as-hex)',
+  },
 ];
 
 /**
@@ -92,4 +97,10 @@ export class DamagedKeys {
     this.#reported.add(why);
     this.#onAccepted(finding);
   }
+}
+
+/** Hashes and addresses are written in this way too, but they are not text. A BINARY(n) column pads with zeros. */
+function isTextInHex(key: string): boolean {
+  if (!/^0x(?:[\da-f]{2})+$/i.test(key)) return false;
+  return /^(?:[^\p{Cc}\ufffd]|[\t\r\n])+\0*$/u.test(Buffer.from(key.slice(2), 'hex').toString());
 }

@@ -6,6 +6,7 @@ import { systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
 import { decodeChunks, limitLines } from '../../base/text-file.js';
 import { escapeControls } from '../output.js';
+import { EXPORT_ADVICE } from './aligned-table.js';
 
 /** How many leading bytes are used to detect the file type. They include the first entry names of a workbook. */
 const SNIFFED_BYTES = 4_096;
@@ -22,7 +23,7 @@ const OTHER_FORMATS: readonly { readonly prefix: string; readonly marker?: strin
     prefix,
     description: 'compressed: unpack it, or let --command do so',
   })),
-  { prefix: '<', description: 'HTML or XML, whatever its name: save the table as CSV' },
+  { prefix: '<', description: `HTML or XML, whatever its name: save the table as CSV, or ${EXPORT_ADVICE}` },
   ...['{', '['].map((prefix) => ({
     prefix,
     description: "JSON: let jq print it as CSV, such as jq -r '.[] | [.uid, .seq] | @csv'",

@@ -2,7 +2,7 @@ import { pipeline } from 'node:stream';
 import { CsvError, parse } from 'csv-parse';
 import { invalid, SeqError, show } from '../../base/errors.js';
 import { LINE_CHARS_MAX } from '../../base/text-file.js';
-import { AlignedTable, beginsAlignedTable, EXPORT_ADVICE } from './aligned-table.js';
+import { AlignedTable, beginsAlignedTable, EXPORT_ADVICE, rejectOtherLayouts } from './aligned-table.js';
 import {
   type ImportColumns,
   columnsByName,
@@ -100,6 +100,8 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
     }
     const where = `${name}:${line}`;
     if (columns === undefined) {
+      if (head.every((first) => first.cells.length === 1) && /\S\s+\S/.test(cells.join()))
+        throw invalid(`${where}: ${show(cells[0])} has no comma, semicolon, tab or bar: ${EXPORT_ADVICE}`);
       const names = declared ?? (isHeader(cells) ? cells : undefined);
       const isDeclared = declared !== undefined;
       const firstRow = isHeader(cells) ? (head[1]?.cells ?? []) : cells;
@@ -221,6 +223,7 @@ async function* rowsOf(
   const first = lines.slice(skippedCount).find((line) => /\S/.test(line)) ?? '';
   const aligned = beginsAlignedTable(lines, skippedCount) ? new AlignedTable() : undefined;
   const isAligned = aligned !== undefined;
+  if (!isAligned) rejectOtherLayouts(lines.slice(skippedCount, skippedCount + TITLE_LINES_MAX), name);
   const separator = isAligned ? '|' : (declared ?? separatorOf(first));
   const hasQuotes = separator !== '\t' && !isAligned;
   if (kind === 'key' && declared === undefined && !isAligned) requireOneSeparator(first, { separator, name });

@@ -124,6 +124,31 @@ describe('a table of keys', () => {
     expect((await read('NULL,5\n a,5\n b,5\n', { hasVerbatimKeys: true })).keys).to.deep.equal(['NULL', ' a', ' b']);
   });
 
+  it('rejects keys that are all text in hexadecimal, unless keys are verbatim', async () => {
+    const keys = ['0x6C6F626279', '0xE5A4A7E58E85', '0x636166c3a90000'];
+    const text = keys.map((key) => `${key},5\n`).join('');
+    expect((await read(text)).error).to.match(/^list:1: .*--skip-binary-as-hex.*--verbatim-keys/);
+    expect((await read(text, { hasVerbatimKeys: true })).keys).to.deep.equal(keys);
+    for (const other of ['lobby', '0xDEADBEEF', '0x0141', '0x414'])
+      expect((await read(`${text}${other},5\n`)).keys).to.deep.equal([...keys, other]);
+  });
+
+  it('names the export options for a layout that it cannot read', async () => {
+    for (const text of [
+      'mysql> SELECT name, seq FROM rooms\\G\n******** 1. row ********\nname: lobby\n seq: 5\n',
+      '-[ RECORD 1 ]\nname | lobby\nseq  | 5\n',
+      '+-[ RECORD 1 ]-+\n| name | lobby |\n| seq  | 5     |\n+------+-------+\n',
+      ' name  │ seq\n───────┼─────\n lobby │   5\n',
+      '┌───────┬─────┐\n│ name  │ seq │\n├───────┼─────┤\n│ lobby │ 5   │\n└───────┴─────┘\n',
+      '| name | seq |\n|:-----|----:|\n| lobby | 5 |\n',
+      'name  seq\n----- ---\nlobby   5\n',
+      'lobby 5\nsupport 7\n',
+      ' name = lobby\n  seq = 5\n',
+      '<TABLE BORDER=1><TR><TH>name</TH>',
+    ])
+      expect((await read(text)).error, text).to.match(/psql --csv.*mysql -B/);
+  });
+
   it('does not skip a first row without a number as if it were a header', async () => {
     for (const number of ['NULL', '', 'N/A', '#REF!', '500 pcs', '-'])
       expect((await read(`order,${number}\nrefund,5\n`, { columns: ['key', 'seq'] })).error, number).to.include(
