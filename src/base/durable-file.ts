@@ -3,6 +3,7 @@ import {
   constants,
   copyFileSync,
   existsSync,
+  fsync,
   fsyncSync,
   linkSync,
   openSync,
@@ -10,8 +11,9 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
-import { lstat, open, readdir, rename, rm, writeFile } from 'node:fs/promises';
+import { type FileHandle, lstat, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
 import { sleep, systemClock } from './clock.js';
 import { hasCode } from './errors.js';
 
@@ -37,10 +39,11 @@ export async function writeFileDurably(
   const file = await open(temporary, 'wx', mode);
   try {
     try {
-      await writeFile(file, data);
+      for (const piece of typeof data === 'string' || data instanceof Uint8Array ? [data] : data)
+        await file.writeFile(piece);
       if (owner !== undefined) await file.chown(owner.uid, owner.gid);
       if (owner !== undefined && mode !== undefined) await file.chmod(mode);
-      await file.sync();
+      await syncFile(file);
     } finally {
       await file.close();
     }
@@ -63,6 +66,11 @@ export async function renameDurably(from: string, to: string): Promise<void> {
   }
   await syncDirectory(dirname(to));
   if (dirname(from) !== dirname(to)) await syncDirectory(dirname(from));
+}
+
+/** Syncs an open file. Yarn's Plug'n'Play substitutes handles that cannot sync, but their descriptors are real. */
+export function syncFile(file: FileHandle, method: 'sync' | 'datasync' = 'sync'): Promise<void> {
+  return process.versions['pnp'] === undefined ? file[method]() : promisify(fsync)(file.fd);
 }
 
 /** Makes the creation, renaming and removal of a directory's entries durable. */
@@ -150,7 +158,7 @@ function pauseMsIfBusy(error: unknown, attempt: number): number {
 async function syncPath(path: string): Promise<void> {
   const handle = await open(path, flagsForSync());
   try {
-    await handle.sync();
+    await syncFile(handle);
   } finally {
     await handle.close();
   }

@@ -1,6 +1,7 @@
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Clock, every } from '../base/clock.js';
+import { syncFile } from '../base/durable-file.js';
 import { hasCode } from '../base/errors.js';
 
 export const SYNC_PROBE_EVERY_MS = 5_000;
@@ -52,7 +53,7 @@ async function touchAndSync(path: string, unixSeconds: number): Promise<void> {
     await file.utimes(unixSeconds, unixSeconds).catch((error: unknown) => {
       if (!hasCode(error, 'EPERM')) throw error;
     });
-    await file.sync();
+    await syncFile(file);
   } finally {
     await file.close();
   }

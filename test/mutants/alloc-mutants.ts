@@ -559,7 +559,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('saved-without-sync', {
     rule: 'H17: the file of counters is synced',
     file: 'base/durable-file.ts',
-    from: 'await file.sync();',
+    from: 'await syncFile(file);',
     to: '',
     test: ['alloc/handoff/counters-file.test.ts', 'syncs the file, renames it, then syncs the directory'],
   }),

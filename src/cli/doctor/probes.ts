@@ -3,6 +3,7 @@ import { existsSync, statfsSync } from 'node:fs';
 import { open, rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { type Clock, type Instant, sleep } from '../../base/clock.js';
+import { syncFile } from '../../base/durable-file.js';
 import type { Random } from '../../base/random.js';
 import { openFilesMax } from '../../rpc/server/file-limit.js';
 import { findTimeDaemon, type TimeDaemon } from './time-daemon.js';
@@ -72,7 +73,7 @@ async function timeSyncs(path: string, clock: Clock): Promise<number[]> {
     for (let at = 0; at < SYNCS_MAX && clock.nowMs() < endMs; at += 1) {
       const begunMs = clock.nowMs();
       await file.write(block, 0, BLOCK_BYTES, at * BLOCK_BYTES);
-      await file.sync();
+      await syncFile(file);
       timesMs.push(clock.nowMs() - begunMs);
     }
     return timesMs;

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { renameDurably } from '../../base/durable-file.js';
+import { renameDurably, syncFile } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { requireKnownLevel } from '../../model/cluster-level.js';
@@ -192,7 +192,7 @@ export class SnapshotWriter {
         throw new SeqError('PROTOCOL', 'the state does not have the sha256 it was announced with');
       await this.#file.appendFile(this.#hash.digest());
       // Sync BEFORE the rename, so that the final name always refers to a complete file.
-      await this.#file.sync();
+      await syncFile(this.#file);
       const { size } = await this.#file.stat();
       await this.#file.close();
       await renameDurably(this.#partialPath, this.#path);

@@ -1,26 +1,29 @@
 import { existsSync } from 'node:fs';
-import { mkdtemp, open, rm, symlink } from 'node:fs/promises';
+import { type FileHandle, mkdtemp, open, readdir, rm, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { InvariantError } from '../../base/assert.js';
 import { nextTurn } from '../../base/clock.js';
-import { flushDrive } from '../../base/durable-file.js';
-import { SeqError } from '../../base/errors.js';
+import { flushDrive, syncFile } from '../../base/durable-file.js';
+import { hasCode, SeqError } from '../../base/errors.js';
 import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js';
-import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.js';
+import { type Database, type DatabaseOperation, type Disk, type DiskFile, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 
-/** The glibc and musl messages for the errors that say nothing about the data, such as EIO, ENOSPC and EMFILE. */
+/** The messages of glibc, musl and macOS for errors that say nothing about the data, such as EIO, ENOSPC and EBUSY. */
 const SYSTEM_ERROR = new RegExp(
-  String.raw`: (Input\/output error|I\/O error|No space left on device|(Disk )?[Qq]uota exceeded` +
+  String.raw`: (Input\/output error|I\/O error|No space left on device|(Dis[kc] )?[Qq]uota exceeded` +
     '|Read-only file system|Permission denied|Operation not permitted|Too many open files( in system)?' +
-    '|No file descriptors available|Cannot allocate memory|Out of memory|Stale file handle' +
+    '|No file descriptors available|Cannot allocate memory|Out of memory|Stale (NFS )?file handle' +
+    '|(Device or r|R)esource busy|Text file busy|Resource temporarily unavailable' +
     '|No such device|Function not implemented|(Operation n|N)ot supported)$',
 );
+/** Windows gives the reason in the user's language, with a line break. The group is the file. */
+const WINDOWS_ERROR = /^IO error: (.+?): .*\r\n$/s;
 /** LevelDB reports every failure to lock as a held lock, also these. */
 const NO_LOCKS = /(No locks available|not implemented|not supported|not permitted|Invalid argument)$/i;
 
-export const realDisk: Disk = { openDatabase, openFile: open };
+export const realDisk: Disk = { openDatabase, openFile };
 
 /**
  * Opens a data directory's database and holds LevelDB's lock until it is closed. In a new directory it creates the
@@ -56,10 +59,12 @@ export async function requireUnlocked(dataDir: string): Promise<void> {
   if (!existsSync(lock)) return;
   const probe = await mkdtemp(`${dataDir}.probe-`);
   try {
+    // Windows locks a file by not sharing it, and reserves symbolic links for administrators.
+    if (process.platform === 'win32') return await (await open(lock)).close();
     await symlink(lock, join(probe, 'LOCK'));
     await (await openLevelDb(probe, true)).close();
   } catch (cause) {
-    if (!isLocked(cause)) throw cause;
+    if (!isLocked(cause) && !hasCode(cause, 'EBUSY')) throw cause;
     throw new SeqError('INVALID_ARGUMENT', `data directory ${dataDir} is in use by another seqsvr process`, { cause });
   } finally {
     await rm(probe, { recursive: true });
@@ -77,15 +82,28 @@ export function toCorruption(error: unknown, what: string): unknown {
     : new CorruptionError(`${what}: ${innermost(error)}`, { cause: error });
 }
 
+async function openFile(path: string, flags: 'w+' | 'r+'): Promise<DiskFile> {
+  const file = await open(path, flags);
+  return {
+    read: (...args) => file.read(...args),
+    write: (...args) => file.write(...args),
+    datasync: () => syncFile(file, 'datasync'),
+    close: () => file.close(),
+  };
+}
+
 async function openLevelDb(databasePath: string, createIfMissing: boolean): Promise<Database> {
   // Never create a database implicitly, or one that lost its CURRENT file would open as empty.
   const options = { createIfMissing, compression: false };
-  const database = new ClassicLevel<string, Uint8Array>(databasePath, {
-    keyEncoding: 'utf8',
-    valueEncoding: 'view',
-    ...options,
+  const database = await withLogsOpen(databasePath, async () => {
+    const level = new ClassicLevel<string, Uint8Array>(databasePath, {
+      keyEncoding: 'utf8',
+      valueEncoding: 'view',
+      ...options,
+    });
+    await level.open();
+    return level;
   });
-  await database.open();
   // The previous process may have died between a write and its flush.
   await flushDrive(databasePath);
   return {
@@ -101,6 +119,28 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
     clear: () => database.clear(),
     close: () => database.close(),
   };
+}
+
+/**
+ * LevelDB silently discards a write-ahead log that it cannot open. Opening the logs first reports a busy or unreadable
+ * one, and on Windows it keeps other programs from taking them during `recover`.
+ */
+async function withLogsOpen<Value>(databasePath: string, recover: () => Promise<Value>): Promise<Value> {
+  const names = existsSync(join(databasePath, 'CURRENT')) ? await readdir(databasePath) : [];
+  const logs: FileHandle[] = [];
+  try {
+    for (const name of names.filter((each) => /^\d+\.log$/.test(each))) {
+      try {
+        logs.push(await open(join(databasePath, name)));
+      } catch (error) {
+        // Another store has just removed it, and `recover` will report that store's lock.
+        if (!hasCode(error, 'ENOENT')) throw error;
+      }
+    }
+    return await recover();
+  } finally {
+    await Promise.all(logs.map((log) => log.close()));
+  }
 }
 
 /** A chained batch is atomic too. Small writes avoid it, because only the garbage collector frees its native memory. */
@@ -138,7 +178,11 @@ async function openOverLeftover(dataDir: DataDir): Promise<Database> {
 function isSystemError(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   if ('syscall' in error) return true;
-  return error.message.startsWith('IO error: ') ? SYSTEM_ERROR.test(error.message) : isSystemError(error.cause);
+  if (!error.message.startsWith('IO error: ')) return isSystemError(error.cause);
+  const [, file] = WINDOWS_ERROR.exec(error.message) ?? [];
+  if (file === undefined) return SYSTEM_ERROR.test(error.message);
+  // LevelDB reports every other missing file as corruption.
+  return !/MANIFEST-\d+$/.test(file) || existsSync(file);
 }
 
 /** Unwraps classic-level's errors to get LevelDB's own message. */

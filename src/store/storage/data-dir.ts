@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createFileSync, renameDurably, syncDirectory, writeFileDurably } from '../../base/durable-file.js';
+import { createFileSync, renameDurably, syncDirectory, syncFile, writeFileDurably } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { CorruptionError } from './errors.js';
@@ -270,7 +270,7 @@ export async function requireFileSystem(path: string): Promise<void> {
   const file = await open(from, 'w').catch(() => undefined);
   if (file === undefined) return;
   try {
-    await probe('syncing a file (fsync)', Promise.all([file.sync(), file.datasync()]));
+    await probe('syncing a file (fsync)', Promise.all([syncFile(file), syncFile(file, 'datasync')]));
     await probe('syncing a directory (fsync)', syncDirectory(path));
     await probe('creating a file', writeFile(to, ''));
     await probe('renaming a file over another', rename(from, to));
