@@ -1,5 +1,6 @@
 // Bundles the built program, which otherwise spends most of a short command on finding and loading hundreds of modules.
-import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cp } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { build } from 'esbuild';
 
@@ -39,7 +40,8 @@ export async function bundleProgram(dist) {
     metafile: true,
     logLevel: 'error',
   });
-  cpSync(join(dist, 'src', 'console', 'page'), join(folder, 'chunks', 'page'), { recursive: true });
+  // On Windows, cpSync of Node 22 crashes in a path with accented letters.
+  await cp(join(dist, 'src', 'console', 'page'), join(folder, 'chunks', 'page'), { recursive: true });
   const notices = [...packagesIn(metafile.inputs)].map(([path, files]) => noticeOf(path, files));
   writeFileSync(join(folder, 'LICENSES.txt'), notices.join('\n'));
 }

@@ -8,7 +8,9 @@ export function npmCommand(args) {
   const starter = process.env['npm_execpath'] ?? '';
   if (/^npm-cli\.[cm]?js$/.test(basename(starter)))
     return { command: process.execPath, args: [starter, ...args], options: {} };
-  return { command: 'npm', args, options: { shell: process.platform === 'win32' } };
+  if (process.platform !== 'win32') return { command: 'npm', args, options: {} };
+  // Only a shell can start npm.cmd, and Node does not quote the arguments for it.
+  return { command: ['npm', ...args.map((arg) => `"${arg}"`)].join(' '), args: [], options: { shell: true } };
 }
 
 /** Runs npm in the folder `cwd` and resolves to its stdout. Rejects with its stderr if it fails. */

@@ -1,7 +1,8 @@
 // `npm run pack:client [-- FOLDER]`: packs the client alone as seqsvr-client-VERSION.tgz. It holds the built files that
 // the client imports, unchanged, and depends on only the packages that those import.
 import { spawnSync } from 'node:child_process';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, posix, resolve } from 'node:path';
 import { root } from './build.mjs';
@@ -43,7 +44,7 @@ const manifest = {
 
 const folder = mkdtempSync(join(tmpdir(), 'seqsvr-client-'));
 try {
-  for (const file of [...files, 'LICENSE']) cpSync(join(root, file), join(folder, file));
+  for (const file of [...files, 'LICENSE']) await cp(join(root, file), join(folder, file));
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`);
   writeFileSync(join(folder, 'README.md'), README);
   const { command, args, options } = npmCommand([

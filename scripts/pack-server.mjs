@@ -1,16 +1,7 @@
 // `npm run pack:server [-- FOLDER]`: packs the release for servers as seqsvr-server-VERSION.tgz, with its checksum and
 // its SBOM. It holds the files of the npm package and the dependencies of the lockfile, so a server needs no registry.
 import { createHash } from 'node:crypto';
-import {
-  copyFileSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
@@ -76,12 +67,9 @@ async function dependencyFiles() {
 }
 
 function fileIn(folder, path) {
-  const isExecutable = (statSync(join(folder, path)).mode & 0o100) !== 0;
-  return {
-    path: path.replaceAll('\\', '/'),
-    body: readFileSync(join(folder, path)),
-    mode: isExecutable ? 0o755 : 0o644,
-  };
+  const body = readFileSync(join(folder, path));
+  // A checkout on Windows has no modes, so the first line tells whether a file is a program.
+  return { path: path.replaceAll('\\', '/'), body, mode: body.toString('latin1', 0, 2) === '#!' ? 0o755 : 0o644 };
 }
 
 /** One line in the format of sha256sum. */

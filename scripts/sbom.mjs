@@ -17,7 +17,9 @@ if (realpathSync(process.argv[1]) === fileURLToPath(import.meta.url)) process.st
 /** Returns the SBOM as JSON text. */
 export async function makeSbom() {
   const kept = new Set([...runtime, [COPIED, lockfile.packages[COPIED]]].map(idOf));
-  const bom = JSON.parse(await npmOutput(['sbom', '--sbom-format', 'cyclonedx', '--package-lock-only'], root));
+  // NODE_ENV=production and the user's npmrc would omit packages.
+  const all = ['--include=dev', '--include=optional', '--include=peer'];
+  const bom = JSON.parse(await npmOutput(['sbom', '--sbom-format', 'cyclonedx', '--package-lock-only', ...all], root));
   const own = bom.metadata.component;
   // npm would use the folder's name.
   own.name = lockfile.name;

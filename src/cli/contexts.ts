@@ -1,6 +1,6 @@
 import { mkdirSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { dirname, isAbsolute, join } from 'node:path';
 import { replaceFileSync } from '../base/durable-file.js';
 import { hasCode, messageOf, SeqError, show } from '../base/errors.js';
 import { decodeText, readSmallFile } from '../base/text-file.js';
@@ -30,7 +30,7 @@ const OTHER_BYTES_MAX = 16_384;
 export function contextFile(environment: NodeJS.ProcessEnv = process.env): string {
   const given = environment['XDG_CONFIG_HOME'];
   // The XDG specification requires ignoring relative paths.
-  const folder = given?.startsWith('/') === true ? given : homeConfig();
+  const folder = given !== undefined && isAbsolute(given) ? given : homeConfig();
   return folder === undefined ? '' : join(folder, 'seqsvr', 'config.yaml');
 }
 

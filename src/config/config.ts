@@ -1,6 +1,6 @@
-import { resolve } from 'node:path';
 import type { AdvanceLimits, QuotaLimits } from '../alloc/api/limits.js';
 import { optional, SeqError } from '../base/errors.js';
+import { resolveNodePath } from '../base/paths.js';
 import { readTextFile } from '../base/text-file.js';
 import { type LeaseTerms, STANDBY_RENEW_EVERY_MS } from '../model/lease.js';
 import { ConfigDocument, type ConfigProblem, formatProblem } from './document.js';
@@ -247,7 +247,7 @@ function toStoreConfig(raw: StoreSettings): Omit<StoreConfig, 'leaseInFile'> {
     raiseBy,
     ...optional('keySlots', raw.keySlots),
     ...optional('writeTimeoutMs', raw.writeTimeout),
-    dataDir: resolve(raw.dataDir),
+    dataDir: resolveNodePath(raw.dataDir),
     advertise: advertised.address,
     peerAdvertise: advertised.peerAddress,
     keepLogEntries: raw.keepLogEntries,
@@ -275,7 +275,7 @@ function toAllocConfig(raw: AllocSettings): AllocConfig {
     raiseAheadMs: raw.raiseAhead,
     strict: raw.strict,
     limits: toLimits(raw.limits),
-    dataDir: raw.dataDir === undefined ? undefined : resolve(raw.dataDir),
+    dataDir: raw.dataDir === undefined ? undefined : resolveNodePath(raw.dataDir),
     workers: raw.workers,
     insecure: raw.insecure,
     tls: toTls(raw.tls),

@@ -1,6 +1,6 @@
-import { resolve } from 'node:path';
 import * as z from 'zod';
 import { invalid } from '../base/errors.js';
+import { resolveNodePath } from '../base/paths.js';
 import { isLoopback } from '../model/address.js';
 import * as fields from './fields.js';
 
@@ -72,11 +72,11 @@ type TlsSettings = (z.infer<typeof allocTls> & { readonly peer?: z.infer<typeof 
 export function toTls(raw: TlsSettings): TlsConfig | undefined {
   return raw === undefined
     ? undefined
-    : { ...absolute(raw), peer: raw.peer && absolute(raw.peer), tokens: raw.tokens && resolve(raw.tokens) };
+    : { ...absolute(raw), peer: raw.peer && absolute(raw.peer), tokens: raw.tokens && resolveNodePath(raw.tokens) };
 }
 
 function absolute({ ca, cert, key }: TlsFiles): TlsFiles {
-  return { ca: resolve(ca), cert: resolve(cert), key: resolve(key) };
+  return { ca: resolveNodePath(ca), cert: resolveNodePath(cert), key: resolveNodePath(key) };
 }
 
 /** One address that a node listens on. */

@@ -1,5 +1,5 @@
-import { join } from 'node:path';
 import { SeqError } from '../base/errors.js';
+import { joinNodePath } from '../base/paths.js';
 import { splitAddress } from '../model/address.js';
 import { parseName } from '../model/ids.js';
 import { type ListenAddresses, listenAddressesOf, portKeysOf } from './ports.js';
@@ -29,7 +29,7 @@ export function workerConfig<Config extends WorkerSettings>(config: Config, work
     name: workerName,
     ...listenAddressesOf('alloc', config, shifted),
     advertise: config.advertise && shifted(config.advertise),
-    dataDir: dataDir === undefined ? undefined : join(dataDir, workerName),
+    dataDir: dataDir === undefined ? undefined : joinNodePath(dataDir, workerName),
     workers: undefined,
   };
 }

@@ -22,8 +22,15 @@ describe('a fresh clone', function () {
   before(async function () {
     if (!existsSync(join(projectRoot, '.git'))) skip(this, 'this is not a Git clone');
     clone = strangerFolder('clone');
-    const { code, talk } = await run('git', ['clone', '--quiet', projectRoot, clone], { folder: clone });
+    // This is the default of Git for Windows.
+    const flags = ['--quiet', '--config', 'core.autocrlf=true'];
+    const { code, talk } = await run('git', ['clone', ...flags, projectRoot, clone], { folder: clone });
     expect(code, talk).to.equal(0);
+  });
+
+  it('has the line endings that scripts need on Linux', async () => {
+    const { out } = await run('git', ['ls-files', '--eol'], { folder: clone });
+    expect(out).to.include('w/lf').and.not.to.include('w/crlf');
   });
 
   it('npx seqctl suggests npm run build before the build, and works after it', async () => {

@@ -279,11 +279,7 @@ async function examineTls(use: TlsSetup, nowMs: number): Promise<Finding[]> {
   };
   const texts = { ca: read('ca') ?? '', cert: read('cert'), key: read('key') };
   if (unread.length > 0) return unread;
-  const found = checkTlsSetup(
-    use,
-    { ...texts, keyMode: use.files.key === undefined ? undefined : statSync(use.files.key).mode },
-    nowMs,
-  );
+  const found = checkTlsSetup(use, { ...texts, keyMode: modeOf(use.files.key) }, nowMs);
   const { ca, cert, key } = texts;
   if (found.some(({ verdict }) => verdict === 'fail') || cert === undefined || key === undefined) return found;
   try {
@@ -428,4 +424,9 @@ async function timeRoundTrip(address: string, pool: ChannelPool, clock: Clock): 
 function storesOf(config: NodeConfig): readonly string[] {
   if (config.role === 'gateway') return config.endpoints;
   return config.role === 'alloc' ? config.stores : config.members.map(({ address }) => address);
+}
+
+/** Windows protects files with access lists, and reports a mode that means nothing. */
+function modeOf(file: string | undefined): number | undefined {
+  return file === undefined || process.platform === 'win32' ? undefined : statSync(file).mode;
 }

@@ -2,6 +2,7 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { type Clock, systemClock } from '../../base/clock.js';
 import { invalid, show } from '../../base/errors.js';
+import { resolveNodePath } from '../../base/paths.js';
 import { type Random, systemRandom } from '../../base/random.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { splitAddress } from '../../model/address.js';
@@ -210,7 +211,7 @@ export async function init(
 /** The certificate directory on the nodes, or `undefined` without TLS. */
 function tlsRootOf({ isTls, tlsDir, release, out }: InitArgs): string | undefined {
   if (tlsDir !== undefined && !isTls) throw invalid('--tls-dir requires --tls');
-  return isTls ? resolve(tlsDir ?? (release === undefined ? join(out, 'tls') : TLS_ROOT)) : undefined;
+  return isTls ? resolveNodePath(tlsDir ?? (release === undefined ? join(out, 'tls') : TLS_ROOT)) : undefined;
 }
 
 async function bundlesOf(args: InitArgs, nodes: readonly InitFile[], pems: readonly NewFile[]): Promise<HostBundle[]> {

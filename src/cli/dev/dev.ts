@@ -24,6 +24,7 @@ import { DEFAULT_PORT } from '../connection.js';
 import { inspectCluster } from '../inspect.js';
 import { type Output, renderTable } from '../output.js';
 import { readTextFile } from '../../base/text-file.js';
+import { localShell } from '../shell.js';
 import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.js';
 import {
   checkPort,
@@ -455,12 +456,15 @@ function readyText(state: {
     `  ${seqctl} seq next 42`,
     `  ${seqctl} seq next --key order-2026`,
     `  ${seqctl} cluster status`,
-    `  curl -X POST http://127.0.0.1:${state.httpPort}/v1/uids/42:next`,
+    `  ${localShell.curl} -X POST http://127.0.0.1:${state.httpPort}/v1/uids/42:next`,
     `  redis-cli -p ${state.ports[REDIS]} INCR orders`,
-    ...(victim === undefined ? [] : [`  kill -9 ${victim.pid}   # ${victim.spec.name}: ${after}`, JUMP_NOTE]),
+    ...(victim === undefined ? [] : [`  ${localShell.kill(victim.pid)}   # ${victim.spec.name}: ${after}`, JUMP_NOTE]),
     ...(state.grpcPort === DEFAULT_PORT
       ? []
-      : ['to leave out --endpoints:', `  export SEQSVR_ENDPOINTS=127.0.0.1:${state.grpcPort}`]),
+      : [
+          'to leave out --endpoints:',
+          `  ${localShell.setVariable('SEQSVR_ENDPOINTS', `127.0.0.1:${state.grpcPort}`)}`,
+        ]),
     'Ctrl-C stops everything cleanly.',
   ];
   return `${lines.join('\n')}\n`;
@@ -473,6 +477,5 @@ function readyText(state: {
  */
 function seqctlCommand(): string {
   const path = join(packageFolder(), 'bin', 'seqctl');
-  if (!existsSync(path)) return 'seqctl';
-  return /^[\w@%+=:,./-]+$/.test(path) ? path : `'${path.replaceAll("'", `'\\''`)}'`;
+  return existsSync(path) ? localShell.program(path) : 'seqctl';
 }

@@ -1,7 +1,7 @@
 import { isIPv4, isIPv6 } from 'node:net';
-import { join } from 'node:path';
 import { stringify } from 'yaml';
 import { invalid } from '../../base/errors.js';
+import { joinNodePath } from '../../base/paths.js';
 import { configError, examineConfig } from '../../config/config.js';
 import { unusableAddresses } from '../../config/warnings.js';
 import { type ConfigKey, keysOf } from '../../config/keys.js';
@@ -255,10 +255,16 @@ export function tlsFilesOf(
   { name, role }: Pick<InitFile, 'name' | 'role'>,
   folder: string,
 ): TlsFiles & { readonly peer?: TlsFiles } {
-  const own = join(folder, name);
-  return role === 'alloc' ? filesIn(own, name) : { ...filesIn(own, name), peer: filesIn(join(own, 'peers'), name) };
+  const own = joinNodePath(folder, name);
+  return role === 'alloc'
+    ? filesIn(own, name)
+    : { ...filesIn(own, name), peer: filesIn(joinNodePath(own, 'peers'), name) };
 }
 
 export function filesIn(folder: string, name: string): TlsFiles {
-  return { ca: join(folder, 'ca.crt'), cert: join(folder, `${name}.crt`), key: join(folder, `${name}.key`) };
+  return {
+    ca: joinNodePath(folder, 'ca.crt'),
+    cert: joinNodePath(folder, `${name}.crt`),
+    key: joinNodePath(folder, `${name}.key`),
+  };
 }

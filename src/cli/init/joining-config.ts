@@ -1,4 +1,3 @@
-import { sep } from 'node:path';
 import { parse } from 'yaml';
 import { invalid, optional, SeqError } from '../../base/errors.js';
 import { parseConfig, type StoreConfig } from '../../config/config.js';
@@ -146,9 +145,9 @@ function defaultPaths(name: string, { hasTls }: JoinedCluster): object {
 function renamedPaths({ name: oldName, dataDir, tls }: StoreConfig, name: string): object {
   const rename = (path: string): string =>
     path
-      .split(sep)
+      .split(/([/\\])/)
       .map((part) => (part === oldName || part.startsWith(`${oldName}.`) ? name + part.slice(oldName.length) : part))
-      .join(sep);
+      .join('');
   const renameFiles = ({ ca, cert, key }: TlsFiles): TlsFiles => ({
     ca: rename(ca),
     cert: rename(cert),

@@ -7,6 +7,7 @@ import type { ConnectionArgs } from '../connection.js';
 import type { JoinedCluster, JoiningStore } from '../init/joining-config.js';
 import { print } from '../output.js';
 import { withSession } from '../session.js';
+import { localShell } from '../shell.js';
 import { bestOf, type StoreFinder } from '../store-finder.js';
 import { printDryRun, type Streams } from '../terminal.js';
 
@@ -42,7 +43,10 @@ export async function memberConfig(
     print(output, args.output, { kind: 'MemberConfig', body: { clusterId, name, file: out }, table: `${out}\n` });
     if (tls !== undefined)
       output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
-    output.talk(`on the machine of ${name}, make sure that ${dataDir} is empty, and run: seqsvr start --config ${out}`);
+    output.talk(
+      `on the machine of ${name}, make sure that ${dataDir} is empty, ` +
+        `and run: seqsvr start --config ${localShell.word(out)}`,
+    );
     output.talk("if it shares a process with an AllocSvr, use the file as that service's store config instead");
     const old = members.find((member) => member.name === name);
     if (old !== undefined)

@@ -26,6 +26,7 @@ import { joinOrWarn } from '../config-join.js';
 import type { BundleSource } from '../host/bundle.js';
 import { liveNodes } from '../inspect.js';
 import { type Format, print } from '../output.js';
+import { localShell } from '../shell.js';
 import { confirm, type Streams } from '../terminal.js';
 import { hostsTarget } from './hosts-target.js';
 import { nodeTarget } from './node-target.js';
@@ -147,7 +148,7 @@ async function targetOf({ to }: RestoreArgs, state: StoreState, voices: Streams)
     'move each folder to the dataDir of its store, then start all stores, and any AllocSvrs that run separately',
   ];
   if (config.members.length === 1 && config.name === 'store-1')
-    nextSteps.push(`for a 'serve' node, move nothing and run: seqsvr serve --data ${to.dataDir}`);
+    nextSteps.push(`for a 'serve' node, move nothing and run: seqsvr serve --data ${localShell.word(to.dataDir)}`);
   return { clusterId: config.cluster, members: config.members, tls: config.tls, write, nextSteps };
 }
 
