@@ -1,6 +1,7 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { expect } from 'chai';
+import { pathsBelow } from './platform.js';
 import { projectRoot } from './project-root.js';
 
 /** Matches static and dynamic imports, and the URLs of programs that a test starts. */
@@ -8,9 +9,7 @@ const REFERENCE = /\b(?:from|import|import\(|new URL\()\s*'(\.[^']+)'/g;
 
 describe('the folders of the tests', () => {
   const folder = join(projectRoot, 'test');
-  const files = readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .map((name) => name.replaceAll('\\', '/'))
-    .filter((name) => /\.(ts|mjs)$/.test(name));
+  const files = pathsBelow(folder).filter((name) => /\.(ts|mjs)$/.test(name));
 
   it('import only their own files, the harness and the product', () => {
     expect(files.length).to.be.above(500);

@@ -1,5 +1,6 @@
 import { randomInt } from 'node:crypto';
 import { createServer, type Server } from 'node:net';
+import { crc32 } from 'node:zlib';
 
 /**
  * The range ends below the ports that a kernel gives to outgoing connections, so a stopped node finds its port free
@@ -7,6 +8,8 @@ import { createServer, type Server } from 'node:net';
  */
 const PORTS_FROM = 10_100;
 const PORTS_TO = 32_000;
+/** The ports from PORTS_TO on serve as locks. */
+const LOCK_PORT_COUNT = 700;
 const BLOCK_SIZE = 500;
 /** The end of a block is left for the neighbours of a base port. */
 const OFFSET_MAX = 130;
@@ -52,6 +55,11 @@ export async function freeBasePort(offsets: readonly number[]): Promise<number> 
 /** Allocates a port with the whole range above it, in which a dev cluster chooses the ports of its nodes. */
 export function freeDevPort(): Promise<number> {
   return freeBasePort(Array.from({ length: DEV_PORT_COUNT }, (_, at) => at + 1));
+}
+
+/** The port that stands for a resource in all test processes. */
+export function lockPortOf(name: string): number {
+  return PORTS_TO + (crc32(name) % LOCK_PORT_COUNT);
 }
 
 /** The port of `host:port`. */

@@ -23,7 +23,8 @@ export class UnknownGrpcFixture {
       recursive: true,
       filter: (path) => !LEFT_OUT.test(path),
     });
-    cpSync(join(projectRoot, 'package.json'), join(this.root, 'package.json'));
+    for (const file of ['package.json', 'test/harness/environment.mjs'])
+      cpSync(join(projectRoot, file), join(this.root, file));
     // Sources: some tests read the .proto files.
     symlinkSync(join(projectRoot, 'src'), join(this.root, 'src'), 'junction');
     this.#link('node_modules', '@grpc');

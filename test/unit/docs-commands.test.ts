@@ -1,12 +1,11 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { COMMANDS } from '../../src/cli/command-tree.js';
+import { pathsBelow } from '../harness/platform.js';
 
 const PAGES = [
   ...readdirSync('.'),
-  ...['docs', 'examples'].flatMap((folder) =>
-    readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name}`),
-  ),
+  ...['docs', 'examples'].flatMap((folder) => pathsBelow(folder).map((name) => `${folder}/${name}`)),
 ].filter((name) => name.endsWith('.md') && name !== 'CHANGELOG.md');
 /**
  * A command at the beginning of a line of code, or of a part of it: after variables, npx or bin/, sudo, with flags

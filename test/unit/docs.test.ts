@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
 import { hasCommit, isAtLeast, RELEASES } from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';

@@ -1,6 +1,7 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { expect } from 'chai';
+import { pathsBelow } from '../harness/platform.js';
 import { projectRoot } from '../harness/project-root.js';
 
 /** Which folder of src may import which, its own aside. ARCHITECTURE.md draws the same picture. */
@@ -57,8 +58,7 @@ const CLOCK_OR_DICE = new RegExp(
 );
 
 describe('the layering of src', () => {
-  const sources = readdirSync(join(projectRoot, 'src'), { recursive: true, encoding: 'utf8' })
-    .map((path) => path.replaceAll('\\', '/'))
+  const sources = pathsBelow(join(projectRoot, 'src'))
     .filter((path) => path.endsWith('.ts'))
     .map((path) => ({ path, text: withoutComments(readFileSync(join(projectRoot, 'src', path), 'utf8')) }));
   const handMade = sources.filter(({ path }) => !path.startsWith('rpc/gen/'));

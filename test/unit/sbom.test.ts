@@ -1,5 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { expect } from 'chai';
 
 interface Locked {
@@ -12,11 +14,19 @@ interface Locked {
 
 describe('npm run sbom', function () {
   this.timeout(60_000);
+  let cache: string;
+  before(() => (cache = mkdtempSync(join(tmpdir(), 'seqsvr-npm-'))));
+  after(() => rmSync(cache, { recursive: true }));
 
   it('lists exactly the runtime dependencies, each with its version, hash and licence', () => {
-    const bom = JSON.parse(
-      execFileSync('npm', ['run', '--silent', 'sbom'], { encoding: 'utf8', maxBuffer: 64 * 2 ** 20 }),
-    );
+    // In this mode, npm omits packages by default.
+    const env = {
+      ...process.env,
+      NODE_ENV: 'production',
+      npm_config_cache: cache,
+      npm_config_update_notifier: 'false',
+    };
+    const bom = JSON.parse(execFileSync(process.execPath, ['scripts/sbom.mjs'], { encoding: 'utf8', env }));
     const { version } = JSON.parse(readFileSync('package.json', 'utf8'));
     expect([bom.bomFormat, bom.metadata.component.purl]).to.deep.equal(['CycloneDX', `pkg:npm/seqsvr@${version}`]);
     expect(bom.metadata.component.name).to.equal('seqsvr');

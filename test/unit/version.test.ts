@@ -1,5 +1,6 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
+import { pathsBelow } from '../harness/platform.js';
 
 /** The manifests that must state the version, each with its syntax. */
 const MANIFESTS: readonly { readonly file: string; readonly pattern: RegExp }[] = [
@@ -24,7 +25,7 @@ describe('the version of package.json', () => {
 
   it('matches every pom.xml, and every archive and artifact name in the documentation', () => {
     const files = ['clients', 'docs', 'examples'].flatMap((folder) =>
-      readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name}`),
+      pathsBelow(folder).map((name) => `${folder}/${name}`),
     );
     const mentions = ['README.md', ...files.filter((file) => /(?:\.md|\bpom\.xml)$/.test(file))].flatMap((file) =>
       (readFileSync(file, 'utf8').match(MENTION) ?? []).map((found) => ({ file, found })),

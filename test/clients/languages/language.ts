@@ -1,8 +1,8 @@
-import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
+import { lockPortOf } from '../../harness/ports.js';
 import { type Command, type Env, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { until } from '../../harness/until.js';
@@ -70,11 +70,10 @@ export async function installOnce(
   }
 }
 
-/** Rejects while another process has the lock. Linux frees an abstract socket even if its process is killed. */
+/** Rejects while another process has the lock, which is a port, so that even a killed process releases it. */
 async function lockOf(folder: string): Promise<Server> {
   const server = createServer();
-  if (process.platform === 'linux')
-    await once(server.listen(`\0seqsvr-${createHash('sha256').update(folder).digest('hex')}`), 'listening');
+  await once(server.listen(lockPortOf(folder), '127.0.0.1'), 'listening');
   return server;
 }
 

@@ -2,6 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseDurationMs } from '../../../src/base/duration.js';
+import { IS_WINDOWS } from '../platform.js';
 import { projectRoot } from '../project-root.js';
 import { until } from '../until.js';
 
@@ -76,7 +77,8 @@ export class NodeProcess {
   async stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<number | string | null> {
     const child = this.#process;
     if (child === undefined || !this.isRunning) throw new Error(`${this.name} is not running`);
-    child.kill(signal);
+    // On Windows, every signal kills.
+    if (signal === 'SIGKILL' || !IS_WINDOWS) child.kill(signal);
     // A store that has a supervisor waits 3 s for its word, so that the AllocSvrs of a group that is stopped go first.
     if (signal === 'SIGTERM' && child.connected) child.send({ type: 'stop' }, () => undefined);
     const byDefault = this.configFiles.length > 1 ? '110s' : '25s';

@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import type { Context } from 'mocha';
+import { IS_WINDOWS } from '../platform.js';
 import { projectRoot } from '../project-root.js';
 import { skip } from '../skip.js';
 
@@ -22,7 +23,7 @@ export function need(context: Context, tool: string): void {
 export function hasTool(tool: string): boolean {
   return (process.env['PATH'] ?? '').split(delimiter).some((folder) => {
     try {
-      accessSync(join(folder, tool), constants.X_OK);
+      accessSync(join(folder, IS_WINDOWS ? `${tool}.exe` : tool), constants.X_OK);
       return true;
     } catch (error) {
       if (error instanceof Error) return false;

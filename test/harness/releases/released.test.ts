@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { need } from '../processes/tools.js';
 import { type ReleasedSource, releasedProgram } from './released.js';
 
 describe('releasedProgram', () => {
@@ -10,6 +11,10 @@ describe('releasedProgram', () => {
   let repository: string;
   let cacheFolder: string;
   let commit: string;
+
+  before(function () {
+    for (const tool of ['git', 'tar']) need(this, tool);
+  });
 
   beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-released-'));

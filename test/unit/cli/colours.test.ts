@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { errorInColour, inColour } from '../../../src/cli/output.js';
 import { projectRoot } from '../../harness/project-root.js';
@@ -18,7 +19,7 @@ describe('coloured output', () => {
   it('is off for JSON', () => expect(inColour('{ "health": "healthy" }', paint)).to.equal('{ "health": "healthy" }'));
 
   it('is disabled when stdout is not a terminal, unless FORCE_COLOR is set', () => {
-    const module = join(projectRoot, 'dist', 'src', 'cli', 'output.js');
+    const module = pathToFileURL(join(projectRoot, 'dist', 'src', 'cli', 'output.js'));
     const said = (env: NodeJS.ProcessEnv): string =>
       spawnSync(
         process.execPath,

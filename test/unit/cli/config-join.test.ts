@@ -1,4 +1,4 @@
-import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -11,6 +11,7 @@ import { loadConfig, parseConfig } from '../../../src/config/config.js';
 import { DISK_CHECK_EVERY_MS } from '../../../src/daemon/alarms.js';
 import { watchFounder } from '../../../src/daemon/founder-alarm.js';
 import { ActiveAlarms } from '../../../src/model/alarms.js';
+import { expectMode, symlinkOrSkip } from '../../harness/platform.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const OPTIONS = { ...parseLayout({ hosts: '::1' }), clusterId: '01'.repeat(16), dataRoot: '/data', insecure: false };
@@ -44,12 +45,12 @@ describe('config join', () => {
       if (spelling === 'JSON') expect(JSON.parse(readFileSync(file, 'utf8'))).to.include({ join: true });
     });
 
-  it('follows a link, and keeps the mode and the comments', async () => {
+  it('follows a link, and keeps the mode and the comments', async function () {
     chmodSync(file, 0o660);
-    symlinkSync(file, join(folder, 'link'));
+    symlinkOrSkip(this, { path: join(folder, 'link'), target: file });
     await run(join(folder, 'link'));
     expect(readFileSync(file, 'utf8')).to.match(/^# Written by seqsvr.*\njoin: true\n/s);
-    expect(statSync(file).mode & 0o777).to.equal(0o660);
+    expectMode(file, 0o660);
   });
 
   it('rejects a path without a store config', async () => {

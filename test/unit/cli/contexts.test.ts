@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { homedir, tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
@@ -15,6 +15,7 @@ import {
   Settings,
   writeContexts,
 } from '../../../src/cli/contexts.js';
+import { expectMode } from '../../harness/platform.js';
 import { skip } from '../../harness/skip.js';
 
 describe('contexts', () => {
@@ -33,7 +34,7 @@ describe('contexts', () => {
 
   it('contextFile uses XDG_CONFIG_HOME unless it is relative or empty', () => {
     expect(contextFile(environment)).to.equal(join(home, 'seqsvr', 'config.yaml'));
-    expect(contextFile({ XDG_CONFIG_HOME: 'here' })).to.match(/\/\.config\/seqsvr\/config\.yaml$/);
+    expect(contextFile({ XDG_CONFIG_HOME: 'here' })).to.equal(join(homedir(), '.config', 'seqsvr', 'config.yaml'));
     expect(contextFile({})).to.equal(contextFile({ XDG_CONFIG_HOME: '' }));
   });
 
@@ -43,7 +44,7 @@ describe('contexts', () => {
     const contexts = { current: 'prod', contexts: { prod: { endpoints: 'a:1,b:2', timeout: '10s' }, dev: {} } };
     writeContexts(path, contexts);
     expect(readContexts(path)).to.deep.equal(contexts);
-    expect(statSync(path).mode & 0o777).to.equal(0o600);
+    expectMode(path, 0o600);
     expect(readFileSync(path, 'utf8')).to.match(/^current: prod\n/);
   });
 

@@ -10,6 +10,7 @@ import { systemRandom } from '../../../src/base/random.js';
 import { init, parseLayout, parseNamed } from '../../../src/cli/commands/init.js';
 import { contextFile, readContexts } from '../../../src/cli/contexts.js';
 import { loadConfig } from '../../../src/config/config.js';
+import { pathsBelow } from '../../harness/platform.js';
 
 type InitArgs = Parameters<typeof init>[0];
 
@@ -92,7 +93,7 @@ describe('init --release', () => {
   it('gives each host its own configs, keys and units', async () => {
     await run();
     const filesOf = (host: string, pattern: RegExp): string[] =>
-      readdirSync(join(out, 'hosts', host), { recursive: true, encoding: 'utf8' }).filter((path) => pattern.test(path));
+      pathsBelow(join(out, 'hosts', host)).filter((path) => pattern.test(path));
     expect(readdirSync(join(out, 'hosts'))).to.have.members(['one.example', 'fd00__2']);
     expect(filesOf('one.example', /\.key$/)).to.have.members([
       'etc/tls/a/a.key',

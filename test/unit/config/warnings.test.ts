@@ -1,8 +1,9 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { type AllocConfig, examineConfig, type StoreConfig } from '../../../src/config/config.js';
 import { formatProblem } from '../../../src/config/document.js';
+import { pathsBelow } from '../../harness/platform.js';
 import { projectRoot } from '../../harness/project-root.js';
 
 const STORE: Readonly<Record<string, string>> = {
@@ -116,9 +117,7 @@ describe('config warnings', () => {
 
   it('are not issued for any shipped config file', () => {
     const folder = join(projectRoot, 'deploy');
-    const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) =>
-      /(^|\/)config\/.*\.yaml$/.test(name),
-    );
+    const files = pathsBelow(folder).filter((name) => /(^|\/)config\/.*\.yaml$/.test(name));
     expect(files).to.include.members(['config/store.yaml', 'config/alloc.yaml']);
     for (const file of files) {
       const { problems, warnings } = examineConfig(readFileSync(join(folder, file), 'utf8'), file);

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -23,6 +23,7 @@ import type { Log } from '../../../src/telemetry/log.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
 import { JSON_SHAPES } from '../../harness/interfaces/json-shapes.js';
 import { mismatches } from '../../harness/interfaces/shape.js';
+import { expectMode } from '../../harness/platform.js';
 import { freePorts } from '../../harness/ports.js';
 import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
 import { eventually } from '../../harness/until.js';
@@ -322,7 +323,7 @@ describe('a node with an admin port', () => {
       };
       expect(await debugRecord(args, output)).to.equal(0);
       expect(JSON.parse(readFileSync(out, 'utf8'))).to.include.keys('nodes', 'samples');
-      expect(statSync(out).mode & 0o077).to.equal(0);
+      expectMode(out, 0o600);
       expect(String(await debugRecord(args, output).catch((caught: unknown) => caught))).to.include('EEXIST');
       const bad = { ...args, out: join(folder, 'none'), path: '/debug/profile?forMs=0' };
       expect(String(await debugRecord(bad, output).catch((caught: unknown) => caught))).to.include('forMs must be in');

@@ -16,16 +16,17 @@ import { VirtualClock } from '../../harness/virtual-clock.js';
 /** Stands in for a node: ready at once, notes its end; a config file with 'refuse' in it makes it fail instead. */
 const PROGRAM = `
 import { appendFileSync, readFileSync } from 'node:fs';
+import { basename } from 'node:path';
 const config = process.argv[4];
 if (readFileSync(config, 'utf8') === 'refuse') { console.error('error: this node refuses'); process.exit(2); }
 process.on('message', ({ type }) => {
   if (type === 'removed') process.exit(5);
   if (type === 'hang up') { process.removeAllListeners('disconnect'); process.disconnect();
     setInterval(() => {}, 1000); }
-  if (type === 'stop') { appendFileSync(process.argv[1] + '.ends', config.split('/').pop() + '\\n');
+  if (type === 'stop') { appendFileSync(process.argv[1] + '.ends', basename(config) + '\\n');
     process.exit(0); } });
 process.on('disconnect', () => process.exit(1));
-appendFileSync(process.argv[1] + '.runs', [config.split('/').pop(), process.env.SEQSVR_INCARNATION].join(' ') + '\\n');
+appendFileSync(process.argv[1] + '.runs', [basename(config), process.env.SEQSVR_INCARNATION].join(' ') + '\\n');
 process.send({ type: 'ready', address: 'x' });
 console.error(process.env.SEQSVR_SUPERVISED, process.argv.slice(2, 4).join(' '));
 `;
@@ -117,7 +118,7 @@ describe('supervisor', () => {
     const nodes = make({ restart: true });
     await nodes.start('alloc');
     const victim = nodes.serving('alloc')[0]!;
-    process.kill(victim.pid, 'SIGKILL');
+    victim.kill();
     await eventsHeard(2);
     expect(events.map(({ type, child }) => `${child.spec.name} ${type}`)).to.deep.equal([
       'alloc-1 gone',

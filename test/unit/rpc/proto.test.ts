@@ -1,5 +1,4 @@
 import { deepStrictEqual } from 'node:assert';
-import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import protobuf from 'protobufjs';
@@ -13,6 +12,7 @@ import * as placement from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import * as raft from '../../../src/rpc/gen/seqsvr/v1/raft.js';
 import * as seq from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import * as store from '../../../src/rpc/gen/seqsvr/v1/store.js';
+import { pathsBelow } from '../../harness/platform.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { decodeReference, encodeReference, randomPlain, toGenerated } from '../../harness/fixtures/plain-rpc.js';
@@ -55,7 +55,7 @@ interface Method {
  */
 describe('the generated code matches the .proto files', () => {
   const folder = join(projectRoot, 'src', 'rpc', 'proto');
-  const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.proto'));
+  const files = pathsBelow(folder).filter((name) => name.endsWith('.proto'));
   const root = new protobuf.Root();
   root.resolvePath = (_, target) => join(folder, target);
   root.loadSync(files, { alternateCommentMode: true }).resolveAll();

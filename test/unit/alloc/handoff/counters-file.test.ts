@@ -148,8 +148,7 @@ describe('CountersFile', () => {
     expect(await refusal({ ...WHOSE, clusterId: 'd'.repeat(32) })).to.include('dddd');
     expect(await refusal({ ...WHOSE, uidCountOf: () => 100 }), 'sections of another size').to.include('invalid record');
     rmSync(path);
-    writeFileSync(folder.replace('folder', 'other'), '');
-    file = new CountersFile(folder.replace('folder', 'other'), 'a' as AllocId);
+    file = new CountersFile(join(folder, 'invalid\0name'), 'a' as AllocId);
     expect(await refusal()).to.include('cannot be read');
   });
 });

@@ -19,6 +19,9 @@ interface Made {
   readonly by?: string;
 }
 
+/** LibreSSL, as on macOS, has no Ed25519, and must be told to name the curve. */
+const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-pkeyopt', 'ec_param_enc:named_curve'];
+
 describe('seqctl cert with an external CA', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-foreign-'));
   after(() => rmSync(folder, { recursive: true }));
@@ -44,7 +47,7 @@ describe('seqctl cert with an external CA', () => {
       String(days),
       ...extensions.flatMap((extension) => ['-addext', extension]),
     ];
-    execFileSync('openssl', ['req', '-x509', '-nodes', '-newkey', 'ed25519', ...files, ...fields], {
+    execFileSync('openssl', ['req', '-x509', '-nodes', ...NEW_KEY, ...files, ...fields], {
       cwd: folder,
       stdio: 'pipe',
     });

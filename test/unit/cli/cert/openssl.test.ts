@@ -112,7 +112,9 @@ describe('certificate interoperability with OpenSSL', () => {
     ],
   ];
   for (const [kind, args] of roots) {
-    it(`makeLeaf passes verification when signed by an OpenSSL root: ${kind}`, async () => {
+    it(`makeLeaf passes verification when signed by an OpenSSL root: ${kind}`, async function () {
+      if (/ed25519|=none/.test(args.join()) && openssl('version').startsWith('LibreSSL'))
+        skip(this, 'LibreSSL cannot create such a root');
       openssl('req', '-x509', '-nodes', '-days', '30', '-keyout', 'ca.key', '-out', 'ca.crt', ...args);
       const own = await leafOf({ cert: read('ca.crt'), key: read('ca.key') });
       await check(read('ca.crt'), own);

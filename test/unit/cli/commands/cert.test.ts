@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -12,6 +12,7 @@ import {
 } from '../../../../src/cli/commands/cert.js';
 import { runProgram } from '../../../../src/cli/program.js';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
+import { expectMode } from '../../../harness/platform.js';
 import { errorOf } from '../../rpc/fixture.js';
 
 const DAY_MS = 86_400_000;
@@ -50,7 +51,7 @@ describe('seqctl cert', () => {
     const [root, own] = [at('ca.crt'), at('a1.crt')].map((file) => new X509Certificate(readFileSync(file)));
     expect(root && own?.checkIssued(root)).to.equal(true);
     expect(principalOfAltNames(own?.subjectAltName)).to.deep.equal({ role: 'alloc', name: 'a1' });
-    expect(statSync(at('a1.key')).mode & 0o777).to.equal(0o600);
+    expectMode(at('a1.key'), 0o600);
   });
 
   it("rejects an existing file, --days beyond the CA's expiry or 0, and an invalid --name", async () => {

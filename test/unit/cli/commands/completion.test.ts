@@ -92,7 +92,8 @@ zpty -d shell`;
     }
   });
 
-  it('generates a bash script that fills COMPREPLY from the output of __complete', () => {
+  it('generates a bash script that fills COMPREPLY from the output of __complete', function () {
+    need(this, 'bash');
     const script = `${completionScript('bash')}
 seqctl() { if [ "$1" = __complete ]; then shift; printf '%s\\n' "got-$#" "\${!#}other" "\${!#}two words"; fi; }
 COMP_WORDS=(seqctl member remove "")

@@ -1,14 +1,18 @@
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
 import { expect } from 'chai';
+import { unpackTar } from 'modern-tar';
 import { systemClock } from '../../../../src/base/clock.js';
 import { debugBundle, redactedConfig, tarOf } from '../../../../src/cli/commands/debug-bundle.js';
 import type { Probes } from '../../../../src/cli/doctor/probes.js';
 import { ca, leaf } from '../../../harness/fixtures/certificates.js';
+import { expectMode } from '../../../harness/platform.js';
+import { need } from '../../../harness/processes/tools.js';
 
 const PROBES: Probes = {
   clock: systemClock,
@@ -27,7 +31,8 @@ describe('debug bundle', () => {
     return join(folder, name);
   };
 
-  it('writes an archive that tar reads with names and contents intact', async () => {
+  it('writes an archive that tar reads with names and contents intact', async function () {
+    need(this, 'tar');
     const content = 'ü'.repeat(700);
     const archive = join(folder, 'a.tar');
     writeFileSync(
@@ -37,7 +42,7 @@ describe('debug bundle', () => {
         { name: 'd/empty', content: '' },
       ]),
     );
-    expect(execFileSync('tar', ['-tf', archive], { encoding: 'utf8' })).to.equal('d/one.txt\nd/empty\n');
+    expect(execFileSync('tar', ['-tf', archive], { encoding: 'utf8' })).to.match(/^d\/one.txt\r?\nd\/empty\r?\n$/);
     expect(execFileSync('tar', ['-xOf', archive, 'd/one.txt'], { encoding: 'utf8' })).to.equal(content);
     const long = `d/${'x'.repeat(200)}/metrics.txt`;
     writeFileSync(archive, await tarOf([{ name: long, content }]));
@@ -74,7 +79,7 @@ describe('debug bundle', () => {
       configs: [config],
     } as const;
     await debugBundle(args, { output: { out: () => undefined, talk: () => undefined }, probes: PROBES });
-    const all = execFileSync('tar', ['-xzOf', out], { encoding: 'utf8' });
+    const all = [...(await filesIn(out)).values()].join('');
     expect(all).to.include('tls.cert was issued to alloc b, but this node is alloc c: stores refuse it');
     expect(all)
       .not.to.include('PRIVATE KEY')
@@ -102,13 +107,13 @@ describe('debug bundle', () => {
     try {
       expect(await debugBundle(args, { output, probes: PROBES })).to.equal(0);
       expect(talk).to.include('not collected: nodes.json').and.to.include('configs/1.json');
-      const read = (name: string): string =>
-        execFileSync('tar', ['-xzOf', out, `seqsvr-debug/${name}`], { encoding: 'utf8' });
+      const files = await filesIn(out);
+      const read = (name: string): string => files.get(`seqsvr-debug/${name}`)!;
       expect(read(`http/${admin.replace(':', '_')}/metrics.txt`)).to.equal('page /metrics\n');
       expect(read(`http/${admin.replace(':', '_')}/readyz.txt`)).to.equal('page /readyz?verbose\n');
       expect(JSON.parse(read('doctor.json')).findings).to.have.length.greaterThan(3);
       expect(read('missing.txt')).to.include('nodes.json');
-      expect(statSync(out).mode & 0o077).to.equal(0);
+      expectMode(out, 0o600);
       const before = readFileSync(out);
       const error = await debugBundle(args, { output, probes: PROBES }).then(String, String);
       expect(error).to.include('EEXIST');
@@ -118,3 +123,8 @@ describe('debug bundle', () => {
     }
   });
 });
+
+async function filesIn(archive: string): Promise<Map<string, string>> {
+  const entries = await unpackTar(gunzipSync(readFileSync(archive)));
+  return new Map(entries.map(({ header, data }) => [header.name, new TextDecoder().decode(data)]));
+}

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -14,6 +14,7 @@ import { RefusedError } from '../../../../src/daemon/exit.js';
 import { readTls } from '../../../../src/daemon/tls-files.js';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
+import { expectMode } from '../../../harness/platform.js';
 
 const OPTIONS: InitOptions = {
   stores: parseNamed('--peers', 'a=10.0.0.1:7071,b=10.0.0.2:7071, c=10.0.0.3:7071'),
@@ -146,7 +147,7 @@ describe('init', () => {
           expect(principalOfAltNames(own?.subjectAltName)).to.deep.equal({ role, name });
           expect(root && own?.verify(root.publicKey)).to.equal(true);
           expect(own?.checkIP(`10.0.0.${' abc'.indexOf(name.slice(-1))}`)).to.be.a('string');
-          expect(statSync(files.key).mode & 0o777).to.equal(0o600);
+          expectMode(files.key, 0o600);
         }
         expect(tls?.peer === undefined).to.equal(role === 'alloc');
       }

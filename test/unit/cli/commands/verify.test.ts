@@ -1,4 +1,5 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -10,7 +11,8 @@ describe('seqctl verify', () => {
   beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-verify-'));
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
+  // A rejected history is closed in the background, and Windows cannot remove it until then.
+  afterEach(() => rm(folder, { recursive: true, maxRetries: 5 }));
 
   async function verify(
     text: string | Buffer,

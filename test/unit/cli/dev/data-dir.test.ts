@@ -1,11 +1,13 @@
 import { spawnSync } from 'node:child_process';
-import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.js';
+import { IS_WINDOWS, symlinkOrSkip } from '../../../harness/platform.js';
+import { skip } from '../../../harness/skip.js';
 
 describe('data directory of seqsvr dev', () => {
   let root = '';
@@ -57,12 +59,13 @@ describe('data directory of seqsvr dev', () => {
         .and.to.include('not a folder');
   });
 
-  it('checkDataDir rejects a path with a symlink loop', () => {
-    symlinkSync('loop', join(root, 'loop'));
+  it('checkDataDir rejects a path with a symlink loop', function () {
+    symlinkOrSkip(this, { path: join(root, 'loop'), target: 'loop' });
     expect(refusalOf(() => checkDataDir(join(root, 'loop', 'data')))).to.include('ELOOP');
   });
 
-  it('checkDataDir rejects a folder that is not writable', () => {
+  it('checkDataDir rejects a folder that is not writable', function () {
+    if (IS_WINDOWS) skip(this, 'Windows has no modes for folders');
     const sealed = join(root, 'sealed');
     mkdirSync(sealed);
     chmodSync(root, 0o755);
@@ -84,10 +87,14 @@ describe('data directory of seqsvr dev', () => {
     makeFolder(join(root, 'a', 'b'));
     makeFolder(join(root, 'a', 'b'));
     expect(readdirSync(join(root, 'a'))).to.deep.equal(['b']);
-    symlinkSync('nowhere', join(root, 'dangling'));
+    expect(() => makeFolder(join(root, 'new', 'n'.repeat(300)))).to.throw(IS_WINDOWS ? 'nnn' : 'ENAMETOOLONG');
+    expect(readdirSync(root)).to.deep.equal(['a']);
+  });
+
+  it('makeFolder rejects a dangling link', function () {
+    symlinkOrSkip(this, { path: join(root, 'dangling'), target: 'nowhere' });
     expect(refusalOf(() => withPathErrors('x', () => makeFolder(join(root, 'dangling', 'data'))))).to.include('EEXIST');
-    expect(() => makeFolder(join(root, 'new', 'n'.repeat(300)))).to.throw('ENAMETOOLONG');
-    expect(readdirSync(root)).to.have.members(['a', 'dangling']);
+    expect(readdirSync(root)).to.deep.equal(['dangling']);
   });
 
   it('withPathErrors rethrows an error unrelated to the path (ENOSPC) unchanged', () => {

@@ -9,6 +9,7 @@ import { examine } from '../../../../src/cli/commands/doctor.js';
 import type { Probes } from '../../../../src/cli/doctor/probes.js';
 import { checkTlsSetup, type TlsTexts, type TlsSetup } from '../../../../src/cli/doctor/tls.js';
 import { ca, DAY_MS, leaf, nowMs, strangers } from '../../../harness/fixtures/certificates.js';
+import { IS_WINDOWS } from '../../../harness/platform.js';
 
 const USE: TlsSetup = { key: 'tls', files: { ca: '' }, owner: { role: 'alloc', name: 'a1' }, host: '127.0.0.1' };
 const lasting = (days: number) => ({ validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + days * DAY_MS + 60_000 } });
@@ -103,8 +104,9 @@ describe('the TLS checks of doctor', () => {
         ...(await look(write('a.yaml', textOf(key)))),
         ...(await look(write('b.yaml', textOf(join(folder, 'none'))))),
       ];
-      expect(found.map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
-        'fail every user on this machine can read or modify tls.key',
+      const problems = found.filter(({ verdict }) => verdict !== 'ok');
+      expect(problems.map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
+        ...(IS_WINDOWS ? [] : ['fail every user on this machine can read or modify tls.key']),
         'fail tls.key cannot be read: ENOENT',
       ]);
       expect(JSON.stringify(found)).not.to.include('hidden');

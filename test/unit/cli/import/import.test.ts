@@ -83,7 +83,7 @@ describe('seqctl import', () => {
   it('merges repeated --file or --command sources, using the highest number of each uid', async () => {
     const [one, other] = [fileOf('uid,seq\n42,5000\n600,900\n'), fileOf('last_seq;user\n950;600\n7;7\n')];
     await lifted(['--file', one, '--file', other], { 7: 7n, 42: 5_000n, 600: 950n });
-    await lifted(['--command', `cat ${one}`, '--command', 'echo 600,960; echo 8,80'], {
+    await lifted(['--command', printing(one), '--command', 'echo 600,960&& echo 8,80'], {
       8: 80n,
       42: 5_000n,
       600: 960n,
@@ -133,13 +133,13 @@ describe('seqctl import', () => {
   it('rereads the source, and exits with 1 if a counter has grown or with 2 if it is empty', async () => {
     const file = fileOf('1,10\n2,20\n');
     // Its second reading has one uid less, and one that went on.
-    const ran = await run('--command', `cat ${file}; printf '2,25\\n' > ${file}`, '--yes', '-o', 'json');
+    const ran = await run('--command', printing(file, { next: '2,25' }), '--yes', '-o', 'json');
     expect([ran.code, JSON.parse(ran.out).behind], ran.told).to.deep.equal([
       1,
       [{ uid: '2', source: '25', current: '20' }],
     ]);
     expect(JSON.parse(ran.out).uidCount).to.equal(2);
-    const emptied = await run('--command', `cat ${file}; : > ${file}`, '--yes');
+    const emptied = await run('--command', printing(file, { next: '' }), '--yes');
     expect([emptied.code, emptied.told], 'a proof over nothing').to.satisfy(
       ([code, told]: [number, string]) => code === 2 && told.includes('nothing was compared'),
     );
@@ -195,7 +195,7 @@ describe('seqctl import', () => {
   });
 
   it('prints the columns, the merged rows and the highest number of the source in every mode', async () => {
-    const args = ['--command', `cat ${fileOf('Report\nid,user_id,last_seq\n1,42,5000\n2,42,70\n3,43,9\n')}`];
+    const args = ['--command', printing(fileOf('Report\nid,user_id,last_seq\n1,42,5000\n2,42,70\n3,43,9\n'))];
     for (const mode of ['--dry-run', '--shadow', '--yes']) {
       const { out, told } = await run(...args, mode);
       expect(out, mode)
@@ -209,7 +209,7 @@ describe('seqctl import', () => {
 
   it('warns that no snapshot covers an import that failed after it advanced counters', async () => {
     const file = fileOf('1,10\n');
-    const { code, told } = await run('--command', `cat ${file}; rm ${file}; echo x > ${file}`, '--yes');
+    const { code, told } = await run('--command', printing(file, { next: 'x' }), '--yes');
     expect([code, told.includes('no snapshot covers this import')], told).to.deep.equal([2, true]);
   });
 
@@ -272,3 +272,9 @@ describe('seqctl import', () => {
     return file;
   }
 });
+
+/** A command for any shell that prints a file, and then replaces its content with `next`. */
+function printing(file: string, { next }: { readonly next?: string } = {}): string {
+  const replace = next === undefined ? '' : `fs.writeFileSync(process.argv[1], '${next}')`;
+  return `"${process.execPath}" -e "process.stdout.write(fs.readFileSync(process.argv[1])); ${replace}" "${file}"`;
+}

@@ -4,6 +4,8 @@ import { SeqError } from '../../../../src/base/errors.js';
 import type { Pair } from '../../../../src/cli/import/counters.js';
 import { readCommandOutput } from '../../../../src/cli/import/input.js';
 import { pairsOf } from '../../../../src/cli/import/tables.js';
+import { IS_WINDOWS } from '../../../harness/platform.js';
+import { skip } from '../../../harness/skip.js';
 
 /** What a table holds: `uid:number`, one after the other. */
 type Read = string;
@@ -265,6 +267,16 @@ describe('a table of uids and numbers', () => {
 });
 
 describe('readCommandOutput', () => {
+  it("reports the exit code from any platform's shell", async () => {
+    expect(await drain(printed('echo 7,70&& exit 3'))).to.contain('the command ended with exit code 3');
+  });
+});
+
+describe('readCommandOutput with a POSIX shell', () => {
+  before(function () {
+    if (IS_WINDOWS) skip(this, 'Windows has no /bin/sh');
+  });
+
   it('fails unless the command exits with 0', async () => {
     expect(await drain(printed('echo uid,seq; echo 7,70'))).to.equal('7:70');
     for (const [command, how] of [

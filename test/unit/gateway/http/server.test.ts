@@ -471,7 +471,8 @@ describe('HttpGateway', () => {
       for (const connection of connections) await connection.closed;
       for (const { received } of connections)
         expect(received).to.include('HTTP/1.1 408').and.to.include('"code":"TIMEOUT"');
-      expect(slow.stats).to.include({ openCount: 0, lateCount: 3 });
+      await untilTrue(() => slow.stats.openCount === 0);
+      expect(slow.stats).to.include({ lateCount: 3 });
       expect(memory.callCounts.next).to.equal(0);
     });
 

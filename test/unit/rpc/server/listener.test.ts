@@ -8,6 +8,7 @@ import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
 import { EVICTION_GRACE_MS } from '../../../../src/rpc/server/listener.js';
+import { needAddress } from '../../../harness/platform.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { ca, DAY_MS, leaf, nowMs, strangers, today } from '../../../harness/fixtures/certificates.js';
 import { errorOf } from '../fixture.js';
@@ -109,7 +110,8 @@ for (const port of PORTS) {
       expect(error.message).to.include('is in use by another process');
     });
 
-    it('limits connections per address and in total', async () => {
+    it('limits connections per address and in total', async function () {
+      await needAddress(this, NEIGHBOUR);
       await start({ limits: { connectionsMax: 3, connectionsPerAddressMax: 2 } });
       const served: boolean[] = [];
       for (const from of [LOCAL, LOCAL, LOCAL, NEIGHBOUR, NEIGHBOUR]) served.push(await (await caller(from)).call());

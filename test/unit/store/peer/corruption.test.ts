@@ -11,6 +11,7 @@ import { raftFromWire } from '../../../../src/rpc/codec/raft.js';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../../src/store/peer/transport.js';
+import { needAddress } from '../../../harness/platform.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import {
@@ -179,7 +180,8 @@ describe('corrupted peer frames', function () {
     expect(transport.counts.snapshotsRefused).to.be.greaterThan(500);
   });
 
-  it('do not stop a listener from answering a later valid hello', async () => {
+  it('do not stop a listener from answering a later valid hello', async function () {
+    await needAddress(this, '127.0.0.2');
     const fixture = new PeerFixture();
     const random = new SeededRandom(20_264);
     const two = fixture.peer(2);

@@ -18,6 +18,8 @@ import {
 } from '../../../../src/store/storage/layout.js';
 import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { IS_WINDOWS } from '../../../harness/platform.js';
+import { skip } from '../../../harness/skip.js';
 import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, StorageFixture, spyOnDisk } from './fixture.js';
 
@@ -41,7 +43,8 @@ describe('DiskStorage, opening', () => {
     ['db', /^MANIFEST/],
     ['db', /\.log$/],
   ] as const) {
-    it(`findDeletedFile detects that a file matching ${String(file)} was deleted from an open storage`, async () => {
+    it(`findDeletedFile detects the deletion of ${String(file)} from an open storage`, async function () {
+      if (IS_WINDOWS && !/identity|CURRENT/.test(file.source)) skip(this, 'Windows cannot delete an open file');
       const { storage } = await DiskStorage.open(await openDataDir(path, NODE), { type: 'joining' }, fail);
       try {
         expect(await findDeletedFile(path)).to.equal(undefined);
