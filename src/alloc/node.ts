@@ -2,6 +2,7 @@ import { type Clock, type Instant } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
 import { EventThrottle } from '../base/observer.js';
 import { TokenBucket } from '../base/token-bucket.js';
+import { inSlices } from '../base/slices.js';
 import type { UnderWay } from '../base/under-way.js';
 import { type Geometry, locate } from '../model/geometry.js';
 import { type AllocId, type Incarnation, parseUid, type SectionId } from '../model/ids.js';
@@ -14,7 +15,7 @@ import type { Assignment, Registration } from '../store/client/client.js';
 import type { AdvanceLimits } from './api/limits.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import { SectionAllocator } from './counters/section-allocator.js';
-import { residentUidCountOf, type SectionStats, sectionStatsOf } from './counters/section-stats.js';
+import { type SectionMemory, sectionMemoryOf, type SectionStats, sectionStatsOf } from './counters/section-stats.js';
 import { Executor, type LargeAdvance } from './executor.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
@@ -213,18 +214,24 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.sections.values();
   }
 
-  get residentUidCount(): number {
-    return residentUidCountOf(this.opened);
+  /** Lists up to `countMax` sections. */
+  sectionMemory(countMax: number): Promise<SectionMemory> {
+    return new Promise((resolve) => inSlices(sectionMemoryOf(this.opened, countMax), this.#clock, resolve));
   }
 
   sectionStats(): Promise<SectionStats> {
-    return sectionStatsOf(this.opened);
+    return new Promise((resolve) => inSlices(sectionStatsOf(this.opened), this.#clock, resolve));
   }
 
   get stabilityStats(): StabilityStats {
     return this.stability.statsAt(this.#clock.now());
   }
 
+  get waiterCount(): number {
+    return this.#waiterCount;
+  }
+
+  /** Visits every section. */
   get underWay(): UnderWay {
     return { waiters: this.#waiterCount, ...this.#ownership.underWay };
   }

@@ -199,7 +199,7 @@ export class AllocServer {
   }
 
   /** The reply to GetStatus. */
-  status(): GetStatusResponse {
+  status(): Promise<GetStatusResponse> {
     return this.#service.status();
   }
 

@@ -91,7 +91,7 @@ export async function allocSample(
   const bounds = await query(table, addresses, askForConsole);
   const consoles = new Map(bounds.map(({ address, bound }) => [address, consoleAddressOf(address, bound)]));
   const storeLinks = table.stores.map(({ name, address }) => ({ name, address, adminAddress: consoles.get(address) }));
-  const status = server.status();
+  const status = await server.status();
   const address = table.allocs.find(({ id }) => id === status.name)?.address ?? '';
   // The page needs no link to itself.
   const answers = [{ address, status: { ...status, adminAddress: undefined }, error: '' }];

@@ -43,7 +43,7 @@ export function storePages(server: () => Pick<StoreServer, 'node' | 'status'> | 
 /** The debug pages of an AllocSvr. The sections page lists only sections that have received a request. */
 export function allocPages(server: () => Pick<AllocServer, 'node' | 'status'> | undefined): Pages {
   return {
-    status: () => statusPage(server()?.status()),
+    status: async () => statusPage(await server()?.status()),
     routes: (slice) => routingPage(server()?.node.table, slice),
     sections: (slice) => {
       const opened = [...(server()?.node.opened ?? [])].sort((one, other) => one.section - other.section);

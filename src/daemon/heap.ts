@@ -1,4 +1,4 @@
-import { setFlagsFromString } from 'node:v8';
+import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { type Clock, every } from '../base/clock.js';
 import { eventLoopActiveMs } from '../base/event-loop.js';
@@ -6,7 +6,11 @@ import { eventLoopActiveMs } from '../base/event-loop.js';
 /** How often a node checks whether it is idle enough to collect garbage. */
 export const IDLE_CHECK_EVERY_MS = 60_000;
 /** A node that was busy for more than this share of the interval is not idle; V8 then collects by itself. */
-const BUSY_SHARE_MAX = 0.2;
+const BUSY_SHARE_MAX = 0.04;
+/** A collection ends with a pause of several ms, which less growth does not justify. */
+export const GROWTH_MIN_BYTES = 16 * 1024 * 1024;
+/** Without growth, an idle node still collects after this many checks, because clients may have left. */
+export const CHECKS_PER_COLLECTION_MAX = 60;
 
 /**
  * Lets the heap grow to three times its live size at the last marking. Call this first in a process.
@@ -28,19 +32,34 @@ export function setUpHeap(): void {
 export function collectWhenIdle({
   clock,
   activeMs = eventLoopActiveMs,
+  usedBytes = lastingBytes,
   collect = collectIncrementally,
 }: {
   readonly clock: Clock;
   /** Returns the total time that the process has been busy. */
   readonly activeMs?: () => number;
+  readonly usedBytes?: () => number;
   readonly collect?: () => void;
 }): () => void {
-  let lastMs = activeMs();
+  let [lastMs, leastBytes, checkCount] = [activeMs(), usedBytes(), 0];
   return every(clock, IDLE_CHECK_EVERY_MS, () => {
     const busyMs = activeMs() - lastMs;
     lastMs += busyMs;
-    if (busyMs <= IDLE_CHECK_EVERY_MS * BUSY_SHARE_MAX) collect();
+    const bytes = usedBytes();
+    leastBytes = Math.min(leastBytes, bytes);
+    checkCount += 1;
+    const isDue = bytes - leastBytes >= GROWTH_MIN_BYTES || checkCount >= CHECKS_PER_COLLECTION_MAX;
+    if (!isDue || busyMs > IDLE_CHECK_EVERY_MS * BUSY_SHARE_MAX) return;
+    [leastBytes, checkCount] = [bytes, 0];
+    collect();
   });
+}
+
+/** The heap and its buffers, without the young objects, which V8 collects often anyway. */
+function lastingBytes(): number {
+  const { used_heap_size: heapBytes, external_memory: bufferBytes } = getHeapStatistics();
+  const young = getHeapSpaceStatistics().find(({ space_name: name }) => name === 'new_space');
+  return heapBytes + bufferBytes - (young?.space_used_size ?? 0);
 }
 
 let collectYoung: (() => void) | undefined;

@@ -1,5 +1,6 @@
 import { every } from '../base/clock.js';
 import { formatAge } from '../base/duration.js';
+import { inSlices, type Steps } from '../base/slices.js';
 import type { StoreNode } from '../store/node.js';
 import { GrowthMeter } from '../store/snapshot/growth.js';
 import { jump } from '../store/snapshot/jump.js';
@@ -56,7 +57,8 @@ export class OldDataGuard {
     let saveCount = 0;
     every(this.#options.clock, SAVE_TIME_EVERY_MS, () => {
       if (!this.#isSaving) void this.#saveTime();
-      if (this.#options.jumpRate > 0 && saveCount++ % SAVES_PER_SAMPLE === 0) this.#checkGrowth(node);
+      if (this.#options.jumpRate > 0 && saveCount++ % SAVES_PER_SAMPLE === 0)
+        inSlices(this.#checkGrowth(node), this.#options.clock);
     });
   }
 
@@ -91,10 +93,10 @@ export class OldDataGuard {
     this.#isSaving = false;
   }
 
-  #checkGrowth({ state }: Pick<StoreNode, 'state'>): void {
+  *#checkGrowth({ state }: Pick<StoreNode, 'state'>): Steps<void> {
     const { clock, log, jumpRate } = this.#options;
-    this.#growth.sample(state.sections, clock.nowMs(), state.imports);
-    const perSecond = this.#growth.peak?.maxSeqPerSecond ?? 0;
+    yield* this.#growth.sample(state, clock.nowMs());
+    const perSecond = (yield* this.#growth.peak())?.maxSeqPerSecond ?? 0;
     if (perSecond <= this.#warnedRate) return;
     this.#warnedRate = perSecond;
     const advice = 'raise --jump-rate, or a start from an old copy of this disk could repeat numbers';

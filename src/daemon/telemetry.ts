@@ -207,7 +207,7 @@ function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
   const calls = {
     servedCount: ok,
     refusedCount: unavailable + overloaded + timeout,
-    waitingCount: server.node.underWay['waiters'] ?? 0,
+    waitingCount: server.node.waiterCount,
   };
   return { ...NO_VITALS, calls, replyCounts, reservationCount: openCount, stableLagMs: Math.ceil(lagMs) };
 }

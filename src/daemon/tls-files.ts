@@ -80,6 +80,7 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
     findFlaw(material, { inUse: identity.material, host, wallMs: clock.wallMs() });
   let refusal: string | undefined;
   let hasExpired = false;
+  let checked: { readonly validity: string; readonly flaw: string | undefined } | undefined;
   check();
   const close = every(clock, RELOAD_EVERY_MS, () => {
     try {
@@ -95,7 +96,13 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
   return { identity, hasExpired: () => hasExpired, lifetimes: () => lifetimes, close };
 
   function check(): void {
-    const flaw = flawOf(identity.material);
+    const wallMs = clock.wallMs();
+    const validity = [...lifetimes.cert, ...lifetimes.ca]
+      .map(({ fromMs, toMs }) => fromMs <= wallMs && wallMs < toMs)
+      .join();
+    // Parsing and verifying take milliseconds, and give the same result until a certificate begins or ends.
+    if (checked?.validity !== validity) checked = { validity, flaw: flawOf(identity.material) };
+    const { flaw } = checked;
     // The file may hold an expired intermediate that the chain does not need.
     hasExpired = flaw !== undefined && earliestExpiryMs(lifetimes.cert) <= clock.wallMs();
     onChecked?.(refusal ?? flaw);
@@ -109,6 +116,7 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
     if (flaw !== undefined && flawOf(identity.material) === undefined) throw invalidMaterial(flaw);
     identity.replace(found);
     loaded = found;
+    checked = undefined;
     log.write('info', 'certificateReplaced', { cert: files.cert, ...expiryOf(identity.material) });
     lifetimes = lifetimesOf(identity.material, files);
   }

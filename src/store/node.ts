@@ -2,6 +2,7 @@ import { type Clock, every, sleep } from '../base/clock.js';
 import { optional, refusalOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
+import { inSlices, type Steps } from '../base/slices.js';
 import type { UnderWay } from '../base/under-way.js';
 import { NEWEST_LEVEL } from '../model/cluster-level.js';
 import { sectionCountOf } from '../model/geometry.js';
@@ -177,7 +178,7 @@ export class StoreNode {
       this.transport.queryMembers();
       this.#sendCheckpoint();
       this.#reconcileLevel();
-      this.#growth.sample(this.state.sections, this.#options.clock.nowMs(), this.state.imports);
+      inSlices(this.#growth.sample(this.state, this.clock.nowMs()), this.clock);
     });
   }
 
@@ -203,10 +204,11 @@ export class StoreNode {
     return this.#replica.hash;
   }
 
-  /** Returns a copy of the currently applied state. */
-  copyState(): StateCopy {
-    const { index, data } = this.#driver.snapshot();
-    return { index, term: this.raft.term, data, stateHash: this.stateHash, growth: this.#growth.peak };
+  /** Copies the state that is applied at the FIRST step. */
+  *copyState(): Steps<StateCopy> {
+    const position = { index: this.#driver.appliedIndex, term: this.raft.term, stateHash: this.stateHash };
+    const data = yield* this.#replica.snapshotInSteps();
+    return { ...position, data, growth: yield* this.#growth.peak() };
   }
 
   get clock(): Clock {

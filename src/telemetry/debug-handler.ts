@@ -49,7 +49,7 @@ export interface Slice {
 
 export interface DebugOptions {
   /** The node's debug pages, by name. */
-  readonly pages: Readonly<Record<string, (slice: Slice) => object>>;
+  readonly pages: Readonly<Record<string, (slice: Slice) => object | Promise<object>>>;
   readonly threshold: LogThreshold;
   readonly profiler: Profiler;
   /** Records changes and failed requests. */
@@ -84,7 +84,7 @@ export class DebugHandler {
     this.#endpoints = new Map<string, Readonly<Record<string, Action>>>([
       ...Object.entries(pages).map(([name, page]): [string, Readonly<Record<string, Action>>] => [
         `/debug/${name}`,
-        { GET: (query) => toJson(page(sliceOf(query))) },
+        { GET: async (query) => toJson(await page(sliceOf(query))) },
       ]),
       ['/debug/loglevel', { GET: () => this.#logLevel(), PUT: (query) => this.#setLogLevel(query) }],
       [

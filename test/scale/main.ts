@@ -1,4 +1,5 @@
 import yargs from 'yargs';
+import { atOnce } from '../../src/base/slices.js';
 import { DEFAULT_RAISE_AHEAD_MS, Preallocator } from '../../src/alloc/counters/preallocator.js';
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
 import { planAssignment, planForcedRebalance } from '../../src/arbiter/planner.js';
@@ -10,7 +11,7 @@ import { diffTables, patchTable } from '../../src/model/routing-delta.js';
 import { RoutingIndex, type RoutingTable } from '../../src/model/routing.js';
 import { deltaToWire, tableToWire } from '../../src/rpc/codec/model.js';
 import { RoutingDelta, RoutingTable as TableMessage } from '../../src/rpc/gen/seqsvr/v1/common.js';
-import { recordOf } from '../../src/store/state/records.js';
+import { allRecordsOf } from '../../src/store/state/records.js';
 import { type ActiveHandoff, handOffActive } from '../harness/cluster/active-handoff.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import type { FirstNumber } from '../harness/load/crowd-client.js';
@@ -65,7 +66,7 @@ function tableOf(set: ScaledSet): RoutingTable {
 }
 
 function stateBytes(set: ScaledSet): number {
-  return set.state.keys().reduce((sum, key) => sum + key.length + (recordOf(set.state, key).value?.length ?? 0), 0);
+  return atOnce(allRecordsOf(set.state)).reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
 }
 
 /** Everything about one AllocSvr that dies. */

@@ -38,7 +38,7 @@ import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
 import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
-import { largestSections } from '../counters/section-stats.js';
+import type { SectionMemory } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
 import { routingUpdateFor } from '../routing-state.js';
@@ -166,10 +166,11 @@ export class AllocService {
   }
 
   /** The reply to GetStatus. */
-  status(): GetStatusResponse {
+  async status(): Promise<GetStatusResponse> {
+    const memory = await this.#node.sectionMemory(SECTIONS_SHOWN_MAX);
     const uptimeMs = BigInt(Math.floor(this.#clock.nowMs() - this.#startedAtMs));
     const clusterId = this.#node.registration?.clusterId ?? '';
-    const role = { $case: 'alloc', value: this.#allocStatus() } as const;
+    const role = { $case: 'alloc', value: this.#allocStatus(memory) } as const;
     const alarms = alarmsToWire(this.#alarms.alarms);
     return {
       name: this.#node.id,
@@ -343,7 +344,7 @@ export class AllocService {
     };
   }
 
-  #allocStatus(): AllocStatus {
+  #allocStatus({ residentUidCount, largest }: SectionMemory): AllocStatus {
     const node = this.#node;
     const now = this.#clock.now();
     return {
@@ -356,8 +357,8 @@ export class AllocService {
       routingVersion: node.table === undefined ? undefined : versionToWire(node.table.version),
       handedOutCount: BigInt(node.handedOutCount),
       plainCount: BigInt(Math.max(0, node.handedOutCount - node.stabilityStats.reservedCount)),
-      residentUidCount: BigInt(node.residentUidCount),
-      sections: largestSections(node.opened, SECTIONS_SHOWN_MAX).map((section) => ({
+      residentUidCount: BigInt(residentUidCount),
+      sections: largest.map((section) => ({
         section: section.section,
         epoch: BigInt(section.epoch),
         residentUidCount: BigInt(section.residentUidCount),

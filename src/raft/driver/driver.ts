@@ -185,6 +185,11 @@ export class RaftDriver<Result> {
     this.#schedule();
   }
 
+  /** The last entry that the state machine has applied. */
+  get appliedIndex(): Index {
+    return this.#applied.index;
+  }
+
   /** Takes a snapshot of the state machine and the matching configuration. */
   snapshot(): Snapshot {
     return { ...this.#applied, confState: this.core.confState, data: this.#options.machine.snapshot() };

@@ -3,6 +3,7 @@ import { type ErrorCode, SeqError } from '../../base/errors.js';
 import { GrowingTimeout } from '../../base/growing-timeout.js';
 import type { Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
+import { inSlices } from '../../base/slices.js';
 import type { MessageOf } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
 import { numberFromWire } from '../../rpc/codec/model.js';
@@ -111,7 +112,7 @@ export class SnapshotSender {
       if (data.length > SNAPSHOT_BYTES_MAX)
         return this.#finish(transfer, `a snapshot must have at most ${SNAPSHOT_BYTES_MAX} bytes, got ${data.length}`);
       if (transfer === this.#transfer)
-        this.#cancelHash = sha256Of(data, clock, (sha256) => this.#begin(transfer, sha256));
+        this.#cancelHash = inSlices(sha256Of(data), clock, (sha256) => this.#begin(transfer, sha256));
     });
   }
 

@@ -1,5 +1,7 @@
+import type { Steps } from '../../base/slices.js';
 import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.js';
-import { ceilingIdOf, importedInto, type Imports, NO_IMPORTS, spansOf } from '../state/imports.js';
+import { SECTIONS_PER_BLOCK } from '../state/frozen-block.js';
+import { ceilingIdOf, type Imports, NO_IMPORTS, spansOf } from '../state/imports.js';
 
 /** One raise covers about a minute of a section's traffic, so a shorter interval would measure only spikes. */
 export const SAMPLE_EVERY_MS = 60_000;
@@ -12,10 +14,17 @@ export interface Growth {
   readonly observedMs: number;
 }
 
+/** The part of StoreState that GrowthMeter reads. */
+interface SampledState {
+  freezeSections(): readonly { readonly sections: readonly Ceilings[] }[];
+  readonly imports: Imports;
+}
+
 interface GrowthSample {
-  readonly sections: readonly Ceilings[];
-  /** How much of each ceiling comes from imports. It grows when an import is recorded after the sample. */
-  readonly imported: Map<number, { readonly amount: bigint }>;
+  readonly blocks: ReturnType<SampledState['freezeSections']>;
+  readonly imports: Imports;
+  /** How much of a ceiling comes from imports, if more was recorded after the sample. */
+  readonly importedLater: Map<number, bigint>;
   readonly atMs: number;
 }
 
@@ -32,26 +41,39 @@ export class GrowthMeter {
   #startedMs = 0;
   /** The peak of all intervals but the last. */
   #peakPerSecond = 0;
+  #isSampling = false;
 
-  /** Takes a sample if one is due, and is cheap otherwise. Sections are immutable, so a shallow copy is enough. */
-  sample(sections: GrowthSample['sections'], nowMs: number, imports = NO_IMPORTS): void {
+  /** Takes a sample in its first step if one is due, and is cheap otherwise. */
+  *sample(state: SampledState, nowMs: number): Steps<void> {
+    const [start, end, { imports }] = [this.#start, this.#end, state];
     if (imports !== this.#imports)
-      for (const sample of [this.#start, this.#end]) if (sample !== undefined) noteImports(sample, imports);
+      for (const sample of [start, end]) if (sample !== undefined) noteImports(sample, imports);
     this.#imports = imports;
-    if (sections.length === 0 || (this.#end !== undefined && nowMs - this.#end.atMs < SAMPLE_EVERY_MS)) return;
-    if (this.#end === undefined) this.#startedMs = nowMs;
-    this.#peakPerSecond = this.peak?.maxSeqPerSecond ?? 0;
-    this.#start = this.#end;
-    this.#end = { sections: [...sections], imported: new Map(), atMs: nowMs };
-    noteImports(this.#end, imports);
+    if (this.#isSampling || (end !== undefined && nowMs - end.atMs < SAMPLE_EVERY_MS)) return;
+    const blocks = state.freezeSections();
+    if (blocks.length === 0) return;
+    if (end === undefined) this.#startedMs = nowMs;
+    this.#isSampling = true;
+    this.#peakPerSecond = (yield* this.peak())?.maxSeqPerSecond ?? 0;
+    this.#isSampling = false;
+    this.#start = end;
+    this.#end = { blocks, imports, importedLater: new Map(), atMs: nowMs };
+    // The new sample has missed any imports that were noted during the steps.
+    this.#imports = imports;
   }
 
-  /** `undefined` until one full interval has been measured. */
-  get peak(): Growth | undefined {
+  /** Reads the blocks that changed in the last interval. Returns `undefined` until that interval is complete. */
+  *peak(): Steps<Growth | undefined> {
     const [start, end] = [this.#start, this.#end];
     if (start === undefined || end === undefined) return undefined;
+    let most = 0;
+    for (let block = 0; block < end.blocks.length; block++) {
+      if (start.blocks[block] === end.blocks[block]) continue;
+      most = Math.max(most, largestGrowth(block, start, end));
+      yield;
+    }
     // Round up, because underestimating the rate is unsafe.
-    const lastPerSecond = Math.ceil((largestGrowth(start, end) * 1000) / (end.atMs - start.atMs));
+    const lastPerSecond = Math.ceil((most * 1000) / (end.atMs - start.atMs));
     return {
       maxSeqPerSecond: Math.max(this.#peakPerSecond, lastPerSecond),
       observedMs: Math.round(end.atMs - this.#startedMs),
@@ -59,26 +81,40 @@ export class GrowthMeter {
   }
 }
 
-/** Counts only the imported numbers at or below the sampled ceiling. */
-function noteImports({ sections, imported }: GrowthSample, imports: Imports): void {
-  for (const { section: at, slot, from, to } of spansOf(imports)) {
-    const [section, id] = [sections[at], ceilingIdOf(at, slot)];
-    const ceiling = section === undefined ? 0n : ceilingOf(section, slot);
-    const amount = (to > ceiling ? ceiling : to) - from;
-    if (amount > (imported.get(id)?.amount ?? 0n)) imported.set(id, { amount });
+function noteImports(sample: GrowthSample, imports: Imports): void {
+  for (const { section: at, slot } of spansOf(imports)) {
+    const id = ceilingIdOf(at, slot);
+    if (imports.get(id) === sample.imports.get(id)) continue;
+    const section = sample.blocks[Math.floor(at / SECTIONS_PER_BLOCK)]?.sections[at % SECTIONS_PER_BLOCK];
+    if (section !== undefined)
+      sample.importedLater.set(id, importedBelow({ ...sample, imports }, id, ceilingOf(section, slot)));
   }
 }
 
-function largestGrowth(start: GrowthSample, end: GrowthSample): number {
+/** Counts only the imported numbers at or below the sampled ceiling. */
+function importedBelow({ imports, importedLater }: GrowthSample, id: number, ceiling: bigint): bigint {
+  const { amount = 0n, upTo = 0n } = imports.get(id) ?? {};
+  const [below, later = 0n] = [upTo > ceiling ? amount - (upTo - ceiling) : amount, importedLater.get(id)];
+  return below > later ? below : later;
+}
+
+/** A ceiling without its imports. An own ceiling began at the shared one, so it inherits those imports. */
+function usedOf(sample: GrowthSample, at: number, section: Ceilings, slot: number | undefined): bigint {
+  const ceiling = ceilingOf(section, slot);
+  const own = slot === undefined ? 0n : importedBelow(sample, ceilingIdOf(at, slot), ceiling);
+  return ceiling - own - importedBelow(sample, at, section.maxSeq);
+}
+
+function largestGrowth(block: number, start: GrowthSample, end: GrowthSample): number {
+  const earlier = start.blocks[block]?.sections ?? [];
   let most = 0n;
-  for (const [at, section] of end.sections.entries()) {
-    const before = start.sections[at];
+  for (const [index, section] of (end.blocks[block]?.sections ?? []).entries()) {
+    const [at, before] = [block * SECTIONS_PER_BLOCK + index, earlier[index]];
     // New key sections have no earlier sample, and a release may lower maxSeq.
     if (before === undefined || before === section) continue;
     // Each ceiling counts by itself, because an idle one above it would hide its growth.
     for (const slot of slotsOf(section)) {
-      const imported = importedInto(end.imported, at, slot) - importedInto(start.imported, at, slot);
-      const grown = ceilingOf(section, slot) - ceilingOf(before, slot) - imported;
+      const grown = usedOf(end, at, section, slot) - usedOf(start, at, before, slot);
       if (grown > most) most = grown;
     }
   }

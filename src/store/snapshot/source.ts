@@ -2,10 +2,11 @@ import { createHash } from 'node:crypto';
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
+import { inSlices, type Steps } from '../../base/slices.js';
 import type { SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../events.js';
 import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.js';
-import type { StoreState } from '../state/state.js';
+import type { Section, StoreState } from '../state/state.js';
 import type { Growth } from './growth.js';
 import { metadataToWire } from './metadata.js';
 import { downgradeSnapshot } from './source-downgrade.js';
@@ -15,8 +16,7 @@ export const STALL_MAX_MS = 10_000;
 /** The retry delay while another snapshot is being read. A snapshot is typically a few hundred KB. */
 const BUSY_RETRY_AFTER_MS = 1_000;
 
-/** Bytes hashed per turn of the event loop. They take about 10 ms, well below a heartbeat interval. */
-const SLICE_BYTES = 4 * 1024 * 1024;
+const HASHED_BYTES_PER_STEP = 32 * 1024;
 
 /** Caches hashes, because one snapshot may be sent to several peers or be sent again. */
 const hashes = new WeakMap<Uint8Array, Buffer>();
@@ -35,7 +35,7 @@ export interface StateCopy {
 /** The part of StoreNode that SnapshotSource uses. */
 export interface CopiedNode {
   readonly state: StoreState;
-  copyState(): StateCopy;
+  copyState(): Steps<StateCopy>;
   /** Resolves once a quorum confirms this leader and all committed entries are applied. Rejects with NOT_LEADER. */
   confirmLeadership(): Promise<void>;
 }
@@ -53,8 +53,8 @@ interface SnapshotReader {
   readonly refuse: (error: unknown) => void;
   readonly knownLevel: number | undefined;
   isClosed: boolean;
-  /** Cancels the hashing or the stall timer. */
-  cancel: () => void;
+  cancelCopy: () => void;
+  cancelStall: () => void;
   /** Called when the stream accepts data again. */
   resume: () => void;
   /** Called after the last chunk was written. */
@@ -90,7 +90,8 @@ export class SnapshotSource {
       refuse,
       knownLevel,
       isClosed: false,
-      cancel: () => undefined,
+      cancelCopy: () => undefined,
+      cancelStall: () => undefined,
       resume: () => undefined,
       onSent: () => undefined,
     };
@@ -106,30 +107,28 @@ export class SnapshotSource {
   /** Called after leadership is confirmed, so the snapshot contains everything committed before the request. */
   #begin(reader: SnapshotReader): void {
     if (reader.isClosed) return;
+    reader.cancelCopy = inSlices(this.#copyAndSend(reader), this.#clock);
+  }
+
+  /** The node changes between steps, so everything about the copy is read in the FIRST. */
+  *#copyAndSend(reader: SnapshotReader): Steps<void> {
     const { state } = this.#node;
     const { cluster, level, lineage } = state;
     if (cluster === undefined)
       return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
-    const whole = { ...this.#node.copyState(), level };
+    const [takenAtMs, blocks] = [this.#clock.wallMs(), state.freezeSections()];
+    const whole = { ...(yield* this.#node.copyState()), level };
+    const block = (number: number): readonly Section[] => blocks[number]?.sections ?? [];
     const copy =
       reader.knownLevel === undefined
-        ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage, block: (number) => state.block(number) }) }
+        ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage, block }) }
         : whole;
-    const takenAtMs = this.#clock.wallMs();
-    reader.onSent = () =>
-      this.#observe({ type: 'backupSent', index: copy.index, totalBytes: copy.data.length, takenAtMs });
-    reader.cancel = sha256Of(copy.data, this.#clock, (sha256) => {
-      const metadata = {
-        ...copy,
-        clusterId: cluster.clusterId,
-        version: cluster.version,
-        takenAtMs,
-        totalBytes: copy.data.length,
-        sha256,
-      };
-      reader.stream.write({ part: { $case: 'title', value: metadataToWire(metadata) } });
-      this.#pump(reader, copy.data, 0);
-    });
+    const [totalBytes, sha256] = [copy.data.length, yield* sha256Of(copy.data)];
+    reader.onSent = () => this.#observe({ type: 'backupSent', index: copy.index, totalBytes, takenAtMs });
+    const metadata = { ...copy, clusterId: cluster.clusterId, version: cluster.version, takenAtMs, totalBytes, sha256 };
+    reader.stream.write({ part: { $case: 'title', value: metadataToWire(metadata) } });
+    yield;
+    this.#pump(reader, copy.data, 0);
   }
 
   #pump(reader: SnapshotReader, data: Uint8Array, fromBytes: number): void {
@@ -152,7 +151,7 @@ export class SnapshotSource {
       definite: true,
     });
     const cancelStall = this.#clock.after(STALL_MAX_MS, () => this.#abort(reader, stalled));
-    reader.cancel = cancelStall;
+    reader.cancelStall = cancelStall;
     reader.resume = () => {
       reader.resume = () => undefined;
       cancelStall();
@@ -168,28 +167,21 @@ export class SnapshotSource {
 
   #close(reader: SnapshotReader): void {
     reader.isClosed = true;
-    reader.cancel();
+    reader.cancelCopy();
+    reader.cancelStall();
     if (this.#reader === reader) this.#reader = undefined;
   }
 }
 
-/** Calls `done` with the SHA-256 of `data`, asynchronously if `data` is large. Returns a function that cancels. */
-export function sha256Of(data: Uint8Array, clock: Clock, done: (sha256: Buffer) => void): () => void {
+export function* sha256Of(data: Uint8Array): Steps<Buffer> {
   const known = hashes.get(data);
+  if (known !== undefined) return known;
   const hash = createHash('sha256');
-  let isCancelled = false;
-  const slice = (fromBytes: number): void => {
-    if (isCancelled) return;
-    const toBytes = Math.min(data.length, fromBytes + SLICE_BYTES);
-    hash.update(data.subarray(fromBytes, toBytes));
-    if (toBytes < data.length) return clock.defer(() => slice(toBytes));
-    const sha256 = hash.digest();
-    hashes.set(data, sha256);
-    done(sha256);
-  };
-  if (known === undefined) slice(0);
-  else done(known);
-  return () => {
-    isCancelled = true;
-  };
+  for (let atBytes = 0; atBytes < data.length; atBytes += HASHED_BYTES_PER_STEP) {
+    hash.update(data.subarray(atBytes, atBytes + HASHED_BYTES_PER_STEP));
+    yield;
+  }
+  const sha256 = hash.digest();
+  hashes.set(data, sha256);
+  return sha256;
 }

@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { optional } from '../../base/errors.js';
+import type { Steps } from '../../base/slices.js';
 import { requireKnownLevel, UnknownLevelError } from '../../model/cluster-level.js';
 import { parseAllocId, parseIncarnation } from '../../model/ids.js';
 import { NO_SETS } from '../../model/sets.js';
@@ -42,9 +43,10 @@ import {
 } from '../../rpc/gen/seqsvr/v1/log.js';
 import { CorruptionError } from '../storage/errors.js';
 import type { Caller } from './command.js';
-import { ceilingIdOf, type Imported, type ImportedSpan, spansOf } from './imports.js';
+import { SECTIONS_PER_BLOCK } from './frozen-block.js';
+import { ceilingIdOf, type Imported, type ImportedSpan, type Imports, spansOf } from './imports.js';
 import { isSameSection, type Section, UNTOUCHED } from './section-table.js';
-import { type Alloc, type AuditEntry, BLOCK_PREFIX, LEVEL_KEY, SECTIONS_PER_BLOCK, StoreState } from './state.js';
+import { type Alloc, type AuditEntry, BLOCK_PREFIX, blockKey, LEVEL_KEY, StoreState } from './state.js';
 
 /** The protobuf tag of field 1 of SectionBlock, which is a message. */
 const RANGE_TAG = nested(1);
@@ -59,8 +61,8 @@ export interface BlockCache {
 const blockCaches = new WeakMap<StoreState, BlockCache[]>();
 /** An empty writer for all blocks, because growing a new one costs more than encoding. finish() empties it again. */
 const writer = SectionBlock.encode({ runs: [] });
-/** Caches the record of a block that is filled with one value. Moving a long range writes thousands of these. */
-const uniformBlocks = new WeakMap<Section, Uint8Array>();
+/** The records of immutable values. That of a section is a block full of it, of which a long range has thousands. */
+const encodings = new WeakMap<object, Uint8Array>();
 
 /**
  * Encodes the protobuf record for one key. The encoding is deterministic, so equal states yield equal bytes.
@@ -71,9 +73,7 @@ export function recordOf(state: StoreState, key: string): StateWrite {
   // Blocks come by the thousand, and splitting a key would cost more than encoding a uniform one.
   if (key.startsWith(BLOCK_PREFIX)) {
     const number = Number(key.slice(BLOCK_PREFIX.length));
-    const caches = blockCaches.get(state) ?? [];
-    blockCaches.set(state, caches);
-    return { key, value: encodeBlock(state.block(number), (caches[number] ??= {})) };
+    return { key, value: encodeBlock(state.block(number), blockCacheOf(state, number)) };
   }
   const [kind = '', name = ''] = key.split('/');
   switch (kind) {
@@ -87,7 +87,7 @@ export function recordOf(state: StoreState, key: string): StateWrite {
         value: LineageRecord.encode({ clusterIds: [...state.lineage], isRehearsal: state.isRehearsal }).finish(),
       };
     case 'imports':
-      return { key, value: ImportsRecord.encode({ spans: spansOf(state.imports) }).finish() };
+      return { key, value: encodeOnce(state.imports, encodeImports) };
     case 'alloc': {
       const alloc = state.alloc(parseAllocId(name));
       return {
@@ -103,11 +103,25 @@ export function recordOf(state: StoreState, key: string): StateWrite {
       return { key, value: RemovedRecord.encode({ members: state.removed.map((member) => ({ ...member })) }).finish() };
     case 'audit': {
       const entry = state.auditAt(Number(name));
-      return { key, value: entry && encodeAudit(entry) };
+      return { key, value: entry && encodeOnce(entry, encodeAudit) };
     }
     default:
       throw new CorruptionError(`a state key of unknown kind: ${key}`);
   }
+}
+
+/** Encodes all records, in a fixed order, as they are at the FIRST step. The state may change between steps. */
+export function* allRecordsOf(state: StoreState): Steps<StateWrite[]> {
+  const records = state.keysBeforeBlocks().map((key) => recordOf(state, key));
+  for (const [number, block] of state.freezeSections().entries()) {
+    yield;
+    const { sections } = block;
+    // Blocks that never had an owner equal the initial state and need no record.
+    if (sections.every(({ epoch }) => epoch === 0)) continue;
+    const value = encodeOnce(block, () => encodeBlock(sections, blockCacheOf(state, number)));
+    records.push({ key: blockKey(number), value });
+  }
+  return records;
 }
 
 /** Rebuilds the state. Throws CorruptionError for an invalid record, and UnknownLevelError for a newer release's. */
@@ -140,10 +154,23 @@ export function encodeBlock(sections: readonly Section[], cache: BlockCache = {}
   const [first] = sections;
   const isUniform =
     first !== undefined && sections.length === SECTIONS_PER_BLOCK && sections.every((section) => section === first);
-  if (!isUniform) return encodeRanges(sections, cache);
-  const bytes = uniformBlocks.get(first) ?? encodeRanges(sections, cache);
-  uniformBlocks.set(first, bytes);
+  return isUniform ? encodeOnce(first, () => encodeRanges(sections, cache)) : encodeRanges(sections, cache);
+}
+
+function blockCacheOf(state: StoreState, block: number): BlockCache {
+  const caches = blockCaches.get(state) ?? [];
+  blockCaches.set(state, caches);
+  return (caches[block] ??= {});
+}
+
+function encodeOnce<Value extends object>(value: Value, encode: (value: Value) => Uint8Array): Uint8Array {
+  const bytes = encodings.get(value) ?? encode(value);
+  encodings.set(value, bytes);
   return bytes;
+}
+
+function encodeImports(imports: Imports): Uint8Array {
+  return ImportsRecord.encode({ spans: spansOf(imports) }).finish();
 }
 
 function encodeCluster({ cluster }: StoreState): Uint8Array {

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { atOnce, type Steps } from '../../base/slices.js';
 import { UnknownLevelError } from '../../model/cluster-level.js';
 import type { ConfChange } from '../../raft/conf-change.js';
 import type { StateMachine, StateWrite } from '../../raft/driver/ports.js';
@@ -9,12 +10,13 @@ import { decodeCommand } from './command-codec.js';
 import type { Command } from './command.js';
 import { Checkpoints } from './consistency-check.js';
 import { applyMembershipChange, type MembershipChange, membershipChangeFrom } from './membership-change.js';
-import { recordOf, stateFrom } from './records.js';
+import { allRecordsOf, recordOf, stateFrom } from './records.js';
 import { apply, type ApplyResult } from './state-machine.js';
 import type { StoreState } from './state.js';
 
 /** The key of the running hash, which is stored with the state's records. */
 const HASH_KEY = 'hash';
+const RECORDS_PER_STEP = 16;
 
 /** Notifies observers of an applied entry. Observers must not influence the state machine. */
 export type AppliedEntry =
@@ -89,9 +91,30 @@ export class Replica implements StateMachine<ApplyResult> {
   }
 
   snapshot(): Uint8Array {
-    const records = this.#state.keys().map((key) => ({ key, value: bufferOf(recordOf(this.#state, key).value) }));
-    records.push({ key: HASH_KEY, value: Buffer.from(this.#hash, 'hex') });
-    return StateSnapshot.encode({ records }).finish();
+    return atOnce(this.snapshotInSteps());
+  }
+
+  /** Encodes the state as it is at the FIRST step. Entries may be applied between steps. */
+  *snapshotInSteps(): Steps<Uint8Array> {
+    const hash = { key: HASH_KEY, value: Buffer.from(this.#hash, 'hex') };
+    const all = (yield* allRecordsOf(this.#state)).concat(hash);
+    const pieces: Uint8Array[] = [];
+    // The encodings of parts of a protobuf list, joined, are the encoding of the list.
+    for (let first = 0; first < all.length; first += RECORDS_PER_STEP) {
+      const records = all
+        .slice(first, first + RECORDS_PER_STEP)
+        .map(({ key, value }) => ({ key, value: bufferOf(value) }));
+      pieces.push(StateSnapshot.encode({ records }).finish());
+      yield;
+    }
+    const data = new Uint8Array(pieces.reduce((sum, { length }) => sum + length, 0));
+    let atBytes = 0;
+    for (const piece of pieces) {
+      data.set(piece, atBytes);
+      atBytes += piece.length;
+      yield;
+    }
+    return data;
   }
 
   parseSnapshot(data: Uint8Array): ReadonlyMap<string, Uint8Array> | undefined {

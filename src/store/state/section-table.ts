@@ -4,6 +4,7 @@ import { type AllocId, type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model
 import { type Handoff, isSameHandoff } from '../../model/window.js';
 import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
 import type { Caller } from './command.js';
+import { FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.js';
 
 /** An immutable value, shared by neighbouring sections with the same history. Invariant: base <= maxSeq. */
 export interface Section {
@@ -63,6 +64,9 @@ export class SectionTable {
   readonly #changedAt: number[] = [];
   /** Like `#changedAt`, for the changes that only named a successor, which `#changedAt` omits. It has holes. */
   readonly #plannedAt: number[] = [];
+  readonly #blocks: FrozenBlock<Section>[] = [];
+  /** The blocks that freeze() returned last. Any older ones that differ are detached already. */
+  #frozen: readonly FrozenBlock<Section>[] = [];
 
   constructor(sectionCount: number) {
     this.growTo(sectionCount);
@@ -73,6 +77,7 @@ export class SectionTable {
     const known = this.#values.length;
     assert(sectionCount >= known, 'a set never loses sections');
     if (sectionCount === known) return;
+    this.#detachBlocks(known, sectionCount);
     this.#values.length = sectionCount;
     // Sections are immutable, and equal ones share one object.
     // oxlint-disable-next-line unicorn/no-array-fill-with-reference-type
@@ -85,6 +90,21 @@ export class SectionTable {
 
   get values(): readonly Section[] {
     return this.#values;
+  }
+
+  /** Returns all sections as they are now, without copying them. A block is the same object until it changes. */
+  freeze(): readonly FrozenBlock<Section>[] {
+    this.#frozen = this.#blocks.slice();
+    return this.#frozen;
+  }
+
+  /** Call BEFORE the sections [first, end) change or are appended. */
+  #detachBlocks(first: number, end: number): void {
+    for (let block = Math.floor(first / SECTIONS_PER_BLOCK); block * SECTIONS_PER_BLOCK < end; block++) {
+      if (this.#blocks[block] !== this.#frozen[block]) continue;
+      this.#blocks[block]?.detach();
+      this.#blocks[block] = new FrozenBlock(this.#values, block);
+    }
   }
 
   /** Whether the range is not empty and lies within the set. */
@@ -102,6 +122,7 @@ export class SectionTable {
     const isRaise = sectionCount === 1 && isSameGrant(this.#values[firstSection] ?? UNTOUCHED, value);
     const { next } = value;
     const isPlan = next !== undefined && this.ranges(range).every((old) => isSameGrant({ ...old.value, next }, value));
+    this.#detachBlocks(firstSection, end);
     this.#values.fill(value, firstSection, end);
     this.#valueBoundaries.filled(firstSection, end);
     if (isRaise) return;

@@ -10,13 +10,11 @@ import { LINEAGE_MAX, type SetMap } from '../../model/sets.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
 import type { Caller, Member } from './command.js';
+import { type FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.js';
 import { type Imports, NO_IMPORTS } from './imports.js';
 import { isSameCeiling, type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
 
 export type { Section } from './section-table.js';
-
-/** Neighbouring sections share one record, so that a raise writes one block and a failover only a few. */
-export const SECTIONS_PER_BLOCK = 64;
 
 /** The size of the audit trail, a ring buffer indexed by decision number. */
 export const AUDIT_MAX = 500;
@@ -293,14 +291,14 @@ export class StoreState {
     return keys;
   }
 
-  /** Every key that the state has, in a fixed order. */
-  keys(): readonly string[] {
+  /** See SectionTable.freeze(). */
+  freezeSections(): readonly FrozenBlock<Section>[] {
+    return this.#sections.freeze();
+  }
+
+  /** The keys of all records except blocks, in a fixed order. */
+  keysBeforeBlocks(): readonly string[] {
     if (this.#cluster === undefined) return [];
-    const blockCount = Math.ceil(this.sections.length / SECTIONS_PER_BLOCK);
-    // Blocks that never had an owner equal the initial state and need no record.
-    const blocks = Array.from({ length: blockCount }, (_, number) => number).filter((number) =>
-      this.block(number).some(({ epoch }) => epoch > 0),
-    );
     const removed = this.#removed.length === 0 ? [] : ['removed'];
     return [
       'cluster',
@@ -311,7 +309,6 @@ export class StoreState {
       ...this.members.map(({ id }) => `member/${id}`),
       ...removed,
       ...[...this.#audit.keys()].sort((one, other) => one - other).map(auditKey),
-      ...blocks.map(blockKey),
     ];
   }
 
@@ -492,7 +489,7 @@ function auditKey(index: number): string {
   return `audit/${String(index).padStart(3, '0')}`;
 }
 
-function blockKey(number: number): string {
+export function blockKey(number: number): string {
   return `${BLOCK_PREFIX}${String(number).padStart(6, '0')}`;
 }
 

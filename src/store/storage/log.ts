@@ -6,8 +6,8 @@ import { CHAIN_START, decodeChunk, encodeChunk } from './log-chunk.js';
 
 /** Maximum size of the cached entries. Older chunks are read from disk on demand. */
 const CACHE_BYTES_MAX = 64 * 1024 * 1024;
-/** Maximum chunks removed per compaction, which keeps writes short. Later compactions remove the rest. */
-const COMPACT_CHUNKS_MAX = 10_000;
+/** Maximum chunks removed by one write, which keeps its turn short. The next writes remove the rest. */
+export const COMPACT_CHUNKS_MAX = 64;
 /** References to compacted chunks are dropped once there are this many and they fill half of the list. */
 const TRIM_AT = 1_024;
 

@@ -39,7 +39,7 @@ import {
   STATE,
   StateDigest,
 } from './layout.js';
-import { EMPTY_LOG_START, type ChunkRef, ChunkedLog } from './log.js';
+import { COMPACT_CHUNKS_MAX, EMPTY_LOG_START, type ChunkRef, ChunkedLog } from './log.js';
 import { Marker } from './marker.js';
 
 /** Every initial member starts with this entry, so it is committed. */
@@ -92,6 +92,8 @@ export class DiskStorage implements RaftStorage {
   #level: number;
   #digest: StateDigest;
   #hardState: HardState;
+  /** The target of a compaction that was too large for one write. */
+  #unfinishedCompactTo: number | undefined;
   /** The applied index on disk. */
   #appliedIndex: Index;
   /** The marker write for the previous batch. It completes before the next batch is acknowledged. */
@@ -190,7 +192,7 @@ export class DiskStorage implements RaftStorage {
     }
   }
 
-  async #write({ entries, hardState, applied, compactTo }: StorageBatch): Promise<void> {
+  async #write({ entries, hardState, applied, compactTo = this.#unfinishedCompactTo }: StorageBatch): Promise<void> {
     assert(
       compactTo === undefined || compactTo <= this.#appliedIndex,
       'only what is applied on disk is compacted away',
@@ -201,6 +203,7 @@ export class DiskStorage implements RaftStorage {
     const { commitIndex } = hardState ?? this.#hardState;
     const compaction =
       compactTo === undefined ? undefined : this.#log.prepareCompaction(Math.min(compactTo, commitIndex));
+    this.#unfinishedCompactTo = compaction?.removed.length === COMPACT_CHUNKS_MAX ? compactTo : undefined;
     const operations: DatabaseOperation[] = [];
     if (compaction !== undefined)
       operations.push(...compaction.removed.map(toDeletion), put('start', encodeStart(compaction.start)));

@@ -1,3 +1,4 @@
+import { atOnce } from '../../../src/base/slices.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { addSet } from '../../../src/cli/commands/set.js';
 import { StoreFinder } from '../../../src/cli/store-finder.js';
@@ -25,7 +26,11 @@ export interface Snapshot extends StateCopy {
 export function takeSnapshot({ leader, config }: Deployment): Snapshot | undefined {
   if (leader === undefined) return undefined;
   const { lineage, cluster } = leader.state;
-  return { ...leader.copyState(), clusterIds: [config.clusterId, ...lineage], mapVersion: cluster?.sets.version ?? 0 };
+  return {
+    ...atOnce(leader.copyState()),
+    clusterIds: [config.clusterId, ...lineage],
+    mapVersion: cluster?.sets.version ?? 0,
+  };
 }
 
 interface Restore {

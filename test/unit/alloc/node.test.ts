@@ -1031,7 +1031,9 @@ describe('AllocNode', () => {
     await started(0, 1);
     next(0, { count: 10 });
     next(1);
-    expect([node.handedOutCount, node.residentUidCount, node.sectionCount]).to.deep.equal([11, 2, 2]);
+    expect([node.handedOutCount, (await node.sectionMemory(0)).residentUidCount, node.sectionCount]).to.deep.equal([
+      11, 2, 2,
+    ]);
   });
 
   it('reports the calls per second of its sections in lease renewals', async () => {

@@ -3,7 +3,13 @@ import { runInNewContext } from 'node:vm';
 import { expect } from 'chai';
 import { sleep, systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
-import { collectIncrementally, IDLE_CHECK_EVERY_MS, collectWhenIdle } from '../../../src/daemon/heap.js';
+import {
+  CHECKS_PER_COLLECTION_MAX,
+  collectIncrementally,
+  GROWTH_MIN_BYTES,
+  IDLE_CHECK_EVERY_MS,
+  collectWhenIdle,
+} from '../../../src/daemon/heap.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { freePorts } from '../../harness/ports.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
@@ -40,24 +46,26 @@ describe('the heap of a server', function () {
 describe('the heap of an idle node', function () {
   this.timeout(30_000);
 
-  it('collectWhenIdle collects once a minute, but not while the node is busy', async () => {
+  it('collectWhenIdle collects after growth and once an hour, but not while the node is busy', () => {
     const clock = new VirtualClock();
-    let busyMs = 5_000;
-    let collectedCount = 0;
-    const stop = collectWhenIdle({ clock, activeMs: () => busyMs, collect: () => (collectedCount += 1) });
-    const countAfter = async (newlyBusyMs: number): Promise<number> => {
-      busyMs += newlyBusyMs;
-      await clock.elapse(IDLE_CHECK_EVERY_MS);
+    let [busyMs, bytes, collectedCount] = [5_000, 1e8, 0];
+    const collect = () => (collectedCount += 1);
+    const stop = collectWhenIdle({ clock, activeMs: () => busyMs, usedBytes: () => bytes, collect });
+    const countAfter = ({ busy = 0, growth = 0, minutes = 1 }): number => {
+      busyMs += busy;
+      bytes += growth;
+      clock.advance(minutes * IDLE_CHECK_EVERY_MS);
       return collectedCount;
     };
-    expect([
-      await countAfter(100),
-      await countAfter(30_000),
-      await countAfter(12_001),
-      await countAfter(12_000),
-    ]).to.deep.equal([1, 1, 1, 2]);
+    expect(countAfter({ growth: GROWTH_MIN_BYTES - 1 })).to.equal(0);
+    expect(countAfter({ growth: 1, busy: 2_401 })).to.equal(0);
+    expect(countAfter({ busy: 2_400 })).to.equal(1);
+    expect(countAfter({ growth: -GROWTH_MIN_BYTES })).to.equal(1);
+    expect(countAfter({ growth: GROWTH_MIN_BYTES }), 'counted from the lowest size').to.equal(2);
+    expect(countAfter({ minutes: CHECKS_PER_COLLECTION_MAX - 1 })).to.equal(2);
+    expect(countAfter({})).to.equal(3);
     stop();
-    expect(await countAfter(0)).to.equal(2);
+    expect(countAfter({ growth: GROWTH_MIN_BYTES })).to.equal(3);
   });
 
   it('collectIncrementally frees unreachable objects without exposing a global gc', async () => {

@@ -1,10 +1,11 @@
 import { expect } from 'chai';
+import { atOnce } from '../../../../src/base/slices.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { SEQ_MAX } from '../../../../src/model/ids.js';
 import { makeKeySlots, servedKeySlotsOf } from '../../../../src/model/keys.js';
 import { NO_SETS } from '../../../../src/model/sets.js';
 import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
-import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
+import { allRecordsOf, stateFrom } from '../../../../src/store/state/records.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
 import { GENERATION, INIT, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
@@ -114,7 +115,7 @@ describe('restoreState', () => {
     expect(store.state.table()?.formerClusterIds).to.deep.equal([INIT.clusterId]);
     restoreState(store.state, { ...restoration, clusterId: 'e'.repeat(32), generation: GENERATION + 6 });
     expect(store.state.table()?.formerClusterIds).to.deep.equal(['d'.repeat(32), INIT.clusterId]);
-    const records = new Map(store.state.keys().map((key) => [key, recordOf(store.state, key).value!]));
+    const records = new Map(atOnce(allRecordsOf(store.state)).map(({ key, value }) => [key, value!]));
     expect(stateFrom(records).lineage).to.deep.equal(store.state.lineage);
     restoreState(store.state, {
       ...restoration,
@@ -171,7 +172,7 @@ describe('restoreState', () => {
   it('clears the set map and persists isRehearsal in a rehearsal', () => {
     const state = withMap();
     restoreState(state, { ...restoration, isRehearsal: true });
-    const stored = stateFrom(new Map(state.keys().map((key) => [key, recordOf(state, key).value!])));
+    const stored = stateFrom(new Map(atOnce(allRecordsOf(state)).map(({ key, value }) => [key, value!])));
     expect([stored.cluster?.sets, stored.isRehearsal]).to.deep.equal([NO_SETS, true]);
   });
 

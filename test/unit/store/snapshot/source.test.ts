@@ -27,7 +27,10 @@ describe('SnapshotSource', () => {
     events = [];
     const node: CopiedNode = {
       state: store.state,
-      copyState: () => ({ index: 9, term: 3, data, stateHash: 'ab', growth: undefined }),
+      *copyState() {
+        yield;
+        return { index: 9, term: 3, data, stateHash: 'ab', growth: undefined };
+      },
       confirmLeadership: () => confirm(),
     };
     source = new SnapshotSource({ node, clock, observe: (event) => events.push(event) });

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { atOnce } from '../../../../src/base/slices.js';
 import { ceilingCountMaxOf } from '../../../../src/model/ceilings.js';
 import { type Slot, toSeq } from '../../../../src/model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, encodeKey, locateKey, makeKeySlots } from '../../../../src/model/keys.js';
@@ -138,14 +139,13 @@ describe('per-slot ceilings in the store', () => {
 
   it('let GrowthMeter measure a busy key despite a larger, imported key in its section', () => {
     const meter = new GrowthMeter();
-    const sample = (minute: number): void =>
-      meter.sample(store.state.sections, minute * SAMPLE_EVERY_MS, store.state.imports);
+    const sample = (minute: number): void => atOnce(meter.sample(store.state, minute * SAMPLE_EVERY_MS));
     sample(0);
     raise(1, 10n ** 12n);
     store.run({ type: 'recordImport', spans: [{ section: KEYS, slot: 1, from: 100n, to: 10n ** 12n }] });
     raise(2, 60_100n);
     sample(1);
-    expect(meter.peak?.maxSeqPerSecond).to.equal(1_000);
+    expect(atOnce(meter.peak())?.maxSeqPerSecond).to.equal(1_000);
   });
 
   it('are folded into maxSeq in a snapshot for an older seqctl', () => {

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
+import { atOnce } from '../../../../src/base/slices.js';
 import { encodeCommand } from '../../../../src/store/state/command-codec.js';
 import { confChangeOf } from '../../../../src/store/state/membership-change.js';
 import { type AppliedEntry, Replica } from '../../../../src/store/state/replica.js';
@@ -138,6 +139,18 @@ describe('replica', () => {
       };
       for (const each of [one, other]) each.replica.apply(entry);
       expect(other.replica.hash).to.equal(one.replica.hash);
+    });
+
+    it('has the state of its first step, whatever is applied before its last', () => {
+      const [busy, still] = [TestReplica.with(A), TestReplica.with(A)];
+      for (const store of [busy, still]) store.assign(A, 0, 3);
+      const steps = busy.replica.snapshotInSteps();
+      steps.next();
+      busy.raise(A, raiseOf(0, 1, 70_000n));
+      expect(atOnce(steps)).to.deep.equal(still.replica.snapshot());
+      still.raise(A, raiseOf(0, 1, 70_000n));
+      const later = new Replica(busy.replica.parseSnapshot(busy.replica.snapshot())!, () => undefined);
+      expect(dump(later.state)).to.deep.equal(dump(still.state));
     });
 
     it('is parsed as undefined if it is truncated or invalid', () => {

@@ -4,7 +4,8 @@ import fc from 'fast-check';
 import { toEpoch, toSeq } from '../../../../src/model/ids.js';
 import { encodeBlock, recordOf } from '../../../../src/store/state/records.js';
 import { type Section, SectionTable } from '../../../../src/store/state/section-table.js';
-import { SECTIONS_PER_BLOCK, StoreState } from '../../../../src/store/state/state.js';
+import { SECTIONS_PER_BLOCK } from '../../../../src/store/state/frozen-block.js';
+import { StoreState } from '../../../../src/store/state/state.js';
 import { run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const [A, B] = [run('a1'), run('a2')];
@@ -63,6 +64,29 @@ describe('SectionTable', function () {
       }),
       { numRuns: 60 },
     );
+  });
+
+  it('keeps frozen blocks as they were, through changes, growth and later freezes', () => {
+    fc.assert(
+      fc.property(scripts, ({ size, steps }) => {
+        const table = new SectionTable(size);
+        const frozen = [{ blocks: table.freeze(), values: [...table.values] }];
+        for (const { range, value, query } of steps) {
+          table.fill(range, value);
+          if (query.firstSection % 2 === 0) frozen.push({ blocks: table.freeze(), values: [...table.values] });
+          if (query.sectionCount % 3 === 0) table.growTo(table.values.length + query.sectionCount);
+        }
+        for (const { blocks, values } of frozen)
+          expect(blocks.flatMap(({ sections }) => sections)).to.have.ordered.members(values);
+      }),
+    );
+  });
+
+  it('replaces only the frozen blocks that change', () => {
+    const table = new SectionTable(3 * SECTIONS_PER_BLOCK);
+    const before = table.freeze();
+    table.fill({ firstSection: SECTIONS_PER_BLOCK, sectionCount: 1 }, PLAIN);
+    expect(table.freeze().map((block, at) => block === before[at])).to.deep.equal([true, false, true]);
   });
 
   it('gives the state the same routing table, windows and records as a walk over every section', () => {

@@ -167,7 +167,7 @@ describe('ChunkedLog', () => {
       const { log, chunks } = written([]);
       for (let index = 1; index <= 6_000; index += 1) {
         commit(log, chunks, log.prepare(entriesOf([1], index)));
-        if (index % 500 === 0) compact(log, chunks, index - 100);
+        if (index > 100 && index % 50 === 0) compact(log, chunks, index - 100);
       }
       expect([log.firstIndex, log.lastIndex, log.chunks.length, chunks.size]).to.deep.equal([5_901, 6_000, 100, 100]);
       for (let index = 5_901; index <= 6_000; index += 1) expect(log.entryAt(index)?.index).to.equal(index);
@@ -177,10 +177,10 @@ describe('ChunkedLog', () => {
       expect([log.hashAt(5_899), log.hashAt(6_001)]).to.deep.equal([undefined, undefined]);
     });
 
-    it('removes at most 10,000 chunks at a time, and the rest the next time', () => {
-      const { log, chunks } = written(Array.from({ length: 10_005 }, (_, at) => entriesOf([1], at + 1)));
-      expect(compact(log, chunks, 10_003).length).to.equal(10_000);
-      expect(compact(log, chunks, 10_003)).to.deep.equal([10_001, 10_002, 10_003]);
+    it('removes at most 64 chunks at a time, and the rest the next time', () => {
+      const { log, chunks } = written(Array.from({ length: 69 }, (_, at) => entriesOf([1], at + 1)));
+      expect(compact(log, chunks, 67).length).to.equal(64);
+      expect(compact(log, chunks, 67)).to.deep.equal([65, 66, 67]);
     });
 
     it('restart() drops all entries and continues from the given start', () => {

@@ -320,6 +320,16 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         );
       });
 
+      it('finishes a long compaction with the next writes', async function () {
+        this.timeout(30_000);
+        for (let index = 10; index <= 150; index++) await append(storage, [1], index);
+        const hardState = { term: 1, votedFor: undefined, commitIndex: 150 };
+        await storage.write({ ...NOTHING, hardState, applied: { index: 150, confState: CONF, writes: [] } });
+        await storage.write({ ...NOTHING, compactTo: 145 });
+        for (const index of [151, 152, 153]) await append(storage, [1], index);
+        await nowAndLater(() => expect(storage.firstIndex).to.equal(146));
+      });
+
       it('rejects a compactTo above the applied index', async () => {
         const refused = await storage.write({ ...NOTHING, compactTo: 8 }).then(
           () => 'taken',
