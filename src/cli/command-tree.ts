@@ -291,3 +291,6 @@ export function seeAlso([group, command]: CommandPath): string[] {
       : (COMMANDS[group] ?? []).filter((other) => other !== command).map((other) => `${group} ${other}`);
   return [...siblings, ...(NOUNS[group]?.seeAlso ?? [])];
 }
+
+/** What a team with one node or three machines needs. The main help page lists these first. */
+export const EVERYDAY_NOUNS = ['dev', 'serve', 'init', 'seq', 'cluster', 'host', 'snapshot', 'cert', 'config'];

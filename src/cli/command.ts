@@ -33,17 +33,39 @@ export function asLeaf<Options>(command: Argv<Options>): Argv<Options> {
 export const LINE_WIDTH_MAX = 120;
 
 /** The order of the parts of a help page. Unlisted titles take the position of ''. */
-const PART_ORDER = ['Examples:', 'Commands:', 'Positionals:', 'Options:', '', 'Connection:', 'Output:', 'General:'];
+const PART_ORDER = [
+  'Examples:',
+  'Commands:',
+  'Advanced commands:',
+  'Positionals:',
+  'Options:',
+  '',
+  'Connection:',
+  'Output:',
+  'General:',
+];
 
-/** Reorders the parts of a yargs help page and appends the related commands. */
-export function helpPage(text: string, seeAlso: readonly string[]): string {
-  const parts = text.trimEnd().split('\n\n');
+/** Reorders the parts of a yargs help page and appends the related commands. `everyday` commands are listed apart. */
+export function helpPage(text: string, seeAlso: readonly string[], everyday?: readonly string[]): string {
+  const parts = text
+    .trimEnd()
+    .split('\n\n')
+    .flatMap((part) => (everyday === undefined ? part : splitCommands(part, everyday)));
   const isTitled = (part: string): boolean => /^[A-Z][A-Za-z ]*:\n/.test(part);
   const first = parts.findIndex(isTitled);
   const last = parts.findLastIndex(isTitled);
   const titled = parts.slice(first, last + 1).sort((one, other) => rankOf(one) - rankOf(other));
   const page = [...parts.slice(0, first), ...titled, ...parts.slice(last + 1), wrapList('See also: ', seeAlso)];
   return `${page.join('\n\n')}\n`;
+}
+
+function splitCommands(part: string, everyday: readonly string[]): string[] {
+  // The further lines of a wrapped entry are indented more deeply.
+  const [title, ...entries] = part.split(/\n(?= {2}\S)/);
+  if (title !== 'Commands:') return [part];
+  const first = entries.filter((entry) => everyday.includes(entry.trim().split(/\s+/)[1] ?? ''));
+  const rest = entries.filter((entry) => !first.includes(entry));
+  return [[title, ...first].join('\n'), ['Advanced commands:', ...rest].join('\n')];
 }
 
 function rankOf(part: string): number {

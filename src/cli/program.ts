@@ -6,7 +6,17 @@ import { messageOf, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
 import { packageFolder, programVersion } from '../daemon/version.js';
-import { COMMANDS, CONFIRMED_BY_ID, hasIds, NOT_HERE, type Noun, NOUNS, pathOf, seeAlso } from './command-tree.js';
+import {
+  COMMANDS,
+  CONFIRMED_BY_ID,
+  EVERYDAY_NOUNS,
+  hasIds,
+  NOT_HERE,
+  type Noun,
+  NOUNS,
+  pathOf,
+  seeAlso,
+} from './command-tree.js';
 import { type Choose, type CliCommand, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
 import { type CallLog, CONNECTION_OPTIONS } from './connection.js';
 import { FORMATS, type Output, processOutput } from './output.js';
@@ -135,7 +145,12 @@ export async function chooseCommand(
         'INVALID_ARGUMENT',
         `${path.join(' ')} does not support -o id; use one of ${FORMATS.join(', ')}`,
       );
-    if (shown !== '') streams.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, related));
+    if (shown !== '')
+      streams.output.out(
+        args.includes('--version')
+          ? `${shown}\n`
+          : helpPage(shown, related, path.length === 0 ? EVERYDAY_NOUNS : undefined),
+      );
     return chosen;
   } catch (cause) {
     if (cause instanceof LoadError) throw cause;
@@ -215,7 +230,7 @@ function buildProgram(args: readonly string[], name: string, streams: ProgramStr
     .parserConfiguration({ 'duplicate-arguments-array': false })
     .example('$0 dev', 'Start a local cluster')
     .example('$0 seq next 42', 'Allocate a number for uid 42')
-    .example('$0 member list', 'List the StoreSvrs')
+    .example('$0 cluster status', 'Check the health of the cluster')
     .epilogue(
       'Exit codes: 0 ok, 1 failed, 2 usage, 3 unreachable or timed out, 4 unhealthy, 5 refused for safety,\n' +
         '6 denied, 130 interrupted.',

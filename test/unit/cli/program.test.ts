@@ -59,7 +59,7 @@ describe('program', () => {
   it('lists exactly the commands of COMMANDS in the help', async () => {
     const listed = async (...path: string[]): Promise<string[]> => {
       const { out } = await help(...path);
-      const part = /\nCommands:\n((?: .*\n)+)/.exec(out)?.[1] ?? '';
+      const part = out.match(/\n(?:Commands|Advanced commands):\n(?: .*\n)+/g)?.join('') ?? '';
       return [...part.matchAll(/^ {2}seqctl (\S.*?)(?: {2,}| <| \[|$)/gm)].map(
         ([, command = '']) => command.split(' ').at(-1) ?? '',
       );
@@ -67,6 +67,13 @@ describe('program', () => {
     expect(await listed()).to.have.members(Object.keys(COMMANDS));
     for (const [group, commands] of Object.entries(COMMANDS))
       expect(await listed(group), group).to.have.members([...commands]);
+  });
+
+  it('lists the everyday commands apart from the others, on the main page only', async () => {
+    const [everyday, advanced] = (await help()).out.split(/^(?:Commands|Advanced commands):$/m).slice(1);
+    expect(everyday).to.contain('seqctl snapshot ').and.not.contain('seqctl arbiter ');
+    expect(advanced).to.contain('seqctl arbiter ').and.not.contain('seqctl snapshot ');
+    expect((await help('arbiter')).out).to.not.contain('Advanced');
   });
 
   it('offers --dry-run for each mutating cluster command and --watch for each list', async () => {
