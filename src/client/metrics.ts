@@ -63,7 +63,7 @@ export class ClientStats {
     const all = [...this.#methods];
     return {
       requests: all.flatMap(([method, counts]) => counts.codes().map(([code, count]) => ({ method, code, count }))),
-      durations: all.flatMap(([method, counts]) => counts.durations().map((row) => ({ method, ...row }))),
+      durations: all.flatMap(([method, counts]) => counts.durations(method)),
       durationSums: all.map(([method, { sumMs }]) => ({ method, seconds: sumMs / 1000 })),
       retries: [...this.#retryCounts].map(([reason, count]) => ({ reason, count })),
       monotonicityViolations: this.violationCount,
@@ -92,9 +92,10 @@ class CallCounts {
     return [['OK', this.#answeredCount], ...this.#errorCounts];
   }
 
-  durations(): readonly { readonly le: number; readonly count: number }[] {
+  durations(method: CallMethod): SeqClientMetrics['durations'] {
     let count = 0;
     return Array.from(this.#durationCounts, (own, bucket) => ({
+      method,
       le: DURATION_BUCKETS[bucket] ?? Number.POSITIVE_INFINITY,
       count: (count += own),
     }));

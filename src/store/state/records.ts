@@ -115,10 +115,9 @@ export function* allRecordsOf(state: StoreState): Steps<StateWrite[]> {
   const records = state.keysBeforeBlocks().map((key) => recordOf(state, key));
   for (const [number, block] of state.freezeSections().entries()) {
     yield;
-    const { sections } = block;
     // Blocks that never had an owner equal the initial state and need no record.
-    if (sections.every(({ epoch }) => epoch === 0)) continue;
-    const value = encodeOnce(block, () => encodeBlock(sections, blockCacheOf(state, number)));
+    if (!encodings.has(block) && block.sections.every(({ epoch }) => epoch === 0)) continue;
+    const value = encodeOnce(block, () => encodeBlock(block.sections, blockCacheOf(state, number)));
     records.push({ key: blockKey(number), value });
   }
   return records;
