@@ -5,6 +5,8 @@ import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
 import { closingLineOf, printFinding } from '../harness/counts.js';
 import { measureTurns } from '../harness/load/turn-costs.js';
+import { measureTail } from './chores/tail.js';
+import { measureChoreTurns } from './chores/turns.js';
 import { measureGrowth } from './growth.js';
 import { checkGuards, GUARDS, isGuarded } from './guards.js';
 import { measureLayouts } from './layouts.js';
@@ -31,6 +33,9 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['wire'], measureWire],
   [['turns'], recordTurns],
+  [['chores'], measureChoreTurns],
+  [['tail'], (stage) => measureTail(stage, 'tail')],
+  [['client-tail'], (stage) => measureTail(stage, 'client-tail')],
   [['connections'], measureIdleConnections],
   [['memory'], measureCounters],
   [['growth'], measureGrowth],

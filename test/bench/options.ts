@@ -14,6 +14,9 @@ export const PARTS = [
   'tls',
   'wire',
   'turns',
+  'chores',
+  'tail',
+  'client-tail',
   'connections',
   'memory',
   'growth',
@@ -35,6 +38,12 @@ export interface BenchOptions {
   readonly loadRounds: number;
   /** The length of one load in one round. */
   readonly seconds: number;
+  readonly tailRounds: number;
+  readonly tailMinutes: number;
+  /** The version whose servers run instead of this build's. */
+  readonly release: string | undefined;
+  /** Prints what ran in the longest turns of the chores. */
+  readonly isTraced: boolean;
   /** The file for all samples. */
   readonly json: string | undefined;
 }
@@ -43,12 +52,15 @@ const ROUNDS = 5;
 /** A single round of a load varies by a quarter. With this many, its ratios repeat within about 20 %. */
 const LOAD_ROUNDS = 15;
 const SECONDS = 1.5;
+const TAIL_ROUNDS = 3;
+const TAIL_MINUTES = 5;
+const TAIL_MINUTES_MAX = 60;
 const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
 const SECONDS_MAX = 10;
 const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
 const SMALL: readonly Part[] = [...SHAPES, 'redis', 'notify'];
-const UNGUARDED: readonly Part[] = ['layouts', '50x8', 'notify', 'tls', 'wire', 'turns'];
+const UNGUARDED: readonly Part[] = ['layouts', '50x8', 'notify', 'tls', 'wire', 'turns', 'tail', 'client-tail'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
@@ -60,12 +72,18 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      tls: the Node client and both ports with TLS
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
                      turns: the longest turn of an AllocSvr's event loop
+                     chores: the longest turn of each chore
+                     tail, client-tail: the latency of INCR, or of the Node client, during chores
                      connections, memory, growth: idle connections, a counter, ten times the size
   --guards           all guards, and only the measurements that they need; with --only, those of its parts
   --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
-  --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for loads and growth, else ${ROUNDS})
+  --rounds N         how often each part is measured
+                     (default ${LOAD_ROUNDS} for loads and growth, ${TAIL_ROUNDS} for the tails, else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
+  --minutes M        the same for the tails (default ${TAIL_MINUTES})
+  --release VERSION  runs the servers of that release instead, in all parts but layouts and turns
+  --trace            prints what ran in the longest turns of chores, which makes them longer
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
 The exit code is 0 if everything was measured and its guards hold, 1 if not, and 2 for a bad option.`;
@@ -80,6 +98,9 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
       allocs: text,
       rounds: text,
       seconds: text,
+      minutes: text,
+      release: text,
+      trace: flag,
       json: text,
       guards: flag,
       small: flag,
@@ -94,6 +115,9 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     throw new Error(`--rounds must be a whole number in [1, ${ROUNDS_MAX}], got ${values.rounds}`);
   if (!(seconds >= 0.1 && seconds <= SECONDS_MAX))
     throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
+  const tailMinutes = Number(values.minutes ?? TAIL_MINUTES);
+  if (!(tailMinutes >= 0.1 && tailMinutes <= TAIL_MINUTES_MAX))
+    throw new Error(`--minutes must be in [0.1, ${TAIL_MINUTES_MAX}], got ${values.minutes}`);
   const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
   if (values.guards && (values.small || values.allocs !== undefined))
@@ -111,6 +135,10 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     rounds,
     loadRounds,
     seconds,
+    tailRounds: values.rounds === undefined && !values.quick ? TAIL_ROUNDS : rounds,
+    tailMinutes,
+    release: values.release,
+    isTraced: values.trace,
     json: values.json,
   };
 }

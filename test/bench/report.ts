@@ -1,3 +1,6 @@
+import { CHORES } from './chores/deployment.js';
+import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.js';
+import { CHORE_LAYOUTS } from './chores/turns.js';
 import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
 import { checkGuards } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
@@ -28,7 +31,9 @@ export function report(results: Results): string {
     ['The Redis protocol and HTTP', portTable(results)],
     ['Through a gateway', gatewayTable(results)],
     ['Latency', wireTable(results)],
+    ['Latency during chores', tailTable(results)],
     ['Longest turns', turnTable(results)],
+    ['Longest turns of chores', choreTable(results)],
     ['Memory', memoryTable(results)],
     ['Growth', growthTable(results)],
     ['Guards', guardTable(results)],
@@ -224,6 +229,38 @@ function wireTable(results: Results): Table {
       row(rate, 'without a move', 'at rest'),
       row(rate, 'while a busy section moves', 'with a move'),
       row(rate, 'lateness of a C timer', 'C timer'),
+    ]),
+  };
+}
+
+function tailTable(results: Results): Table {
+  const [own, release] = TAIL_SYSTEMS;
+  return {
+    columns: [
+      'load',
+      'p50, ms',
+      'p99.9, ms',
+      ...TAIL_SYSTEMS.slice(1).map((name) => `p99.9 of ${name}`),
+      `CPU relative to ${release}`,
+    ],
+    labelCount: 1,
+    rows: TAIL_LOADS.map((load) => [
+      load,
+      showFixed(results.median('p50Ms', [load, own]), 2),
+      ...TAIL_SYSTEMS.map((system) => showFixed(results.median('p999Ms', [load, system]), 2)),
+      showFixed(results.ratio('serverUs', [load, own], [load, release]), 2),
+    ]),
+  };
+}
+
+function choreTable(results: Results): Table {
+  const layouts = Object.keys(CHORE_LAYOUTS);
+  return {
+    columns: ['CPU, ms', ...layouts],
+    labelCount: 1,
+    rows: [...CHORES, 'timers'].map((chore) => [
+      chore,
+      ...layouts.map((layout) => showFixed(results.median('longestMs', [chore, layout]), 1)),
     ]),
   };
 }

@@ -64,3 +64,10 @@ function medianOf(values: readonly number[]): number {
   const middle = (sorted.length - 1) / 2;
   return ((sorted[Math.floor(middle)] ?? Number.NaN) + (sorted[Math.ceil(middle)] ?? Number.NaN)) / 2;
 }
+
+/** Returns nearest-rank percentiles. */
+export function percentilesOf(samplesMs: ArrayLike<number>): Figures {
+  const sorted = new Float64Array(samplesMs).sort();
+  const at = (share: number): number => sorted[Math.ceil(sorted.length * share) - 1] ?? Number.NaN;
+  return { p50Ms: at(0.5), p99Ms: at(0.99), p999Ms: at(0.999), longestMs: at(1) };
+}

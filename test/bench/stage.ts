@@ -1,5 +1,7 @@
+import { PROGRAM } from '../harness/cluster/node-process.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { showRounded } from '../harness/markdown.js';
+import { releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
 import type { BenchOptions } from './options.js';
 import { type Cell, type Figures, Results } from './results.js';
 
@@ -40,6 +42,15 @@ export class Stage {
     if (path === undefined)
       throw new Error(`${name} is not installed (Debian: apt-get install ${DEBIAN_PACKAGES[name]})`);
     return path;
+  }
+
+  /** Returns the main.js of a release. The default is that of --release, or else this build's. */
+  async mainOf(version = this.options.release): Promise<string> {
+    if (version === undefined) return PROGRAM;
+    const release = RELEASES.find((each) => each.version === version);
+    const released = release && (await releasedProgram(sourceOf(release)));
+    if (released === undefined) throw new Error(`the history of this clone has no release ${version}`);
+    return released.main;
   }
 
   /** Has `clear` stop something, even if it is still starting then. A start that fails cleans up after itself. */

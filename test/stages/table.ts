@@ -305,7 +305,7 @@ const RELEASE: readonly Stage[] = [
     name: 'guards',
     program: 'test/bench/main.ts',
     reads: ['test/bench/'],
-    serial: ['rest,connections,memory', '1x1,50x1,1x256,write', 'redis,http', 'growth'].map((parts) =>
+    serial: ['rest,connections,memory', '1x1,50x1,1x256,write', 'redis,http', 'growth', 'chores'].map((parts) =>
       script(`bench --guards --only ${parts}`, { needs: 'wrk' }),
     ),
   },

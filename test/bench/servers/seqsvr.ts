@@ -29,6 +29,7 @@ export async function startCluster(
   const storeConfig = { awaitAllocs: options.allocs, ...options.storeConfig };
   const cluster = await prepare({
     parentFolder: stage.folder,
+    program: await stage.mainOf(),
     extraPorts: ['adminListen', 'redisListen', 'httpListen'],
     ...options,
     storeConfig,
@@ -40,7 +41,7 @@ export async function startCluster(
 
 /** Starts the cluster that `init --hosts` writes, and puts it through one failover. */
 export async function startSmallCluster(stage: Stage): Promise<TestCluster> {
-  const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder });
+  const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: await stage.mainOf() });
   await stage.keep({ stop: () => cluster.dispose() });
   await cluster.startAll();
   await cluster.failOver();

@@ -6,7 +6,7 @@ import { projectRoot } from '../../harness/project-root.js';
 import { Child } from '../child.js';
 import { CLIENT_SCRIPT } from '../clients/generators.js';
 import type { OpenOrder } from '../clients/main.js';
-import type { Figures } from '../results.js';
+import { percentilesOf } from '../results.js';
 import { startSmallCluster, UIDS_PER_SECTION } from '../servers/seqsvr.js';
 import type { Stage } from '../stage.js';
 import { Background, LOADED_SECTIONS } from './background.js';
@@ -88,11 +88,4 @@ function latenciesIn(windows: readonly OpenFigures[], pairs: readonly Pair[]): n
   if (asked.some(({ latencyMs }) => !Number.isFinite(latencyMs)))
     throw new Error('the capture has a request without an answer');
   return asked.map(({ latencyMs }) => latencyMs);
-}
-
-/** Returns nearest-rank percentiles. */
-function percentilesOf(samplesMs: readonly number[]): Figures {
-  const sorted = new Float64Array(samplesMs).sort();
-  const at = (share: number): number => sorted[Math.ceil(sorted.length * share) - 1] ?? Number.NaN;
-  return { p50Ms: at(0.5), p99Ms: at(0.99), p999Ms: at(0.999), longestMs: at(1) };
 }

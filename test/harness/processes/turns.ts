@@ -31,8 +31,9 @@ export function meteredPlace({ isTraced = false }): Place {
   };
 }
 
-/** Waits until a node has logged the measurement with this index. */
-export async function turnsIn(log: string, index = 0): Promise<Turns> {
-  const read = (): string | undefined => [...readFileSync(log, 'utf8').matchAll(/^\{"turns":(.*)\}\n/gm)][index]?.[1];
-  return JSON.parse(await until(`${log} has the longest turns`, REPORT_LIMIT_MS, read)) as Turns;
+/** Waits until a node has logged the measurement with this index. `log` is its file, or reads it. */
+export async function turnsIn(log: string | (() => string), index = 0): Promise<Turns> {
+  const readLog = typeof log === 'string' ? () => readFileSync(log, 'utf8') : log;
+  const read = (): string | undefined => [...readLog().matchAll(/^\{"turns":(.*)\}\n/gm)][index]?.[1];
+  return JSON.parse(await until('the log has the longest turns', REPORT_LIMIT_MS, read)) as Turns;
 }

@@ -1,0 +1,89 @@
+import { mkdtempSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { runProgram } from '../../../src/cli/program.js';
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../../harness/cluster/served-node.js';
+import type { Stage } from '../stage.js';
+
+/** A running node or cluster, by the ports of the machine that serves. */
+export interface Deployment {
+  readonly redis: string;
+  readonly grpc: string;
+  readonly stores: string;
+  readonly admins: readonly string[];
+  readonly processes: readonly { readonly pid: number; readonly readLog: () => string }[];
+}
+
+export interface DeploymentOptions {
+  /** The main.js to run. */
+  readonly program: string;
+  readonly env?: Readonly<Record<string, string>> | undefined;
+  /** Only for three machines. */
+  readonly storeConfig?: Readonly<Record<string, unknown>>;
+}
+
+export async function startOneNode(stage: Stage, { program, env = {} }: DeploymentOptions): Promise<Deployment> {
+  const [port, data] = [await freeServePort(), mkdtempSync(join(stage.folder, 'serve-'))];
+  const node = await stage.keep(new ServedNode(['serve', '--data', data, '--port', `${port}`], { program, env }));
+  await node.logged('processReady');
+  const at = (offset: number): string => `127.0.0.1:${port + offset}`;
+  return {
+    redis: at(SERVE_OFFSETS.redis),
+    grpc: at(0),
+    stores: at(SERVE_OFFSETS.store),
+    admins: [at(SERVE_OFFSETS.admin)],
+    processes: [{ pid: node.pid, readLog: () => node.stderr }],
+  };
+}
+
+export async function startThreeMachines(
+  stage: Stage,
+  { env = {}, ...options }: DeploymentOptions,
+): Promise<Deployment> {
+  const placeOf = () => ({ host: '127.0.0.1', env });
+  const cluster = await TestCluster.prepare({ ...options, small: true, parentFolder: stage.folder, placeOf });
+  await stage.keep({ stop: () => cluster.dispose() });
+  await cluster.startAll();
+  const active = await cluster.active();
+  return {
+    redis: cluster.addressOf(active, 'redisListen'),
+    grpc: cluster.addressOf(active),
+    stores: cluster.storeEndpoints,
+    admins: [cluster.processOf(active), active].map((name) => cluster.addressOf(name, 'adminListen')),
+    processes: cluster.storeNames.map((name) => ({
+      pid: cluster.pidOf(name),
+      readLog: () => readFileSync(cluster.logOf(name), 'utf8'),
+    })),
+  };
+}
+
+export const CHORES = ['scrape', 'status', 'console', 'backup'] as const;
+export type Chore = (typeof CHORES)[number];
+
+/** Asks from this process, because starting a command would occupy a core. Throws if the chore fails. */
+export async function causeChore(stage: Stage, { admins, stores }: Deployment, chore: Chore): Promise<void> {
+  if (chore === 'scrape') for (const admin of admins) await get(`http://${admin}/metrics`);
+  else if (chore === 'console') await get(`http://${admins[0]}/console/api/overview`);
+  else if (chore === 'status') await seqctl('cluster', 'status', '--endpoints', stores);
+  else
+    await seqctl(
+      'snapshot',
+      'save',
+      join(mkdtempSync(join(stage.folder, 'backup-')), 'seq.snap'),
+      '--endpoints',
+      stores,
+    );
+}
+
+async function get(url: string): Promise<void> {
+  const response = await fetch(url);
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${url} answered ${response.status}: ${text}`);
+}
+
+async function seqctl(...args: string[]): Promise<void> {
+  const lines: string[] = [];
+  const keep = (line: string): void => void lines.push(line);
+  const code = await runProgram([...args, '--timeout', '30s'], { name: 'seqctl', output: { out: keep, talk: keep } });
+  if (code !== 0) throw new Error(`seqctl ${args.join(' ')} ended with ${code}: ${lines.join('\n')}`);
+}

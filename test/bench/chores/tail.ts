@@ -1,0 +1,78 @@
+import { getPriority, setPriority } from 'node:os';
+import { RELEASES } from '../../harness/releases/released.js';
+import { pause } from '../../harness/until.js';
+import { Child } from '../child.js';
+import type { Figures } from '../results.js';
+import { redisServer } from '../servers/baselines.js';
+import { cpuMicrosOfAll } from '../servers/server.js';
+import type { Stage } from '../stage.js';
+import { causeChore, type Chore, CHORES, type Deployment, startOneNode, startThreeMachines } from './deployment.js';
+import type { TailOrder } from './tail-load.js';
+
+const LOAD_SCRIPT = new URL('./tail-load.js', import.meta.url);
+const WARM_UP = { ratePerSecond: 10_000, seconds: 15 };
+/** One minute: Prometheus scrapes four times, and each other chore runs once. */
+const SCHEDULE: readonly Chore[] = ['scrape', 'status', 'scrape', 'backup', 'scrape', 'console', 'scrape'];
+const STEP_MS = 60_000 / SCHEDULE.length;
+const LOWEST_PRIORITY = 19;
+
+const LAYOUTS = { 'one node': startOneNode, 'three machines': startThreeMachines };
+const PROTOCOLS = {
+  tail: { protocol: 'redis', label: '`INCR`' },
+  'client-tail': { protocol: 'seqsvr', label: 'Node client' },
+} as const;
+const RATES = [2_000, 10_000];
+const NEWEST_RELEASE = RELEASES.at(-1)!.version;
+
+export const TAIL_SYSTEMS = ['seqsvr', NEWEST_RELEASE, 'Redis'] as const;
+export const TAIL_LOADS = Object.values(PROTOCOLS).flatMap(({ label }) =>
+  Object.keys(LAYOUTS).flatMap((layout) => RATES.map((rate) => `${label}, ${layout}, ${rate}/s`)),
+);
+
+/** Measures latency during chores. This build, the newest release and Redis get the same calls at the same moments. */
+export async function measureTail(stage: Stage, part: keyof typeof PROTOCOLS): Promise<void> {
+  const { protocol, label } = PROTOCOLS[part];
+  for (const [layout, start] of Object.entries(LAYOUTS)) {
+    const programs = [await stage.mainOf(), await stage.mainOf(NEWEST_RELEASE)];
+    const deployments = await Promise.all(programs.map((program) => start(stage, { program })));
+    const redis = await redisServer(stage);
+    const pids = [...deployments.map(({ processes }) => processes.map(({ pid }) => pid)), redis.pids];
+    const targets: TailOrder['targets'] = [
+      ...deployments.map((each) => ({ protocol, address: protocol === 'redis' ? each.redis : each.grpc })),
+      { protocol: 'redis', address: redis.addresses[0]! },
+    ];
+    const load = await stage.keep(new Child<TailOrder, Figures[]>(LOAD_SCRIPT));
+    await load.ask({ targets, ...WARM_UP });
+    for (const deployment of deployments) for (const chore of CHORES) await causeChore(stage, deployment, chore);
+    const seconds = stage.options.tailMinutes * 60;
+    for (let round = 0; round < stage.options.tailRounds; round++)
+      for (const ratePerSecond of RATES) {
+        const beforeUs = pids.map(cpuMicrosOfAll);
+        const [all] = await Promise.all([
+          load.ask({ targets, ratePerSecond, seconds }),
+          causeChores(stage, deployments, seconds),
+        ]);
+        for (const [at, figures] of all.entries()) {
+          const serverUs = (cpuMicrosOfAll(pids[at]!) - beforeUs[at]!) / (figures.callsPerSecond! * seconds);
+          stage.record([`${label}, ${layout}, ${ratePerSecond}/s`, TAIL_SYSTEMS[at]!], { ...figures, serverUs });
+        }
+      }
+    await stage.clear();
+  }
+}
+
+/** The operator's side would run on another machine, so it yields to the servers. Only root can undo that. */
+async function causeChores(stage: Stage, deployments: readonly Deployment[], seconds: number): Promise<void> {
+  const priority = getPriority();
+  if (process.getuid?.() === 0) setPriority(LOWEST_PRIORITY);
+  try {
+    for (let step = 0; step < Math.round((seconds * 1_000) / STEP_MS); step++)
+      for (const deployment of deployments)
+        await Promise.all([
+          causeChore(stage, deployment, SCHEDULE[step % SCHEDULE.length]!),
+          pause(STEP_MS / deployments.length),
+        ]);
+  } finally {
+    setPriority(priority);
+  }
+}

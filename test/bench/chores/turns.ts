@@ -1,0 +1,73 @@
+import { SeqClient } from '../../../src/client/client.js';
+import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
+import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
+import { pause } from '../../harness/until.js';
+import { isGuarded } from '../guards.js';
+import { takeBatches } from '../memory.js';
+import { UIDS_PER_SECTION, withSections } from '../servers/seqsvr.js';
+import type { Stage } from '../stage.js';
+import {
+  causeChore,
+  CHORES,
+  type Deployment,
+  type DeploymentOptions,
+  startOneNode,
+  startThreeMachines,
+} from './deployment.js';
+
+const KEY_COUNT = 100_000;
+const USED_SECTION_COUNT = 1_000;
+const WARM_UP_ROUNDS = 10;
+/** The console answers from a cache for a second. */
+const ROUND_PAUSE_MS = 1_000;
+/** Lets a signal take effect, and the work after a reply finish. */
+const MARGIN_MS = 30;
+/** Covers the timers that fire once a minute. */
+const TIMERS_MS = 62_000;
+
+export const CHORE_LAYOUTS = {
+  'one node': startOneNode,
+  'three machines': startThreeMachines,
+  'ten times the sections': (stage: Stage, options: DeploymentOptions) =>
+    startThreeMachines(stage, { ...options, storeConfig: withSections(10 * sectionCountOf(DEFAULT_GEOMETRY)) }),
+};
+
+/** Measures the longest turn that each chore causes in any process of a warm deployment without callers. */
+export async function measureChoreTurns(stage: Stage): Promise<void> {
+  const { rounds, isTraced } = stage.options;
+  for (const [layout, start] of Object.entries(CHORE_LAYOUTS)) {
+    if (stage.options.isGuardRun && !isGuarded(['timers', layout])) continue;
+    const deployment = await start(stage, { program: await stage.mainOf(), env: meteredPlace({ isTraced }).env });
+    await fill(deployment);
+    let index = 0;
+    const measure = async (chore: string, act: () => Promise<void>): Promise<void> => {
+      for (const { pid } of deployment.processes) process.kill(pid, 'SIGUSR2');
+      await pause(isTraced ? ROUND_PAUSE_MS : MARGIN_MS);
+      await act().then(() => pause(MARGIN_MS));
+      for (const { pid } of deployment.processes) process.kill(pid, 'SIGUSR2');
+      const all = await Promise.all(deployment.processes.map(({ readLog }) => turnsIn(readLog, index)));
+      index += 1;
+      stage.record([chore, layout], { longestMs: Math.max(...all.map(({ longestCpuMs }) => longestCpuMs)) });
+      for (const { cpuMs, calls = [] } of isTraced ? all.flatMap(({ longest }) => longest.slice(0, 3)) : [])
+        console.log([`  ${cpuMs.toFixed(1)} ms`, ...calls].join('\n    '));
+    };
+    for (let round = -WARM_UP_ROUNDS; round < rounds; round++) {
+      for (const chore of CHORES) {
+        const act = () => causeChore(stage, deployment, chore);
+        await (round < 0 ? act() : measure(chore, act));
+      }
+      await pause(ROUND_PAUSE_MS);
+    }
+    await measure('timers', () => pause(TIMERS_MS));
+    await stage.clear();
+  }
+}
+
+/** Uses every key section, and raises scattered uid sections, so that the state does not consist of a few ranges. */
+async function fill({ grpc }: Deployment): Promise<void> {
+  await using client = await SeqClient.connect({ endpoints: [grpc], timeoutMs: 60_000 });
+  await takeBatches(KEY_COUNT, (indexes) => client.nextManyKeys(indexes.map((index) => `user/${index}`)));
+  await Promise.all(
+    Array.from({ length: USED_SECTION_COUNT }, (_, at) => client.nextRange(40 * at * UIDS_PER_SECTION, 9_000)),
+  );
+}
