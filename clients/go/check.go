@@ -3,6 +3,7 @@ package seqsvr
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -10,27 +11,32 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// redisRefusal matches the ways in which a protected Redis refuses INFO. Those of seqsvr also have a code.
-var redisRefusal = regexp.MustCompile(`^(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR AUTH|ERR unknown command) `)
+// legacyInfo is how a node before 0.5.0 identifies itself.
+const legacyInfo = "server_name:seqsvr"
+
+var (
+	// redisRefusal matches the ways in which a protected Redis refuses INFO. Those of seqsvr also have a code.
+	redisRefusal = regexp.MustCompile(`^(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR AUTH) |, with args beginning with`)
+	// unsupported matches the ways in which a test double says that it has no INFO.
+	unsupported = regexp.MustCompile(`(?i)not supported|unsupported|not implemented|unknown command`)
+)
 
 // send sends a command, and returns an error unless INFO has identified the connection of its reply.
-func (n *nodes) send(ctx context.Context, route route, cmd *redis.Cmd) error {
-	if err := n.confirm(ctx, route, route.node.redis); err != nil {
+func (n *nodes) send(r *request, via processor, isChecked bool) error {
+	if err := n.confirm(r.ctx, r.route, via); err != nil {
 		return err
 	}
-	if !route.checksEachCommand {
-		return route.node.redis.Process(ctx, sentOnce{cmd})
+	if isChecked {
+		return via.Process(r.ctx, sentOnce{r.cmd})
 	}
-	if _, err := n.check(ctx, route.node, route.node.redis, cmd); err != nil {
-		return err
-	}
-	return cmd.Err()
+	_, err := n.check(r.ctx, r.route.node, via, r.cmd)
+	return cmp.Or(err, r.cmd.Err())
 }
 
 // confirm sends INFO alone unless the node's last check has passed, so that a wrong server gets no other command.
-func (n *nodes) confirm(ctx context.Context, route route, rdb *redis.Client) (err error) {
+func (n *nodes) confirm(ctx context.Context, route route, via redis.Cmdable) (err error) {
 	if route.err != nil {
-		_, err = n.check(ctx, route.node, rdb)
+		_, err = n.check(ctx, route.node, via)
 	}
 	return err
 }
@@ -60,7 +66,7 @@ func (n *nodes) check(ctx context.Context, it *node, via redis.Cmdable, cmds ...
 	if !info.isJudged {
 		info.SetErr(err) // go-redis does not pass every error of a handshake to the commands.
 	}
-	return info.Val(), cmp.Or(info.verdict, info.Err())
+	return info.Val(), cmp.Or(info.verdict, info.Err(), err)
 }
 
 // infoCmd fails as soon as its reply shows a wrong node. go-redis then drops the connection from its pool, so that the
@@ -76,7 +82,16 @@ type infoCmd struct {
 func (*infoCmd) NoRetry() bool { return true }
 
 func (c *infoCmd) SetErr(err error) {
-	if !c.isJudged && (err == nil || (Code(err) == "" && redisRefusal.MatchString(err.Error()))) {
+	_, isReply := errors.AsType[redis.Error](err)
+	isUncoded := isReply && Code(err) == ""
+	isFromRedis := isUncoded && redisRefusal.MatchString(err.Error())
+	if isUncoded && !isFromRedis && unsupported.MatchString(err.Error()) {
+		err = nil
+		if c.nodes.cluster == "" {
+			c.SetVal(legacyInfo)
+		}
+	}
+	if !c.isJudged && (err == nil || isFromRedis) {
 		c.isJudged, c.verdict = true, c.nodes.noteInfo(c.node, c.Val())
 	}
 	if isWrongNode(c.verdict) {

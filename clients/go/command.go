@@ -84,14 +84,12 @@ func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
 		c.nodes.noteError(route.node, route.err)
 		return redis.NewCmdResult(nil, route.err)
 	}
-	replies := make(chan *redis.Cmd, 1)
-	go func() {
-		reply := redis.NewCmd(ctx, cmd.args...)
-		reply.SetErr(c.nodes.send(ctx, route, reply))
-		replies <- reply
-	}()
+	reply, done := redis.NewCmd(ctx, cmd.args...), make(chan struct{})
+	if err := c.nodes.submit(&request{ctx, route, reply, done}); err != nil {
+		return redis.NewCmdResult(nil, err)
+	}
 	select {
-	case reply := <-replies:
+	case <-done:
 		if route.usable.Err() != nil {
 			return redis.NewCmdResult(nil, errAbandoned)
 		}
@@ -102,7 +100,7 @@ func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
 		return redis.NewCmdResult(nil, errAbandoned)
 	case <-ctx.Done():
 		go func() {
-			if reply := <-replies; reply.Err() == nil && cmd.onAbandoned != nil {
+			if <-done; reply.Err() == nil && cmd.onAbandoned != nil {
 				cmd.onAbandoned(reply)
 			}
 		}()

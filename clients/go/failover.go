@@ -48,7 +48,7 @@ func (config Config) NewFailover(options *redis.Options, addresses ...string) (*
 	for _, it := range c.nodes.listed {
 		checked := optionsFor(it.address, *options)
 		c.nodes.checkOnConnect(it, checked)
-		it.redis = redis.NewClient(checked)
+		it.connectThrough(redis.NewClient(checked))
 		checker := newChecker(c.follower.ctx, optionsFor(it.address, *options))
 		c.owned = append(c.owned, it.redis, checker)
 		go c.nodes.monitor(c.follower.ctx, it, checker)

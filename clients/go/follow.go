@@ -228,7 +228,7 @@ func (f *follower) serve(nodes *nodes, route route) error {
 	defer context.AfterFunc(route.chosen, func() { fail(errMoved) })()
 	// Without a timeout of its own, a handshake with a frozen node could last forever.
 	rdb := route.node.redis.WithTimeout(silenceMax)
-	if route.checksEachCommand {
+	if route.isPoolUnchecked {
 		nodes.checkOnConnect(route.node, rdb.Options()) // WithTimeout has copied the options of the caller.
 	}
 	pubsub := rdb.Subscribe(ctx)

@@ -144,6 +144,20 @@ func TestAWrongServerGetsNoCommandAndOneWarningUntilTheRightOneIsBack(t *testing
 	}
 }
 
+func TestATestDoubleWithoutInfoCountsAsAnOldNodeUnlessClusterIsSet(t *testing.T) {
+	for _, row := range []struct{ reply, cluster, refusal string }{
+		{"section (seqsvr) is not supported", "", ""},
+		{"ERR unknown command", "", ""},
+		{"section (seqsvr) is not supported", idA, notSeqsvr},
+		{"ERR unknown command 'INFO', with args beginning with: 'seqsvr'", "", notSeqsvr},
+	} {
+		refusing := rule{reply: "-" + row.reply + "\r\n"}
+		testBothConstructors(t, row.reply, row.cluster, refusing, func(t *testing.T, g *gateway) {
+			expectNext(t, g.client, row.refusal)
+		})
+	}
+}
+
 func TestCallsWaitForANodeThatIsLearningItsCluster(t *testing.T) {
 	testBothConstructors(t, "", "", unready, func(t *testing.T, g *gateway) {
 		start := time.Now()
@@ -171,6 +185,7 @@ func TestNewDiscardsTheReplyOnAConnectionThatTheApplicationOpened(t *testing.T) 
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("INFO", clusterA)
 		expectNext(t, g.client, "")
+		time.Sleep(time.Second) // The connection returns to the pool.
 		g.on("INFO", clusterB)
 		expectNext(t, g.client, expectsIdA)
 		equal(t, len(g.sent("SEQ.NEXT")), 2)

@@ -37,6 +37,9 @@ var (
 type node struct {
 	address string
 	redis   *redis.Client
+	// Idle senders receive from requests, and senders has an item for each one that runs.
+	requests chan *request
+	senders  chan struct{}
 	// The lock of nodes guards the other fields.
 	rank                 rank
 	isChecked, isFailing bool
@@ -61,8 +64,8 @@ type route struct {
 	// usable ends when those commands must be sent to another node.
 	usable context.Context
 	// err is set until a check has passed, and after a refusal. isBarred leaves the next check to the monitor.
-	err                         error
-	isBarred, checksEachCommand bool
+	err                       error
+	isBarred, isPoolUnchecked bool
 }
 
 // nodes chooses the node for commands and subscriptions.
@@ -81,9 +84,9 @@ type nodes struct {
 	// pin has the histories that the client keeps to. isDisputed says that the votes permit no pin, or outvote it.
 	pin        identity
 	isDisputed bool
-	// checksEachCommand is set if a pool may hold unchecked connections, or ones that were checked for an earlier pin.
-	checksEachCommand bool
-	warned            map[string]bool
+	// isPoolUnchecked is set if a pool may hold unchecked connections, or ones that were checked for an earlier pin.
+	isPoolUnchecked bool
+	warned          map[string]bool
 }
 
 func newNodes(cluster string, addresses ...string) *nodes {
@@ -110,7 +113,7 @@ func (n *nodes) current(ctx context.Context) (route, error) {
 	n.lock.Lock()
 	defer n.lock.Unlock()
 	now, it := n.route, n.route.node
-	now.err, now.checksEachCommand = n.errorOf(it), n.checksEachCommand
+	now.err, now.isPoolUnchecked = n.errorOf(it), n.isPoolUnchecked
 	now.isBarred = now.err != nil && it.isChecked && (it.refusal != "" || it.rank == rankUnready)
 	return now, nil
 }

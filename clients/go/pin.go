@@ -90,7 +90,7 @@ func (n *nodes) elect(votes []identity) bool {
 	}
 	for _, found := range votes {
 		if found.relationTo(n.pin) == accepted && n.pin.advance(found) {
-			n.checksEachCommand = true
+			n.isPoolUnchecked = true
 			for _, it := range n.listed {
 				it.abandon()
 			}
@@ -105,7 +105,7 @@ func (n *nodes) elect(votes []identity) bool {
 	}
 	n.warnOnce("the cluster has changed, so numbers may repeat unless it was restored",
 		fmt.Sprintf("nodes older than 0.6.0 report cluster %s instead of %s", leader[0].id, n.pin[0].id))
-	n.pin, n.checksEachCommand = slices.Clone(leader), true
+	n.pin, n.isPoolUnchecked = slices.Clone(leader), true
 	return true
 }
 

@@ -50,6 +50,7 @@ type Client struct {
 }
 
 // New returns a Client on top of rdb. All its Follow and WaitStable calls share one further connection.
+// Other calls use the pool and the hooks of rdb: up to PoolSize connections, but at most 60 if that is the default.
 // For several nodes without a load balancer, use [NewFailover].
 func New(rdb *redis.Client) *Client {
 	c, _ := Config{}.New(rdb) // The default settings are valid.
@@ -75,8 +76,9 @@ func (config Config) New(rdb *redis.Client) (*Client, error) {
 	}
 	if rdb != nil { // A Client that is never called needs none.
 		c.nodes.listed[0].address = rdb.Options().Addr
+		c.nodes.listed[0].connectThrough(rdb)
 	}
-	c.nodes.listed[0].redis, c.nodes.checksEachCommand = rdb, true
+	c.nodes.isPoolUnchecked = true
 	return c, nil
 }
 

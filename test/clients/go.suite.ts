@@ -1,4 +1,4 @@
-import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -86,6 +86,18 @@ describe('the Go library', function () {
       });
 
       it('passes its unit tests', () => run(['go', 'test', '-vet=off', '.'], { cwd: copy.folder, env }));
+
+      it("runs the README's fixture", async () => {
+        const [fixture] = /^node := exec[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8'))!;
+        writeFileSync(
+          join(copy.folder, 'readme_test.go'),
+          `package seqsvr_test
+          import ("encoding/json"; "errors"; "os/exec"; "testing"; "${GO_REDIS}"; "seqsvr")
+          func TestReadme(t *testing.T) { ${fixture} is(t, errorOf(client.Next(t.Context(), inbox)), nil) }`,
+        );
+        const PATH = `${join(projectRoot, 'bin')}:${process.env['PATH']}`;
+        await run(['go', 'test', '-vet=off', '-run', 'Readme', '.'], { cwd: copy.folder, env: { ...env, PATH } });
+      });
 
       it('passes its tests against a cluster', async () => {
         cluster = await startCluster('2s');
