@@ -1,6 +1,6 @@
 import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { type Command, run } from '../../harness/processes/run.js';
+import { type Command, type Env, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 import {
   type Application,
@@ -113,8 +113,8 @@ export function copyProject(from: string, name: string): string {
   return copy;
 }
 
-export function maven(project: string, args: readonly string[]): Promise<string> {
-  return run(['mvn', '-B', '-q', '-f', project, ...args], { env: MAVEN_ENV, limitMs: MAVEN_LIMIT_MS });
+export function maven(project: string, args: readonly string[], env: Env = {}): Promise<string> {
+  return run(['mvn', '-B', '-q', '-f', project, ...args], { env: { ...MAVEN_ENV, ...env }, limitMs: MAVEN_LIMIT_MS });
 }
 
 function springBoot(): Application {

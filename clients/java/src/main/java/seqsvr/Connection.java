@@ -8,9 +8,11 @@ import io.lettuce.core.api.StatefulRedisConnection;
 import io.lettuce.core.codec.StringCodec;
 import io.lettuce.core.output.NestedMultiOutput;
 import io.lettuce.core.protocol.CommandArgs;
+import io.lettuce.core.protocol.CommandType;
 import io.lettuce.core.protocol.ProtocolKeyword;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
@@ -38,6 +40,12 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   /** What INFO has shown on this socket. */
   volatile Health report;
 
+  /** The calls that use it. The lock of its pool guards this. */
+  int borrowerCount;
+
+  /** Makes its pool close it, once the other calls on it have ended. */
+  volatile boolean hasFailed;
+
   private final AtomicBoolean isClosed = new AtomicBoolean();
 
   Connection(Redis redis) {
@@ -57,6 +65,26 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
     var output = new NestedMultiOutput<>(StringCodec.UTF8);
     var args = new CommandArgs<>(StringCodec.UTF8).addValues(words);
     return redis.async().dispatch(command, output, args).toCompletableFuture();
+  }
+
+  CompletableFuture<Health> checkHealth() {
+    return probe(CommandType.INFO, "seqsvr")
+        .handle(
+            (info, error) -> {
+              if (error == null) return Health.of(info);
+              if (Errors.isUnsupported(error)) return Health.WITHOUT_INFO;
+              throw new CompletionException(error);
+            });
+  }
+
+  CompletableFuture<String> probe(CommandType type, String... words) {
+    var probe = new Probe(type, words);
+    redis.dispatch(probe);
+    return probe.reply;
+  }
+
+  boolean isReusable() {
+    return !hasFailed && !isClosed();
   }
 
   boolean isClosed() {

@@ -3,7 +3,11 @@ package seqsvr;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeoutException;
 
 /** The end of a wait, on the monotonic clock. */
 record Deadline(long atNs) {
@@ -19,6 +23,10 @@ record Deadline(long atNs) {
     return leftNs() == 0;
   }
 
+  Deadline firstShare(double share) {
+    return new Deadline(System.nanoTime() + (long) (share * leftNs()));
+  }
+
   Deadline atMostMs(long ms) {
     return leftNs() < MILLISECONDS.toNanos(ms) ? this : inMs(ms);
   }
@@ -28,16 +36,28 @@ record Deadline(long atNs) {
    * its flag, so that an interrupted writer still settles. A timeout leaves the future running.
    */
   <T> T await(CompletableFuture<T> future) {
-    return future.copy().orTimeout(leftNs(), NANOSECONDS).join();
+    sleepUnlessDone(future);
+    if (!future.isDone()) throw new CompletionException(new TimeoutException());
+    return future.copy().join(); // A copy also wraps a cancellation.
   }
 
   /** Does {@link #sleep}, but returns as soon as the future has succeeded or failed. */
   void sleepUnlessDone(CompletableFuture<?> future) {
-    future.handle((value, error) -> null).completeOnTimeout(null, leftNs(), NANOSECONDS).join();
+    boolean isInterrupted = false;
+    while (!future.isDone()) {
+      try {
+        future.get(leftNs(), NANOSECONDS);
+      } catch (InterruptedException interrupt) {
+        isInterrupted = true;
+      } catch (ExecutionException | CancellationException | TimeoutException ended) {
+        break;
+      }
+    }
+    if (isInterrupted) Thread.currentThread().interrupt();
   }
 
   /** Waits until the deadline, also through an interrupt. */
   void sleep() {
-    new CompletableFuture<>().completeOnTimeout(null, leftNs(), NANOSECONDS).join();
+    sleepUnlessDone(new CompletableFuture<>());
   }
 }

@@ -15,7 +15,10 @@ import java.util.regex.Pattern;
 final class Errors {
   private static final Pattern CODE = Pattern.compile("[A-Z]+ ([A-Z_]+):");
   private static final Pattern REDIS_REFUSAL =
-      Pattern.compile("(NOAUTH|WRONGPASS|NOPERM|DENIED) (?![A-Z_]+:)|ERR unknown command .INFO");
+      Pattern.compile(
+          "(NOAUTH|WRONGPASS|NOPERM|DENIED) (?![A-Z_]+:)|ERR unknown command .INFO., with args");
+  private static final Pattern UNSUPPORTED =
+      Pattern.compile("(?i)not supported|unsupported|not implemented|unknown command");
   static final Set<String> TRANSIENT_CODES = Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
 
   private Errors() {}
@@ -45,6 +48,13 @@ final class Errors {
     if (error instanceof RedisCommandExecutionException)
       return REDIS_REFUSAL.matcher(String.valueOf(error.getMessage())).lookingAt();
     return error != null && isFromRedis(error.getCause());
+  }
+
+  /** Returns whether INFO was rejected in the words of a test double that does not have it. */
+  static boolean isUnsupported(Throwable error) {
+    return codeOfReplyIn(error).equals("PROTOCOL")
+        && !isFromRedis(error)
+        && UNSUPPORTED.matcher(error.getMessage()).find();
   }
 
   static IllegalArgumentException invalid(String message) {

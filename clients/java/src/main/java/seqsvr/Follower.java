@@ -6,7 +6,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static seqsvr.SeqClient.LOG;
 
 import io.lettuce.core.RedisException;
-import io.lettuce.core.RedisFuture;
+import io.lettuce.core.protocol.CommandType;
 import io.lettuce.core.pubsub.RedisPubSubAdapter;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
 import java.io.Serializable;
@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadPoolExecutor;
@@ -150,7 +151,7 @@ public final class Follower implements AutoCloseable {
     if (connection != null && silenceEnd.hasPassed())
       drop("no answer for " + SILENCE_MAX_MS + " ms");
     if (connection != null) client.gateway.nodes.requireAccepted(node, connection.report);
-    if (connection != null) expect(connection.redis.async().ping());
+    if (connection != null) expect(connection.probe(CommandType.PING));
     chooseNode();
   }
 
@@ -237,7 +238,7 @@ public final class Follower implements AutoCloseable {
     if (connection != null) expect(connection.redis.async().subscribe(names));
   }
 
-  private void expect(RedisFuture<?> reply) {
+  private void expect(CompletionStage<?> reply) {
     var asked = connection;
     reply.whenComplete(
         (value, error) -> {

@@ -6,10 +6,13 @@ import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.api.StatefulRedisConnection;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
@@ -28,19 +31,44 @@ final class Gateway {
   /** A node holds a command for up to 4.5 s through a takeover. */
   private static final long REPLY_MAX_MS = 6_000;
 
-  private static final long CONNECT_MAX_MS = 5_000;
-  private static final int BACKGROUND_THREADS_MAX = 1_024;
+  /**
+   * The part of its time for which an attempt waits for a connection. Without time left for the
+   * reply, each caller in a long queue would close the connection that it got.
+   */
+  private static final double QUEUE_SHARE = 0.8;
+
+  /** Only handshakes that hang for Lettuce's whole timeout can take this many. */
+  private static final int CONNECT_THREADS_MAX = 256;
+
+  private static final int CANCEL_THREADS_MAX = 8;
+  private static final int CANCELS_WAITING_MAX = 10_000;
   private static final long THREAD_IDLE_SECONDS = 5;
 
   final Nodes nodes;
   private final RedisClient redis;
+  private final Map<Node, Pool> commandPools = new HashMap<>();
+
+  /** Long polls have their own connections, so that they cannot starve other calls. */
+  private final Map<Node, Pool> pollPools = new HashMap<>();
+
   private Monitor monitor;
+
+  /** Sends the cancels of callers that have no time left. At its limit, reservations expire. */
+  final ThreadPoolExecutor cancels =
+      new ThreadPoolExecutor(
+          CANCEL_THREADS_MAX,
+          CANCEL_THREADS_MAX,
+          THREAD_IDLE_SECONDS,
+          SECONDS,
+          new LinkedBlockingQueue<>(CANCELS_WAITING_MAX),
+          daemonThreads("seqsvr-cancel"),
+          new ThreadPoolExecutor.DiscardPolicy());
 
   /** Lettuce can connect to its client's own address only by blocking, by default for 60 s. */
   private final Executor background =
       new ThreadPoolExecutor(
           0,
-          BACKGROUND_THREADS_MAX,
+          CONNECT_THREADS_MAX,
           THREAD_IDLE_SECONDS,
           SECONDS,
           new SynchronousQueue<>(),
@@ -49,6 +77,11 @@ final class Gateway {
   Gateway(RedisClient redis, List<Node> nodes, String cluster) {
     this.nodes = new Nodes(nodes, cluster);
     this.redis = redis;
+    cancels.allowCoreThreadTimeOut(true);
+    for (Node node : nodes) {
+      commandPools.put(node, new Pool(Pool.Limits.COMMANDS, () -> connect(node)));
+      pollPools.put(node, new Pool(Pool.Limits.LONG_POLLS, () -> connect(node)));
+    }
   }
 
   Gateway withCluster(String cluster) {
@@ -67,6 +100,7 @@ final class Gateway {
   /** Repeats an attempt until it has a final result. Throws the last error at the deadline. */
   static <T> T retry(Deadline deadline, Supplier<T> attempt) {
     Deadline end = deadline;
+    RedisException reported = null;
     while (true) {
       try {
         return attempt.get();
@@ -74,7 +108,11 @@ final class Gateway {
         if (!Errors.isTransient(error)) throw error;
         end = error instanceof Errors.WrongCluster ? end.atMostMs(REFUSAL_MAX_MS) : deadline;
         end.atMostMs(RESEND_EVERY_MS).sleep();
-        if (end.hasPassed()) throw error;
+        // An attempt that only waited for a connection says less than the one before it.
+        boolean hasOnlyWaited =
+            error instanceof Errors.NotConnected it && it.code().equals("TIMEOUT");
+        if (reported == null || !hasOnlyWaited) reported = error;
+        if (end.hasPassed()) throw reported;
       }
     }
   }
@@ -85,25 +123,38 @@ final class Gateway {
 
   /** Makes one attempt. {@code blockMs} is how long the command asks the node to wait. */
   List<?> sendOnce(Command command, List<String> words, Deadline deadline, long blockMs) {
-    CompletableFuture<Node> chosen = chosenNode();
+    return sendOnce(chosenNode(), command, words, deadline, blockMs);
+  }
+
+  List<?> sendOnce(
+      CompletableFuture<Node> chosen,
+      Command command,
+      List<String> words,
+      Deadline deadline,
+      long blockMs) {
     if (!chosen.isDone()) deadline.sleepUnlessDone(chosen);
     if (!chosen.isDone())
       throw new Errors.NotConnected("TIMEOUT", "no node was found in time", null);
     Node node = chosen.join();
-    Connection<?> connection = take(node, deadline);
+    Pool pool = (blockMs == 0 ? commandPools : pollPools).get(node);
+    Connection<?> connection = take(node, pool, deadline);
     try {
       nodes.requireAccepted(node, connection.report);
       List<?> reply =
           node.await(connection.send(command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
       nodes.requireAccepted(node, connection.report);
-      node.keep(connection);
       return reply;
     } catch (CompletionException | RedisException error) {
-      connection.close();
+      RedisException coded = noteError(node, error);
+      // One caller's invalid argument must not cost the others a handshake.
+      if (!(coded instanceof Errors.Refused refusal) || refusal.code().equals("UNAUTHENTICATED"))
+        connection.hasFailed = true;
       // The other connections probably lead to the same silent or refused node.
       boolean isUnusable = node.isAbandoned || error instanceof Errors.WrongCluster;
-      if (isUnusable || error.getCause() instanceof TimeoutException) node.closeIdle();
-      throw noteError(node, error);
+      if (isUnusable || error.getCause() instanceof TimeoutException) closeIdle(node);
+      throw coded;
+    } finally {
+      pool.giveBack(connection);
     }
   }
 
@@ -123,32 +174,38 @@ final class Gateway {
   }
 
   /** Runs blocking work on another thread. The future fails if all threads are taken. */
-  <T> CompletableFuture<T> inBackground(Supplier<T> work) {
+  private <T> CompletableFuture<T> inBackground(Supplier<T> work) {
     try {
       return CompletableFuture.supplyAsync(work, background);
     } catch (RejectedExecutionException error) {
-      String message = BACKGROUND_THREADS_MAX + " attempts to reach a node are still waiting";
+      String message = CONNECT_THREADS_MAX + " attempts to reach a node are still waiting";
       return CompletableFuture.failedFuture(new Errors.NotConnected("UNAVAILABLE", message, error));
     }
   }
 
   synchronized void close() {
     if (monitor != null) monitor.stop();
-    nodes.listed.forEach(Node::closeIdle);
+    nodes.listed.forEach(this::closeIdle);
   }
 
-  private Connection<?> take(Node node, Deadline deadline) {
-    Connection<?> idle = node.takeIdle();
-    if (idle != null) return idle;
-    var connecting = open(node, () -> node.uri == null ? redis.connect() : redis.connect(node.uri));
+  private void closeIdle(Node node) {
+    commandPools.get(node).closeIdle();
+    pollPools.get(node).closeIdle();
+  }
+
+  private CompletableFuture<? extends Connection<?>> connect(Node node) {
+    return open(node, () -> node.uri == null ? redis.connect() : redis.connect(node.uri));
+  }
+
+  private Connection<?> take(Node node, Pool pool, Deadline deadline) {
+    var turn = pool.take();
     try {
-      return node.await(connecting, deadline.atMostMs(CONNECT_MAX_MS));
+      return node.await(turn, deadline.firstShare(QUEUE_SHARE));
     } catch (CompletionException error) {
-      // A connection that comes too late serves the next attempt.
-      connecting.thenAccept(node::keep);
+      pool.withdraw(turn);
       if (error.getCause() instanceof TimeoutException cause)
         throw nodes.explain(
-            new Errors.NotConnected("TIMEOUT", "no node accepted a connection in time", cause));
+            new Errors.NotConnected("TIMEOUT", "no connection was available in time", cause));
       // The Redis client has been shut down, or has no address.
       if (error.getCause() instanceof IllegalStateException cause) throw cause;
       throw nodes.explain(noteError(node, error));
@@ -164,8 +221,7 @@ final class Gateway {
           Connection<Redis> connection = null;
           try {
             connection = new Connection<>(connect.get());
-            var info = connection.redis.async().info().toCompletableFuture();
-            connection.report = Health.of(Deadline.inMs(REPLY_MAX_MS).await(info));
+            connection.report = Deadline.inMs(REPLY_MAX_MS).await(connection.checkHealth());
             nodes.admit(node, connection.report);
             return connection;
           } catch (RuntimeException error) {

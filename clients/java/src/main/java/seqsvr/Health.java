@@ -15,6 +15,9 @@ record Health(Rank rank, Identity identity, boolean mayBeStopping) {
   static final Health CLOSED = new Health(Rank.DOWN, null, true);
   static final Health REFUSING = new Health(Rank.REFUSING, null, false);
 
+  /** A test double counts as an old node, unless the client has a cluster id. */
+  static final Health WITHOUT_INFO = new Health(Rank.LEGACY, null, false);
+
   /** The client uses a node of the highest rank. */
   enum Rank {
     /** It is not a seqsvr node, but a real Redis, for example. */

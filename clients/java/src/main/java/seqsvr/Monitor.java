@@ -66,7 +66,10 @@ final class Monitor {
     boolean hasAnsweredTwice =
         !isFirst && Rank.DOWN.isBelow(before) && Rank.DOWN.isBelow(health.rank());
     // The first choice waits for all nodes, but a frozen one delays it by only one check.
-    if (!hasAnsweredTwice && !unchecked.isEmpty()) return;
+    // After a restart of the checks, a node that was already down does not delay it again.
+    boolean isEnough =
+        !health.rank().isBelow(Rank.LEGACY) && unchecked.stream().allMatch(nodes::wasDown);
+    if (!hasAnsweredTwice && !isEnough && !unchecked.isEmpty()) return;
     for (Node silent : unchecked) nodes.noteHealth(silent, Health.DOWN);
     unchecked.clear();
     nodes.choose();
@@ -104,8 +107,7 @@ final class Monitor {
     private Health check(long limitMs) throws InterruptedException {
       try {
         if (connection == null) connect();
-        var info = connection.thenCompose(it -> it.redis.async().info());
-        Health health = Health.of(info.get(limitMs, MILLISECONDS));
+        Health health = connection.thenCompose(Connection::checkHealth).get(limitMs, MILLISECONDS);
         hasWarned = false;
         return health;
       } catch (ExecutionException | TimeoutException | RuntimeException cause) {

@@ -3,19 +3,16 @@ package seqsvr;
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisURI;
 import java.util.List;
-import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.LinkedBlockingQueue;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
-/** One Redis port and the idle connections to it. */
+/** One Redis port. */
 final class Node {
   private static final int NODES_MAX = 32;
   private static final int PORT_MAX = 65_535;
-  private static final int IDLE_CONNECTIONS_MAX = 64;
   private static final long ABANDON_POLL_MS = 250;
   private static final String UNNAMED = "the server of the Redis client";
   private static final Pattern ADDRESS =
@@ -28,9 +25,6 @@ final class Node {
 
   /** Whether the commands that wait for this node must be sent to another one. */
   volatile boolean isAbandoned;
-
-  /** Each call has a connection to itself, because a slow reply would delay those behind it. */
-  private final BlockingQueue<Connection<?>> idle = new LinkedBlockingQueue<>(IDLE_CONNECTIONS_MAX);
 
   private final String name;
 
@@ -89,22 +83,6 @@ final class Node {
       deadline.atMostMs(ABANDON_POLL_MS).sleepUnlessDone(future);
     }
     return deadline.await(future);
-  }
-
-  /** Returns null if no open connection is idle. */
-  Connection<?> takeIdle() {
-    for (var connection = idle.poll(); connection != null; connection = idle.poll())
-      if (!connection.isClosed()) return connection;
-    return null;
-  }
-
-  void keep(Connection<?> connection) {
-    if (!idle.offer(connection)) connection.close();
-  }
-
-  void closeIdle() {
-    for (var connection = idle.poll(); connection != null; connection = idle.poll())
-      connection.close();
   }
 
   @Override

@@ -34,6 +34,9 @@ final class Nodes {
   private final Pin pin;
   private volatile Node current;
 
+  /** Spares calls the lock until the votes are counted again. */
+  private volatile Health lastAccepted;
+
   Nodes(List<Node> listed, String cluster) {
     pin = new Pin(listed.size(), cluster);
     this.listed = listed;
@@ -45,6 +48,10 @@ final class Nodes {
 
   Node current() {
     return current;
+  }
+
+  synchronized boolean wasDown(Node node) {
+    return states.get(node).downChecks > 0;
   }
 
   /** Takes effect with the next {@link #choose}. Returns the node's previous rank. */
@@ -71,10 +78,14 @@ final class Nodes {
   }
 
   /** Throws WrongCluster if a connection with this report must not be used now. */
-  synchronized void requireAccepted(Node node, Health report) {
-    requireAgreement();
-    String refusal = pin.refusalOf(node, report);
-    if (refusal != null) throw new Errors.WrongCluster(refusal);
+  void requireAccepted(Node node, Health report) {
+    if (report == lastAccepted) return;
+    synchronized (this) {
+      requireAgreement();
+      String refusal = pin.refusalOf(node, report);
+      if (refusal != null) throw new Errors.WrongCluster(refusal);
+      lastAccepted = report;
+    }
   }
 
   synchronized void requireAgreement() {
@@ -127,6 +138,7 @@ final class Nodes {
   }
 
   private void markRefused() {
+    lastAccepted = null;
     pin.count();
     for (Node node : listed) {
       State state = states.get(node);

@@ -55,7 +55,7 @@ final class Pin {
   /** Returns why a node with this report must not be used, or null. */
   String refusalOf(Node node, Health report) {
     Identity found = report.identity();
-    if (report.rank() == Rank.FOREIGN)
+    if (report.rank() == Rank.FOREIGN || (report == Health.WITHOUT_INFO && !cluster.isEmpty()))
       return node + " is not a seqsvr node; use the address of seqsvr's Redis port";
     if (found == null) return null;
     if (!matchesOption(found))

@@ -7,7 +7,9 @@ import io.lettuce.core.RedisException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.Executor;
 import seqsvr.Connection.Command;
 
 /** Obtains a reservation that has time left, and cancels what its failed attempts have reserved. */
@@ -65,9 +67,12 @@ final class ReserveCall {
     words = null; // An id that may be cancelled must NEVER be used again.
     Gateway gateway = client.gateway;
     Deadline end = Deadline.inMs(CANCEL_MAX_MS);
+    Executor executor = deadline.leftNs() > end.leftNs() ? Runnable::run : gateway.cancels;
+    // In the background, this could restart the health checks of a closed client.
+    var chosen = gateway.chosenNode();
+    Runnable send = () -> gateway.sendOnce(chosen, Command.CANCEL, cancelled, end, 0);
     try {
-      deadline.await(
-          gateway.inBackground(() -> gateway.sendOnce(Command.CANCEL, cancelled, end, 0)));
+      deadline.await(CompletableFuture.runAsync(send, executor));
     } catch (CompletionException error) {
       // A node of 0.4.0 refuses this form, so the id still holds its numbers.
       if (error.getCause() instanceof Errors.Refused refusal

@@ -10,15 +10,22 @@ import static seqsvr.FakeGateway.SILENCE;
 import static seqsvr.FakeGateway.bulks;
 import static seqsvr.FakeGateway.error;
 
+import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisConnectionException;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.SslVerifyMode;
+import io.lettuce.core.resource.ClientResources;
+import io.lettuce.core.tracing.MicrometerTracing;
+import io.micrometer.observation.Observation;
+import io.micrometer.observation.ObservationHandler;
+import io.micrometer.observation.ObservationRegistry;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -191,6 +198,49 @@ class FailoverTest extends ClientFixture {
     until(() -> !hasHealthThreads());
     gateway.isFrozen = true;
     assertEquals(1, client.next(A));
+  }
+
+  @Test
+  void silentNodeDoesNotDelayTheCallThatRestartsTheHealthChecks() {
+    standby.isFrozen = true;
+    client.next(A);
+    client.close();
+    // A client that waited for the silent node would need a second check.
+    gateway.script("INFO", bulks(PRIMARY), bulks(FOREIGN));
+    client.gateway.chosenNode().join();
+    assertEquals(List.of(), warnings.stream().filter(it -> it.contains("theirs")).toList());
+  }
+
+  @Test
+  void tracesHaveCallsButNoHealthChecks() throws Exception {
+    var spans = new ConcurrentLinkedQueue<String>();
+    var registry = ObservationRegistry.create();
+    registry
+        .observationConfig()
+        .observationHandler(
+            new ObservationHandler<>() {
+              @Override
+              public boolean supportsContext(Observation.Context context) {
+                return true;
+              }
+
+              @Override
+              public void onStop(Observation.Context context) {
+                spans.add(context.getContextualName());
+              }
+            });
+    var resources =
+        ClientResources.builder().tracing(new MicrometerTracing(registry, "seqsvr")).build();
+    try (var traced = RedisClient.create(resources);
+        var own = new SeqClient(traced, new RedisURI(), gateway.address(), standby.address());
+        var follower = new Follower(own, Runnable::run)) {
+      follower.add(A, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
+      own.next(A);
+      until(() -> count("PING") >= 2 && spans.contains("next"));
+      assertFalse(spans.contains("info") || spans.contains("ping"), spans::toString);
+    } finally {
+      resources.shutdown();
+    }
   }
 
   private static boolean hasHealthThreads() {

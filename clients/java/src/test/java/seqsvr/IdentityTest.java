@@ -80,6 +80,22 @@ class IdentityTest extends ClientFixture {
   }
 
   @Test
+  void testDoubleWithoutInfoCountsAsAnOldNodeUnlessTheClusterIsSet() {
+    var replies = Collections.nCopies(100, error("section (seqsvr) is not supported"));
+    gateway.script("INFO", replies.toArray(String[]::new));
+    assertEquals(1, client.next(A));
+    client = client.withCluster(idOf("a"));
+    assertCallIsRefused("is not a seqsvr node");
+  }
+
+  @Test
+  void realRedisWithoutInfoIsReportedAsForeign() {
+    String reply = error("ERR unknown command 'INFO', with args beginning with: 'seqsvr'");
+    gateway.script("INFO", Collections.nCopies(100, reply).toArray(String[]::new));
+    assertCallIsRefused("is not a seqsvr node");
+  }
+
+  @Test
   void callRetriesAfterAWrongBackendAStartingNodeAndALostCheck() throws Exception {
     client.next(A);
     gateway.script("INFO", bulks(other.info), bulks(infoOf("starting")), HANG_UP);

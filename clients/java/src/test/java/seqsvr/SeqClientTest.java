@@ -1,6 +1,7 @@
 package seqsvr;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -17,7 +18,10 @@ import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisLoadingException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import seqsvr.SeqClient.LateException;
@@ -67,6 +71,64 @@ class SeqClientTest extends ClientFixture {
     gateway.script("SEQ.NEXT", HANG_UP);
     assertThrows(RuntimeException.class, connection.send(Connection.Command.NEXT, List.of())::join);
     assertEquals(1, count("SEQ.NEXT"));
+  }
+
+  @Test
+  void callsBeyondTheLimitWaitForAConnection() throws Exception {
+    gateway.script("SEQ.NEXT", Collections.nCopies(200, SILENCE).toArray(String[]::new));
+    var calls =
+        Stream.generate(() -> inThread(() -> client.next(A))).limit(Pool.REUSED_MAX).toList();
+    until(() -> count("SEQ.NEXT") >= Pool.REUSED_MAX);
+    assertFails(RedisConnectionException.class, "TIMEOUT", () -> client.withTimeout(SHORT).next(A));
+    assertEquals(Pool.REUSED_MAX, count("HELLO"));
+    gateway.script("SEQ.NEXT");
+    gateway.disconnect();
+    for (var call : calls) assertTrue(call.get() > 0);
+  }
+
+  @Test
+  void crowdSharesAConnectionThatOneFailedCallDoesNotClose() {
+    var connecting = new CompletableFuture<Connection<?>>();
+    var pool = new Pool(Pool.Limits.COMMANDS, () -> connecting);
+    var turns = Stream.generate(pool::take).limit(Pool.REUSED_MAX + 1).toList();
+    var connection = new Connection<>(redis.connect());
+    connecting.complete(connection);
+    connection.hasFailed = true;
+    for (var turn : turns) {
+      assertFalse(connection.isClosed());
+      pool.giveBack(turn.getNow(null));
+    }
+    assertTrue(connection.isClosed());
+  }
+
+  @Test
+  void longPollsLeaveConnectionsForOtherCalls() throws Exception {
+    gateway.script("SEQ.STABLE", Collections.nCopies(100, SILENCE).toArray(String[]::new));
+    for (int at = 0; at < 100; at++) inThread(() -> client.stable(A, 0, Duration.ofSeconds(60)));
+    until(() -> count("SEQ.STABLE") == 100);
+    assertEquals(1, client.next(A));
+    gateway.breakSilence(array());
+  }
+
+  @Test
+  void failedWritesAtAFrozenNodeStartFewThreads() {
+    gateway.isFrozen = true;
+    var before = Thread.getAllStackTraces().keySet();
+    var hurried = client.withTimeout(Duration.ofMillis(1));
+    for (int at = 0; at < 200; at++) assertThrows(RedisException.class, () -> hurried.reserve(A));
+    var started =
+        Thread.getAllStackTraces().keySet().stream()
+            .filter(it -> it.getName().startsWith("seqsvr") && !before.contains(it))
+            .toList();
+    assertTrue(started.size() < 30, started::toString);
+  }
+
+  @Test
+  void invalidArgumentKeepsTheConnection() {
+    gateway.script("SEQ.NEXT", error("REFUSED INVALID_ARGUMENT: x"));
+    assertFails(RedisException.class, "INVALID_ARGUMENT", () -> client.next(A));
+    client.next(A);
+    assertEquals(1, count("HELLO"));
   }
 
   @Test
