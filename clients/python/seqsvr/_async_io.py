@@ -1,22 +1,31 @@
 """Implements `Io` with tasks and the connections of redis.asyncio."""
 
 import asyncio
-import concurrent.futures
 import contextlib
+import contextvars
 import inspect
 import sys
+import threading
 import time
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable
 from typing import Any, cast
+from weakref import WeakKeyDictionary
 
 import redis
 
 from ._callbacks import resolve_async
-from ._errors import expecting_seqsvr
+from ._errors import expecting_seqsvr, is_connection_failure, or_valkey
 from ._guard import Guard
 from ._io import (
+    CONNECT_PAUSE_S,
+    CONNECTIONS_MAX,
+    INFO,
+    QUEUE_SHARE,
+    Connection,
     Io,
     Link,
+    PerProcess,
     Pool,
     Reply,
     T,
@@ -26,17 +35,20 @@ from ._io import (
     address_of,
     answer_limit_s,
     connection_options,
-    text_of,
+    connections_max,
+    info_from,
     waits_until,
 )
-
-CONNECTIONS_MAX = 128
-"""Further commands wait, within their timeout. Long polls do not count, so they delay no write."""
-
-Connection = Any
+from ._tls import share_async_context
+from ._waiting import NO_SLOT, Latch
 
 
 class AsyncIo:
+    """A connection belongs to one event loop. The first loop that calls gets half of them.
+
+    All others send through the shared loop, so that any number of loops reuse the other half.
+    """
+
     def __init__(self, pool: Pool, guard: Guard, target: Target | None = None) -> None:
         self._guard = guard
         self._address = address_of(pool, target)
@@ -44,23 +56,32 @@ class AsyncIo:
         self._pool = pool
         self._tasks: set[asyncio.Task[Any]] = set()
         self._loops: dict[asyncio.AbstractEventLoop, _LoopState] = {}
+        self._first_loop = PerProcess(asyncio.get_running_loop)
 
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
-        state = await self._state()
+        work = self._request(words, limit_s, block_s)
+        is_first = asyncio.get_running_loop() is self._first_loop.get()
+        return await (work if is_first else _on_loop(_shared_loop.get().start(), work))
 
-        async def queue_and_send() -> Reply:
-            async with contextlib.nullcontext() if block_s else state.slots:
-                return await _within(answer_limit_s(self._pool) + block_s, self._send(state, words))
-
-        try:
-            return await _within(limit_s, queue_and_send(), self._target)
-        except redis.RedisError as error:
-            if type(error) in (redis.ConnectionError, redis.TimeoutError):
-                await state.disconnect()  # The idle connections may lead to the same dead node.
-            raise
+    async def _request(self, words: Words, limit_s: float, block_s: float) -> Reply:
+        state, end = await self._state(), time.monotonic() + limit_s
+        # Long polls take no slot, so they delay no write.
+        async with contextlib.nullcontext() if block_s else state.slot(QUEUE_SHARE * limit_s):
+            try:
+                answer_s = min(end - time.monotonic(), answer_limit_s(self._pool) + block_s)
+                return await _within(answer_s, self._send(state, words), self._target)
+            except Exception as error:
+                if is_connection_failure(error):
+                    await state.disconnect()  # The idle connections may lead to the same dead node.
+                raise
 
     async def _send(self, state: "_LoopState", words: Words) -> Reply:
-        connection = state.idle.pop() if state.idle else await self._connect()
+        try:
+            connection = state.idle.pop() if state.idle else await self._connect()
+        except or_valkey(redis.ConnectionError):
+            if state.waiting:
+                await asyncio.sleep(CONNECT_PAUSE_S)
+            raise
         # After a cancellation the reply is still due, and the next command must NEVER get it.
         is_usable = False
         try:
@@ -71,24 +92,27 @@ class AsyncIo:
             self._guard.confirm(connection)
             is_usable = True
             return reply
-        except redis.ResponseError:
+        except or_valkey(redis.ResponseError):
             is_usable = True
             raise
         finally:
-            if is_usable and len(state.idle) < CONNECTIONS_MAX:
+            if is_usable and len(state.idle) < state.count:
                 state.idle.append(connection)
             else:
                 await connection.disconnect(nowait=True)
 
     async def _check(self, connection: Connection) -> None:
-        with expecting_seqsvr(self._address):
-            await connection.send_command("INFO")
-            self._guard.admit(connection, self._address, text_of(await connection.read_response()))
+        async def ask() -> Reply:
+            await connection.send_command(*INFO)
+            return await connection.read_response()
+
+        self._guard.admit(connection, self._address, await info_from(self._address, ask()))
 
     async def _connect(self) -> Connection:
         connection = self._pool.connection_class(
             **connection_options(self._pool, self._target, None)
         )
+        share_async_context(self._pool, connection)
         try:
             with expecting_seqsvr(self._address):
                 await connection.connect()
@@ -101,7 +125,7 @@ class AsyncIo:
         loop = asyncio.get_running_loop()
         if loop not in self._loops:
             forget_closed_loops(self._loops)
-            self._loops[loop] = _LoopState(min(CONNECTIONS_MAX, self._pool.max_connections))
+            self._loops[loop] = _LoopState(connections_max(self._pool, CONNECTIONS_MAX // 2))
             await anext(self._loops[loop].lifetime)
         return self._loops[loop]
 
@@ -109,7 +133,9 @@ class AsyncIo:
         loop = asyncio.get_running_loop()
         if tasks := [task for task in self._tasks.copy() if task.get_loop() is loop]:
             await asyncio.wait(tasks, timeout=limit_s)
-        await (await self._state()).disconnect()
+        for owner, state in self._loops.copy().items():
+            if owner in (loop, _shared_loop.get().loop):
+                await _on_loop(owner, state.disconnect())
 
     async def open_link(self, limit_s: float) -> Link:
         connection = await _within(limit_s, self._connect(), self._target)
@@ -118,8 +144,20 @@ class AsyncIo:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def wait(self, future: concurrent.futures.Future[Any], limit_s: float) -> None:
-        await asyncio.wait([asyncio.wrap_future(future)], timeout=limit_s)
+    async def wait(self, latch: Latch[Any], limit_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        woken = loop.create_future()
+
+        def wake() -> None:
+            with contextlib.suppress(RuntimeError):  # A closed loop has no waiter left.
+                loop.call_soon_threadsafe(woken.cancel)
+
+        latch.wakers.add(wake)
+        try:
+            if not latch.is_set:
+                await asyncio.wait([woken], timeout=limit_s)
+        finally:
+            latch.wakers.discard(wake)
 
     resolve = staticmethod(resolve_async)
 
@@ -133,6 +171,10 @@ class AsyncIo:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+    def spawn_detached(self, work: Work[None]) -> None:
+        loop = _shared_loop.get().start()
+        loop.call_soon_threadsafe(self.spawn, work, context=contextvars.Context())
 
     async def shield(self, work: Work[T]) -> T:
         return await asyncio.shield(self.spawn(work))
@@ -155,6 +197,34 @@ class AsyncIo:
         return await (work if isinstance(io, AsyncIo) else asyncio.to_thread(io.run_blocking, work))
 
 
+class _SharedLoop:
+    """An event loop in a thread of its own, which outlives the loops of the application."""
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self._lock = threading.Lock()
+
+    def start(self) -> asyncio.AbstractEventLoop:
+        """Returns the caller's own loop if the process cannot have such a thread."""
+        gevent = sys.modules.get("gevent.monkey")
+        with self._lock:
+            if not self.loop and not (gevent and gevent.is_module_patched("threading")):
+                loop = asyncio.new_event_loop()
+                try:
+                    threading.Thread(target=loop.run_forever, name="seqsvr", daemon=True).start()
+                    self.loop = loop
+                except RuntimeError:  # Python starts no thread while it exits.
+                    loop.close()
+        return self.loop or asyncio.get_running_loop()
+
+
+_shared_loop = PerProcess(_SharedLoop)
+
+
+async def _on_loop(loop: asyncio.AbstractEventLoop, work: Work[T]) -> T:
+    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))
+
+
 def forget_closed_loops(by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:
     for loop in by_loop.copy():
         if loop.is_closed():
@@ -164,10 +234,35 @@ def forget_closed_loops(by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:
 class _LoopState:
     """Holds the connections of one event loop, because no other loop can use them."""
 
-    def __init__(self, connections_max: int) -> None:
-        self.idle: list[Connection] = []
-        self.slots = asyncio.Semaphore(connections_max)
+    def __init__(self, count: int) -> None:
+        self.count = count
+        self.idle = _idle_by_state.setdefault(self, [])
+        self.waiting: OrderedDict[asyncio.Future[None], None] = OrderedDict()
+        self._busy_count = 0
         self.lifetime = self._disconnect_at_shutdown()
+
+    @contextlib.asynccontextmanager
+    async def slot(self, wait_s: float) -> AsyncIterator[None]:
+        """Unlike a Semaphore, this needs no task to limit the wait."""
+        turn = asyncio.get_running_loop().create_future()
+        self.waiting[turn] = None
+        self._admit()
+        try:
+            if not turn.done():
+                await asyncio.wait([turn], timeout=wait_s)
+            if not turn.done():
+                raise redis.TimeoutError(NO_SLOT)
+            yield
+        finally:
+            self.waiting.pop(turn, None)
+            if turn.done():
+                self._busy_count -= 1
+                self._admit()
+
+    def _admit(self) -> None:
+        if self.waiting and self._busy_count < self.count:
+            self._busy_count += 1
+            self.waiting.popitem(last=False)[0].set_result(None)
 
     async def disconnect(self) -> None:
         while self.idle:
@@ -179,6 +274,11 @@ class _LoopState:
             yield
         finally:
             await self.disconnect()
+
+
+# The garbage collector would close the sockets of a dropped client before its loop does. The loop
+# would then stop reading from whichever new sockets have their descriptors.
+_idle_by_state: WeakKeyDictionary[_LoopState, list[Connection]] = WeakKeyDictionary()
 
 
 class _AsyncLink:

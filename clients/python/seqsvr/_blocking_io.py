@@ -1,24 +1,27 @@
 """Implements `Io` with threads and redis-py's blocking connections."""
 
-import concurrent.futures
 import contextlib
-import copy
-import functools
 import os
+import queue
 import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 import redis
 
 from ._callbacks import resolve_blocking
-from ._errors import UsageError, expecting_seqsvr
+from ._errors import UsageError, expecting_seqsvr, is_connection_failure, or_valkey
 from ._guard import Guard
 from ._io import (
+    CONNECT_PAUSE_S,
+    CONNECTIONS_MAX,
+    INFO,
+    QUEUE_SHARE,
+    Connection,
     Io,
     Link,
     PerProcess,
@@ -30,33 +33,27 @@ from ._io import (
     Work,
     address_of,
     answer_limit_s,
+    check_not_abandoned,
     connection_options,
-    text_of,
+    connections_max,
+    info_from,
     waits_until,
 )
+from ._tls import open_socket
+from ._waiting import Latch, Slots
 
-IDLE_CONNECTIONS_MAX = 128
 POLL_S = 0.02
 """A connection of redis-py belongs to one thread, which looks for new readers this often."""
 
-Connection = Any
-
 
 class _Connections:
-    """Holds our connections to one address, within the limit of the application's pool."""
+    """Holds our connections to one address."""
 
     def __init__(self, pool: Pool) -> None:
         self.idle: deque[Connection] = deque()
-        self._slots = threading.Semaphore(pool.max_connections)
-
-    @contextlib.contextmanager
-    def slot(self, limit_s: float) -> Iterator[None]:
-        if not self._slots.acquire(timeout=limit_s):
-            raise redis.TimeoutError(f"all max_connections stayed in use for {limit_s:.3g} s")
-        try:
-            yield
-        finally:
-            self._slots.release()
+        self.slots = Slots(connections_max(pool, CONNECTIONS_MAX))
+        self.connecting: set[Connection] = set()
+        """Each has a thread, which outlives its caller if DNS hangs."""
 
 
 # Clients of one pool share their connections, so a client for each request stays cheap.
@@ -89,26 +86,33 @@ class BlockingIo:
         # A proxy, such as Flask's or Django's, hands out the methods of the real client.
         execute: Callable[..., Reply] = self._get_redis().execute_command
         client = getattr(execute, "__self__", None)
-        if not isinstance(client, redis.Redis):
+        if not isinstance(client, or_valkey(redis.Redis)):
             if self._guard.cluster:
                 raise UsageError(f"a client with `cluster` must get a redis.Redis, got {execute!r}")
             return execute(*words)  # A wrapper or a mock manages its own connections.
         pool = client.connection_pool
-        end = time.monotonic() + limit_s
-        # Long polls do not count, so they delay no write.
-        with (
-            contextlib.nullcontext()
-            if block_s
-            else _connections_of(pool, self._target).slot(limit_s)
-        ):
-            left_s = max(0, end - time.monotonic())
-            return self._send(client, words, min(left_s, answer_limit_s(pool) + block_s))
+        connections, now = _connections_of(pool, self._target), time.monotonic()
 
-    def _send(self, client: redis.Redis, words: Words, limit_s: float) -> Reply:
-        pool = client.connection_pool
-        end = time.monotonic() + limit_s
-        idle = _connections_of(pool, self._target).idle
-        connection = _take(idle) or _connect(pool, self._target, limit_s, end=end)
+        def send() -> Reply:
+            end = min(now + limit_s, time.monotonic() + answer_limit_s(pool) + block_s)
+            return self._send(client, connections, words, end)
+
+        if block_s:
+            return send()  # Long polls take no slot, so they delay no write.
+        return connections.slots.run(send, QUEUE_SHARE * limit_s)
+
+    def _send(
+        self, client: redis.Redis, connections: _Connections, words: Words, end: float
+    ) -> Reply:
+        pool, idle = client.connection_pool, connections.idle
+        check_not_abandoned(self._target)
+        left_s = max(0, end - time.monotonic())
+        try:
+            connection = _take(idle) or _connect(pool, self._target, left_s, end=end)
+        except or_valkey(redis.ConnectionError):
+            if connections.slots.has_queue and end - time.monotonic() > CONNECT_PAUSE_S:
+                time.sleep(CONNECT_PAUSE_S)
+            raise
         is_usable = False
         try:
             connection._sock.end = end
@@ -118,21 +122,23 @@ class BlockingIo:
             self._guard.confirm(connection)
             is_usable = True
             return reply
-        except redis.RedisError as error:
-            is_usable = isinstance(error, redis.ResponseError)
-            if type(error) in (redis.ConnectionError, redis.TimeoutError):
+        except Exception as error:
+            is_usable = isinstance(error, or_valkey(redis.ResponseError))
+            if is_connection_failure(error):
                 self.close()  # The idle connections may lead to the same dead node.
             raise
         finally:
-            if is_usable and connection._sock and len(idle) < IDLE_CONNECTIONS_MAX:
+            if is_usable and connection._sock and len(idle) < connections.slots.count:
                 idle.append(connection)
             else:
                 connection.disconnect()
 
     def _check(self, connection: Connection, address: str) -> None:
-        with expecting_seqsvr(address):
-            connection.send_command("INFO")
-            self._guard.admit(connection, address, text_of(connection.read_response()))
+        async def ask() -> Reply:
+            connection.send_command(*INFO)
+            return connection.read_response()
+
+        self._guard.admit(connection, address, run(info_from(address, ask())))
 
     def close(self) -> None:
         idle = _connections_of(self._get_redis().connection_pool, self._target).idle
@@ -146,8 +152,8 @@ class BlockingIo:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    async def wait(self, future: concurrent.futures.Future[Any], limit_s: float) -> None:
-        concurrent.futures.wait([future], limit_s)
+    async def wait(self, latch: Latch[Any], limit_s: float) -> None:
+        _wait(latch, limit_s)
 
     resolve = staticmethod(resolve_blocking)
 
@@ -160,6 +166,8 @@ class BlockingIo:
         except RuntimeError:
             work.close()
             raise
+
+    spawn_detached = spawn
 
     async def shield(self, work: Work[T]) -> T:
         return await work
@@ -214,14 +222,20 @@ class _DeadlineSocket:
         self.end = end
 
     def __getattr__(self, name: str) -> object:
-        if name in ("recv", "recv_into"):
-            return functools.partial(self._receive, getattr(self._inner, name))
-        if name == "sendall":
-            left_s = self.end - time.monotonic()
-            if left_s <= 0:
-                raise TimeoutError
-            self._inner.settimeout(left_s)
         return getattr(self._inner, name)
+
+    def sendall(self, data: bytes) -> None:
+        left_s = self.end - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError
+        self._inner.settimeout(left_s)
+        self._inner.sendall(data)
+
+    def recv(self, *args: object) -> bytes:
+        return self._receive(self._inner.recv, *args)
+
+    def recv_into(self, *args: object) -> int:
+        return self._receive(self._inner.recv_into, *args)
 
     def _receive(self, receive: Callable[..., T], *args: object) -> T:
         for wait_s in waits_until(self.end, self._target):
@@ -229,6 +243,15 @@ class _DeadlineSocket:
             with contextlib.suppress(TimeoutError):
                 return receive(*args)
         raise TimeoutError
+
+
+def _wait(latch: Latch[Any], limit_s: float) -> bool:
+    news: queue.SimpleQueue[None] = queue.SimpleQueue()
+    latch.wakers.add(wake := lambda: news.put(None))
+    with contextlib.suppress(queue.Empty):
+        news.get(block=not latch.is_set, timeout=limit_s)
+    latch.wakers.discard(wake)
+    return latch.is_set
 
 
 def _connections_of(pool: Pool, target: Target | None) -> _Connections:
@@ -246,17 +269,27 @@ def _connect(
     pool: Pool, target: Target | None, limit_s: float, *, end: float | None = None
 ) -> Connection:
     """Connects in a thread, because no socket timeout covers DNS or the sum of the handshakes."""
+    connections = _connections_of(pool, target)
+    if len(connections.connecting) > max(CONNECTIONS_MAX, connections.slots.count):
+        raise redis.TimeoutError("too many attempts to connect are still waiting")
     connection = pool.connection_class(**connection_options(pool, target, limit_s))
-    if end is not None:
-        open_socket = connection._connect
-        connection._connect = lambda: _DeadlineSocket(open_socket(), end, target)
-    connected: concurrent.futures.Future[None] = concurrent.futures.Future()
+    failure: Latch[Exception | None] = Latch()
+
+    def open_limited() -> object:
+        inner = open_socket(pool, connection)
+        return inner if end is None else _DeadlineSocket(inner, end, target)
 
     def connect() -> None:
+        connections.connecting.add(connection)
+        connection._connect = open_limited
+        outcome = None
         try:
-            connected.set_result(connection.connect())
+            connection.connect()
         except Exception as error:
-            connected.set_exception(error)
+            outcome = error
+        connection._connect = _refuse_reconnect
+        connections.connecting.discard(connection)
+        failure.set(outcome)
 
     try:
         threading.Thread(target=connect, name="seqsvr-connect", daemon=True).start()
@@ -264,29 +297,33 @@ def _connect(
         connect()
     try:
         waits = waits_until(time.monotonic() + limit_s, target)
-        if not any(concurrent.futures.wait([connected], wait_s).done for wait_s in waits):
+        if not any(_wait(failure, wait_s) for wait_s in waits):
             raise redis.TimeoutError(f"no connection within {limit_s:.3g} s")
-    except redis.RedisError:
-        connected.add_done_callback(lambda _: connection.disconnect())
+    except BaseException:
+        failure.wakers.add(connection.disconnect)
+        if failure.is_set:
+            connection.disconnect()
         raise
-    with expecting_seqsvr(address_of(pool, target)):
-        connected.result()
-    connection.redis_connect_func = _refuse_reconnect
+    if failure.value:
+        with expecting_seqsvr(address_of(pool, target)):
+            raise failure.value
     return connection
 
 
-def _refuse_reconnect(_: Connection) -> None:
+def _refuse_reconnect() -> None:
     """A subclass of Redis that retries a command would otherwise reach an unchecked server."""
     raise redis.ConnectionError("the connection was lost")
 
 
 def _execute(client: redis.Redis, connection: Connection, words: Words) -> Reply:
     """Sends through a copy of the application's client, so that its subclass and tracing apply."""
-    sender: Any = copy.copy(client)
-    sender.auto_close_connection_pool = False
-    sender.single_connection_lock = threading.RLock()
-    sender.connection = connection
+    # The object is reused, because its __del__ would swallow the exception of a signal handler.
+    if type(getattr(connection, "seqsvr_sender", None)) is not type(client):
+        connection.seqsvr_sender = object.__new__(type(client))
+    sender = connection.seqsvr_sender
     try:
+        own = {"connection": connection, "single_connection_lock": threading.RLock()}
+        sender.__dict__ = vars(client) | own
         return sender.execute_command(*words)
     finally:
-        sender.connection = None
+        sender.__dict__ = {}

@@ -12,7 +12,7 @@ from redis import Redis
 from ._blocking_io import BlockingIo, run
 from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
-from ._errors import UsageError
+from ._errors import UsageError, or_valkey
 from ._failover import Failover
 from ._guard import Guard
 from ._io import PerProcess, T
@@ -26,7 +26,8 @@ from ._writer import BaseReservation, Write, reserve
 class Client:
     """Safe for many threads, and across a fork. Its methods raise SeqError.
 
-    It opens connections of its own, with the address, TLS and token of the Redis client.
+    It opens connections of its own, with the address, TLS and token of the Redis client, which
+    may be one of valkey-py. Commands share 60 for each node, or `max_connections` if that is set.
     `timeout_s` (above 0, at most 86,400) limits each command, with connecting and all resends.
     Every method can override it. It does not limit `store`.
 
@@ -52,7 +53,7 @@ class Client:
         timeout_s: float = DEFAULT_TIMEOUT_S,
         is_visible: IsVisible | None = None,
     ) -> None:
-        if issubclass(type(connection), redis.asyncio.Redis):
+        if issubclass(type(connection), or_valkey(redis.asyncio.Redis)):
             raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
         self.redis = connection
         guard = Guard(cluster)
@@ -170,7 +171,11 @@ class Client:
         if work is None:
             return Scope(self._commands)
         check_callback("work", work)
-        return run(Scope(self._commands)._run(work))
+        scope = Scope(self._commands)
+        try:
+            return run(scope._run(work))
+        finally:
+            scope._abort()
 
     def reserve(self, counter: Counter, *, timeout_s: float | None = None) -> Reservation:
         """Does `reserve_many` for one counter."""
@@ -198,21 +203,37 @@ class Transaction(BaseTransaction, Generic[T]):
     """The context manager of `Client.transaction`. Other threads pass it to writes as `scope`."""
 
     def __enter__(self) -> T:
-        return cast(T, run(self._begin()))
+        self._check_unused()
+        try:
+            return cast(T, run(self._begin()))
+        except BaseException:
+            self._abort()
+            raise
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        run(self._end(error))
+        try:
+            run(self._end(error))
+        finally:
+            self._abort()
 
 
 class Scope(BaseScope):
     """The context manager of `Client.scope`. Pass it to the writes of other threads."""
 
     def __enter__(self) -> Scope:
-        self._enter()
-        return self
+        self._check_unused()
+        try:
+            self._enter()
+            return self
+        except BaseException:
+            self._abort()
+            raise
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        run(self._exit(error))
+        try:
+            run(self._exit(error))
+        finally:
+            self._abort()
 
 
 class Reservation(BaseReservation):

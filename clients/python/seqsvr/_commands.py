@@ -16,6 +16,7 @@ from ._errors import (
     SeqError,
     UnreachableError,
     WrongClusterError,
+    or_valkey,
     with_code,
 )
 from ._guard import Guard, RefusalTimer
@@ -104,7 +105,7 @@ class Commands:
             return await self.transport.request(words, limit_s=limit_s, block_s=block_s)
         except SeqError:
             raise
-        except redis.RedisError as error:
+        except or_valkey(redis.RedisError) as error:
             raise with_code(error) from error
 
     async def retry(self, attempt: Callable[[float], Awaitable[T]], *, extra_s: float = 0) -> T:

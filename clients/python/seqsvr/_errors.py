@@ -1,10 +1,12 @@
 """Each error has a code, and is also an instance of the matching class of redis-py or Python."""
 
 import contextlib
+import functools
 import logging
 import re
+import sys
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 import redis.exceptions
 
@@ -13,6 +15,10 @@ log = logging.getLogger("seqsvr")
 RETRYABLE_CODES = ("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED")
 NOT_SEQSVR = "UNAVAILABLE: {} is not a seqsvr node: use the address of a node's Redis port"
 _CODE = re.compile(r"(?:[A-Z]+ )?([A-Z_]+): ")
+_UNSUPPORTED = re.compile("not supported|unsupported|not implemented|unknown command", re.I)
+_UNKNOWN_TO_REDIS = re.compile("unknown command .INFO., with args")
+
+T = TypeVar("T")
 
 
 class RolledBack(Exception):
@@ -118,7 +124,7 @@ class InvalidResponse(SeqError, redis.InvalidResponse):
     code = "PROTOCOL"
 
 
-_CLASSES: dict[type, type[SeqError]] = {
+_CLASSES: dict[type[Exception], type[SeqError]] = {
     redis.DataError: DataError,
     redis.AuthenticationError: AuthenticationError,
     redis.exceptions.NoPermissionError: NoPermissionError,
@@ -132,24 +138,59 @@ _CLASSES: dict[type, type[SeqError]] = {
 }
 
 
+def or_valkey(*classes: type[T]) -> tuple[type[T], ...]:
+    """Adds the matching classes of valkey-py, a fork of redis-py, if the application uses it."""
+    return classes + tuple(
+        getattr(module, it.__name__.replace("Redis", "Valkey"))
+        for it in classes
+        if (module := sys.modules.get(it.__module__.replace("redis", "valkey")))
+    )
+
+
+def is_connection_failure(error: BaseException) -> bool:
+    """Excludes the subclasses, which stand for replies."""
+    return type(error) in or_valkey(redis.ConnectionError, redis.TimeoutError)
+
+
+def is_unsupported(error: Exception) -> bool:
+    """Recognises a test double that has no INFO."""
+    text = str(error)
+    is_real = _CODE.match(text) or _UNKNOWN_TO_REDIS.match(text)
+    return not is_real and _UNSUPPORTED.search(text) is not None
+
+
 @contextlib.contextmanager
 def expecting_seqsvr(address: str) -> Iterator[None]:
     """Recognises a Redis that denies the handshake or INFO, because seqsvr would name a code."""
     try:
         yield
-    except (redis.AuthenticationError, redis.exceptions.NoPermissionError) as error:
-        if _CODE.match(str(error)):
-            raise
-        raise WrongClusterError(NOT_SEQSVR.format(address)) from error
+    except or_valkey(redis.RedisError) as error:
+        is_denied = isinstance(with_code(error), AuthenticationError | NoPermissionError)
+        if (is_denied and not _CODE.match(str(error))) or _UNKNOWN_TO_REDIS.match(str(error)):
+            raise WrongClusterError(NOT_SEQSVR.format(address)) from error
+        raise
 
 
 def with_code(cause: Exception) -> SeqError:
-    """Converts an error of redis-py, and keeps its message and attributes."""
+    """Converts an error of redis-py or valkey-py, and keeps its message and attributes."""
     if isinstance(cause, SeqError):
         return cause
-    error = next(_CLASSES[base] for base in type(cause).__mro__ if base in _CLASSES)(str(cause))
+    kind: type = type(cause)
+    error = _coded_class(kind)(str(cause))
     vars(error).update(vars(cause))
     error.__cause__ = cause
     if match := _CODE.match(str(cause)):
         error.code = match[1]
     return error
+
+
+@functools.cache
+def _coded_class(kind: type) -> type[SeqError]:
+    base, coded = next(
+        (base, _CLASSES[key]) for base in kind.__mro__ for key in _CLASSES if base in or_valkey(key)
+    )
+    if base in _CLASSES:
+        return coded
+    # Applications catch the class of valkey-py, and pickle needs one that it can import.
+    members = {"__reduce__": lambda error: (coded, error.args, vars(error))}
+    return type(coded.__name__, (coded, base), members)

@@ -1,75 +1,70 @@
 """Sends commands and subscriptions to the best of several nodes."""
 
-import asyncio
-import contextlib
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 import redis
 
-from ._errors import with_code
+from ._errors import or_valkey, with_code
 from ._guard import Guard
-from ._io import Io, Link, Moved, PerProcess, Reply, Target, Words
+from ._io import Io, Link, Moved, PerProcess, Reply, T, Target, Words, Work
 from ._monitor import Monitor
 from ._nodes import Node, Nodes, parse_addresses
+from ._waiting import with_lock
 
 NodeIo = TypeVar("NodeIo", bound=Io)
-Loop = asyncio.AbstractEventLoop | None
 
 
 class Failover(Generic[NodeIo]):
-    """Implements `Transport`. Each process, and each event loop, runs its own health checks."""
+    """Implements `Transport`. Each process runs its own health checks."""
 
     def __init__(
         self,
         nodes: str | Iterable[str],
         guard: Guard,
         io_of: Callable[[Target], NodeIo],
-        get_loop: Callable[[], Loop] = lambda: None,
     ) -> None:
         addresses = parse_addresses(nodes)
         guard.listed_count = len(addresses)
         self._io_of = io_of
-        self._get_loop = get_loop
         self._state = PerProcess(lambda: _State(Nodes(addresses, guard), io_of))
 
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
         state, end = self._state.get(), time.monotonic() + limit_s
         await self._started_monitor(state, limit_s)
         node, left_s = state.nodes.usable(), max(0, end - time.monotonic())
-        with state.noting_errors(node):
-            return await state.ios[node].request(words, limit_s=left_s, block_s=block_s)
+        work = state.ios[node].request(words, limit_s=left_s, block_s=block_s)
+        return await state.noting_errors(node, work)
 
     async def open_link(self, limit_s: float) -> Link:
         state = self._state.get()
         monitor = await self._started_monitor(state, limit_s)
         node = state.nodes.usable()
-        with state.noting_errors(node):
-            return _NodeLink(await state.ios[node].open_link(limit_s), state, node, monitor)
+        link = await state.noting_errors(node, state.ios[node].open_link(limit_s))
+        return _NodeLink(link, state, node, monitor)
 
     async def stop(self) -> Iterable[NodeIo]:
         """Ends the health checks, and returns the `Io` of each node for the caller to close."""
         state = self._state.get()
-        if monitor := state.monitors.get(self._get_loop()):
+        if monitor := state.monitor:
             await monitor.close()
         return state.ios.values()
 
     async def _started_monitor(self, state: "_State[NodeIo]", limit_s: float) -> Monitor:
-        loop = self._get_loop()
-        with state.lock:
-            monitor = state.monitors.get(loop)
-            if monitor is None or monitor.is_stopped:
-                for closed in [it for it in state.monitors if it and it.is_closed()]:
-                    del state.monitors[closed]
-                monitor = state.monitors[loop] = Monitor(state.nodes, state.lock, self._io_of)
-            monitor.used_at = time.monotonic()
-        if not monitor.started.done():
+        monitor = with_lock(state.lock, self._running_monitor, state)
+        if not monitor.started.is_set:
             await state.ios[state.nodes.current].wait(monitor.started, limit_s)
-        if not monitor.started.done():
+        if not monitor.started.is_set:
             raise redis.TimeoutError(f"no node was found within {limit_s:.3g} s")
         return monitor
+
+    def _running_monitor(self, state: "_State[NodeIo]") -> Monitor:
+        if state.monitor is None or state.monitor.is_stopped:
+            state.monitor = Monitor(state.nodes, state.lock, self._io_of)
+        state.monitor.used_at = time.monotonic()
+        return state.monitor
 
 
 class _State(Generic[NodeIo]):
@@ -77,13 +72,12 @@ class _State(Generic[NodeIo]):
         self.lock = threading.RLock()
         self.nodes = nodes
         self.ios = {node: io_of(node) for node in self.nodes.listed}
-        self.monitors: dict[Loop, Monitor] = {}
+        self.monitor: Monitor | None = None
 
-    @contextlib.contextmanager
-    def noting_errors(self, node: Node) -> Iterator[None]:
+    async def noting_errors(self, node: Node, work: Work[T]) -> T:
         try:
-            yield
-        except redis.RedisError as error:
+            return await work
+        except or_valkey(redis.RedisError) as error:
             if with_code(error).code == "UNAVAILABLE":
                 with self.lock:
                     self.nodes.note_unavailable(node)
@@ -110,8 +104,7 @@ class _NodeLink(Generic[NodeIo]):
     async def receive(self, limit_s: float) -> Reply:
         if self._state.nodes.current is not self._node:
             raise Moved
-        with self._state.noting_errors(self._node):
-            return await self._link.receive(limit_s)
+        return await self._state.noting_errors(self._node, self._link.receive(limit_s))
 
     def interrupt(self) -> None:
         self._link.interrupt()

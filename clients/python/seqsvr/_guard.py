@@ -7,7 +7,16 @@ import time
 from weakref import WeakKeyDictionary
 
 from ._errors import NOT_SEQSVR, ArgumentError, BusyLoadingError, SeqError, WrongClusterError, log
-from ._identity import Identity, accepts, advance, elect, fields_of, identity_of, supporters
+from ._identity import (
+    WITHOUT_INFO,
+    Identity,
+    accepts,
+    advance,
+    elect,
+    fields_of,
+    identity_of,
+    supporters,
+)
 from ._io import PerProcess
 
 REFUSAL_MAX_S = 2
@@ -52,7 +61,8 @@ class Guard:
             raise WrongClusterError(refusal)
 
     def note(self, address: str, info: str) -> Identity | None:
-        if (identity := identity_of(fields_of(info))) is not None:
+        identity = () if info == WITHOUT_INFO and self.cluster else identity_of(fields_of(info))
+        if identity is not None:
             with self._lock.get():
                 others = self._reports if self.listed_count > 1 else {}
                 self._reports = {**others, address: identity}
@@ -90,7 +100,7 @@ class Guard:
             return ""
         if not self._has_vote(node):
             expected = f"{self.cluster}: correct the address or `cluster`"
-        elif not pin or accepts(pin, node):
+        elif not pin or node == pin or accepts(pin, node):
             return ""
         elif known := next((it for it in pin if it.id == own.id), None):
             return (

@@ -4,6 +4,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 NO_FOUNDING = "0" * 32
+WITHOUT_INFO = "server_name:seqsvr\r\ninfo:unsupported"
+"""Stands for the INFO of a test double. It counts as an old node, unless `cluster` is set."""
 
 
 class History(NamedTuple):

@@ -7,21 +7,34 @@ suspends, so the blocking client runs the same coroutines without an event loop.
 import os
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
 import redis
 
-from ._errors import expecting_seqsvr
+from ._errors import expecting_seqsvr, is_unsupported, or_valkey
+from ._identity import WITHOUT_INFO
+from ._waiting import Latch
 
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
 Words = Sequence[str | int]
 Reply = Any
+Connection = Any
 Pool = Any
 """A blocking or asyncio connection pool of redis-py."""
 
+INFO = ("INFO", "seqsvr")
+CONNECTIONS_MAX = 60
+"""With the health check and a few followers, a client stays within 64 connections to a node."""
+POOL_DEFAULTS = (100, 2**31)
+"""The values of `max_connections` that the versions of redis-py choose by themselves."""
+QUEUE_SHARE = 0.8
+"""The part of its time for which an attempt waits for a slot. Without time left for the reply,
+each caller in a long queue would close the connection that it got."""
+CONNECT_PAUSE_S = 0.2
+"""While others wait, a command keeps its slot this long after it has failed to connect. A crowd of
+callers would otherwise spend all CPU time on a dead node."""
 ANSWER_MAX_S = 6
 """Replaces a missing `socket_timeout`. A node holds a command for 4.5 s at most."""
 ABANDON_POLL_S = 0.25
@@ -71,8 +84,8 @@ class Transport(Protocol):
 class Io(Transport, Protocol):
     async def sleep(self, seconds: float) -> None: ...
 
-    async def wait(self, future: Future[Any], limit_s: float) -> None:
-        """Returns when the future is done or the limit is reached."""
+    async def wait(self, latch: Latch[Any], limit_s: float) -> None:
+        """Returns when the latch is set or the limit is reached."""
 
     async def resolve(self, part: object, limit_s: float) -> object:
         """Waits for a future or the like that a callback returned, and returns its value."""
@@ -82,6 +95,9 @@ class Io(Transport, Protocol):
 
     def spawn(self, work: Work[None]) -> object:
         """Starts work in the background. Raises RuntimeError if no thread can be started."""
+
+    def spawn_detached(self, work: Work[None]) -> None:
+        """Does `spawn`, outside the caller's event loop and trace."""
 
     async def shield(self, work: Work[T]) -> T:
         """Runs work that continues even if the caller is cancelled."""
@@ -96,21 +112,37 @@ class Io(Transport, Protocol):
         """Runs the work of any `Io`, because one transaction may use both kinds of client."""
 
 
+def check_not_abandoned(target: Target | None) -> None:
+    if target and target.is_abandoned:
+        raise redis.ConnectionError(f"{target} failed its health check")
+
+
 def waits_until(end: float, target: Target | None) -> Iterator[float]:
     """Yields the seconds of each wait. Raises ConnectionError once the target is abandoned."""
     while (left_s := end - time.monotonic()) > 0:
-        if target and target.is_abandoned:
-            raise redis.ConnectionError(f"{target} failed its health check")
+        check_not_abandoned(target)
         yield min(left_s, ABANDON_POLL_S) if target else left_s
 
 
 async def read_info(link: Link, limit_s: float, target: Target | None = None) -> str:
-    with expecting_seqsvr(link.address):
-        await link.send(["INFO"])
+    async def ask() -> Reply:
+        await link.send(INFO)
         for wait_s in waits_until(time.monotonic() + limit_s, target):
             if (reply := await link.receive(min(wait_s, ABANDON_POLL_S))) is not None:
-                return text_of(reply)
-    raise redis.TimeoutError(f"no answer within {limit_s:.3g} s")
+                return reply
+        raise redis.TimeoutError(f"no answer within {limit_s:.3g} s")
+
+    return await info_from(link.address, ask())
+
+
+async def info_from(address: str, asking: Work[Reply]) -> str:
+    with expecting_seqsvr(address):
+        try:
+            return text_of(await asking)
+        except or_valkey(redis.ResponseError) as error:
+            if is_unsupported(error):
+                return WITHOUT_INFO
+            raise
 
 
 def text_of(reply: bytes | str) -> str:
@@ -142,6 +174,10 @@ def connection_options(
 def answer_limit_s(pool: Pool) -> float:
     """Returns after how long a silent node counts as frozen."""
     return float(pool.connection_kwargs.get("socket_timeout") or ANSWER_MAX_S)
+
+
+def connections_max(pool: Pool, default: int) -> int:
+    return default if pool.max_connections in POOL_DEFAULTS else int(pool.max_connections)
 
 
 class PerProcess(Generic[T]):

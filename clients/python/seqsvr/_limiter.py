@@ -7,11 +7,11 @@ import math
 import threading
 import time
 from collections import deque
-from concurrent.futures import Future
 from dataclasses import dataclass
 
 from ._errors import TryAgainError
 from ._io import Io
+from ._waiting import Latch, with_lock
 
 LATE_SCORE_MAX = 8
 """The limit begins once late rounds outnumber timely ones by this many."""
@@ -45,11 +45,11 @@ class Window:
 
 class Limiter:
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._score = 0
         self._window: Window | None = None
-        self._repeats: deque[Future[Window | None]] = deque()
-        self._fresh: deque[Future[Window | None]] = deque()
+        self._repeats: deque[Latch[Window | None]] = deque()
+        self._fresh: deque[Latch[Window | None]] = deque()
 
     @property
     def is_limiting(self) -> bool:
@@ -58,7 +58,7 @@ class Limiter:
     async def acquire(self, io: Io, limit_s: float, *, is_repeat: bool) -> Window | None:
         """Waits for a permit, or raises RESOURCE_EXHAUSTED. Committed records go first."""
         queue = self._repeats if is_repeat else self._fresh
-        turn: Future[Window | None] = Future()
+        turn: Latch[Window | None] = Latch()
         end = time.monotonic() + limit_s
         with self._lock:
             if not is_repeat and len(queue) >= WAITING_MAX:
@@ -66,7 +66,7 @@ class Limiter:
             queue.append(turn)
             self._admit()
         try:
-            while not turn.done():
+            while not turn.is_set:
                 left_s = end - time.monotonic()
                 if left_s <= 0:
                     raise TryAgainError(_REFUSAL)
@@ -75,21 +75,23 @@ class Limiter:
                     self._admit()
         except BaseException:
             with self._lock:
-                if not turn.done():
+                if not turn.is_set:
                     queue.remove(turn)
-            if turn.done():
-                self.release(turn.result(), Round())
+            if turn.is_set:
+                self.release(turn.value, Round())
             raise
-        return turn.result()
+        return turn.value
 
     def release(self, permit: Window | None, outcome: Round) -> None:
         """Ends a round, also one that ran without a permit."""
-        with self._lock:
-            if permit:
-                permit.running -= 1
-            if outcome.lasts_s > 0:
-                self._learn(outcome, is_current=permit is self._window)
-            self._admit()
+        with_lock(self._lock, self._end_round, permit, outcome)
+
+    def _end_round(self, permit: Window | None, outcome: Round) -> None:
+        if permit:
+            permit.running -= 1
+        if outcome.lasts_s > 0:
+            self._learn(outcome, is_current=permit is self._window)
+        self._admit()
 
     def _learn(self, outcome: Round, *, is_current: bool) -> None:
         window = self._window
@@ -118,4 +120,5 @@ class Limiter:
                     return
                 window.running += 1
                 window.admitted_at = now
-            queue.popleft().set_result(window)
+            queue[0].set(window)
+            queue.popleft()

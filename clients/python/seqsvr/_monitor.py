@@ -3,12 +3,12 @@
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
 
 from ._errors import RETRYABLE_CODES, WrongClusterError, log, with_code
 from ._identity import fields_of
 from ._io import ABANDON_POLL_S, Io, Link, Target, read_info
 from ._nodes import Node, Nodes, Rank, rank_of
+from ._waiting import Latch
 
 CHECK_EVERY_S = 0.5
 CHECK_LIMIT_MIN_S = 2
@@ -24,10 +24,11 @@ class Monitor:
     def __init__(
         self, nodes: Nodes, lock: "threading.RLock", io_of: Callable[[Target], Io]
     ) -> None:
-        self.started: Future[None] = Future()
-        """Done once `nodes.current` may be used."""
+        self.started: Latch[None] = Latch()
+        """Set once `nodes.current` may be used."""
         self.used_at = time.monotonic()
         self.is_stopped = False
+        self._stopped: Latch[None] = Latch()
         self._nodes = nodes
         self._lock = lock
         self._unchecked = set(nodes.listed)
@@ -35,13 +36,16 @@ class Monitor:
         try:
             for node in nodes.listed:
                 checker = _Checker(Target(node.host, node.port), io_of)
-                checker.io.spawn(self._run(node, checker))
+                checker.io.spawn_detached(self._run(node, checker))
                 self._checkers.append(checker)
         except RuntimeError as error:  # Python starts no thread while it exits.
             log.warning("the nodes are tried without health checks: %s", error)
             for node in nodes.listed:
                 node.note_health(Rank.DOWN)
             self._stop()
+        except BaseException:
+            self._stop()
+            raise
 
     async def close(self) -> None:
         self._stop()
@@ -51,10 +55,10 @@ class Monitor:
     def _stop(self) -> None:
         with self._lock:
             self.is_stopped = True
-            _resolve(self.started)
+            self.started.set(None)
             for checker in self._checkers:
                 checker.target.is_abandoned = True
-                _resolve(checker.woken)
+            self._stopped.set(None)
 
     async def _run(self, node: Node, checker: "_Checker") -> None:
         try:
@@ -66,23 +70,24 @@ class Monitor:
                     if info is not None:
                         self._nodes.guard.note(str(node), info)
                     self._note(node, rank, may_be_stopping=may_be_stopping)
-                    checker.woken = Future()  # Under asyncio, each wait leaves a callback on it.
-                await checker.io.wait(checker.woken, CHECK_EVERY_S)
+                await checker.io.wait(self._stopped, CHECK_EVERY_S)
         finally:
             self._stop()
             await checker.disconnect()
-            _resolve(checker.ended)
+            checker.ended.set(None)
 
     def _note(self, node: Node, rank: Rank, *, may_be_stopping: bool) -> None:
         has_answered_twice = node not in self._unchecked and min(node.rank, rank) > Rank.DOWN
         self._unchecked.discard(node)
         node.note_health(rank, may_be_stopping=may_be_stopping)
         # The first choice waits for all nodes, but a frozen one delays it by only one check.
-        if has_answered_twice or not self._unchecked:
+        # After a restart of the checks, a node that was already down does not delay it again.
+        is_enough = rank >= Rank.LEGACY and all(it.down_checks for it in self._unchecked)
+        if has_answered_twice or is_enough or not self._unchecked:
             while self._unchecked:
                 self._unchecked.pop().note_health(Rank.DOWN)
             self._nodes.choose()
-            _resolve(self.started)
+            self.started.set(None)
 
 
 class _Checker:
@@ -91,8 +96,7 @@ class _Checker:
     def __init__(self, target: Target, io_of: Callable[[Target], Io]) -> None:
         self.target = target
         self.io = io_of(target)
-        self.woken: Future[None] = Future()
-        self.ended: Future[None] = Future()
+        self.ended: Latch[None] = Latch()
         self._link: Link | None = None
         self._limit_s: float = CHECK_LIMIT_MAX_S
         self._has_warned = False
@@ -128,8 +132,3 @@ class _Checker:
         link, self._link = self._link, None
         if link:
             await link.close()
-
-
-def _resolve(future: Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)

@@ -26,7 +26,7 @@ class BaseScope:
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # An interrupted write may leave it to the same thread.
         self._chain: list[BaseScope] = []  # This scope, then those that were open around it.
         self._previous: BaseScope | None = None
         self._attempt: Attempt | None = None  # Only a transaction has one.
@@ -38,9 +38,12 @@ class BaseScope:
         self._doubtful: list[Ticket] = []  # Their store failed, so only a rollback frees them.
         self._rollbacks: list[RolledBack] = []  # A store or an inner scope raised these first.
 
-    def _enter(self) -> None:
+    def _check_unused(self) -> None:
         if self._chain:
             raise UsageError("a scope must be entered only once: make one for each transaction")
+
+    def _enter(self) -> None:
+        self._check_unused()
         self._previous = current_scope.get()
         outer = None if self._is_independent else self._previous
         around = [it for it in outer._chain if it._is_open] if outer else []
@@ -102,6 +105,13 @@ class BaseScope:
             await io.in_django_thread(lambda: end_after_django(tickets, result))
         else:
             await io.shield(end_all(io.run_on, tickets, result))
+
+    def _abort(self) -> None:
+        """Ends the scope if the exception of a signal handler has kept `_exit` from doing so."""
+        if current_scope.get() is self:
+            current_scope.set(self._previous)
+        if self._is_open:
+            self._has_failed, self._is_open = True, False
 
     def _close(self, error: BaseException | None) -> list[Ticket]:
         """Returns the tickets to end now. The others pass to an outer scope, or expire."""

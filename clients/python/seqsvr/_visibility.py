@@ -5,13 +5,13 @@ import functools
 import threading
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
 from typing import Any
 
 from . import _django
 from ._commands import Commands, Counter
 from ._errors import DeadlineError, NotVisibleError, SeqError, UsageError
 from ._io import PerProcess
+from ._waiting import Latch
 
 CHECK_MAX_S = 2
 RUNNING_MAX = 8
@@ -31,11 +31,12 @@ class VisibilityCheck:
         self.io = commands.io
         self._wait_max_s = commands.timeout_s
         self._is_visible = is_visible
-        self._slots = PerProcess(lambda: threading.Semaphore(RUNNING_MAX))
+        self._lock = PerProcess(lambda: threading.Lock())
+        self._running: PerProcess[set[int]] = PerProcess(set)
 
     async def verify(self, numbers: Sequence[Number]) -> None:
         """Raises NotVisibleError unless every record is visible."""
-        answers: dict[Number, Future[object]] = {number: Future() for number in numbers}
+        answers: dict[Number, Latch[object]] = {number: Latch() for number in numbers}
         counter, seq = numbers[0]
         try:
             await self._start(answers)
@@ -50,38 +51,45 @@ class VisibilityCheck:
         finally:
             answers.clear()
 
-    async def _read(self, answer: Future[object]) -> bool:
+    async def _read(self, answer: Latch[object]) -> bool:
         await self.io.wait(answer, CHECK_MAX_S)
-        if not answer.done():
+        if not answer.is_set:
             raise DeadlineError(f"no answer within {CHECK_MAX_S} s")
-        if isinstance(value := answer.result(), Exception):
+        if isinstance(value := answer.value, Exception):
             raise value
         if value not in (True, False, None):
             raise UsageError(f"is_visible must return a boolean, got {value!r}")
         return bool(value)
 
-    async def _start(self, answers: dict[Number, Future[object]]) -> None:
-        slots, end = self._slots.get(), time.monotonic() + self._wait_max_s
-        while not slots.acquire(blocking=False):
-            if time.monotonic() >= end:
-                raise DeadlineError(f"{RUNNING_MAX} other checks are still running")
-            await self.io.sleep(SLOT_POLL_S)
+    async def _start(self, answers: dict[Number, Latch[object]]) -> None:
+        end = time.monotonic() + self._wait_max_s
         try:
+            while not self._take_slot(id(answers)):
+                if time.monotonic() >= end:
+                    raise DeadlineError(f"{RUNNING_MAX} other checks are still running")
+                await self.io.sleep(SLOT_POLL_S)
             # Frameworks find the writer's connection through its thread or its context.
             contextvars.Context().run(self.io.spawn, self._ask(answers))
-        except RuntimeError:
-            slots.release()
+        except BaseException:
+            self._running.get().discard(id(answers))
             raise
 
-    async def _ask(self, answers: dict[Number, Future[object]]) -> None:
+    def _take_slot(self, key: int) -> bool:
+        running = self._running.get()
+        with self._lock.get():
+            if len(running) < RUNNING_MAX:
+                running.add(key)
+        return key in running
+
+    async def _ask(self, answers: dict[Number, Latch[object]]) -> None:
         """Stops once `verify` has cleared the answers."""
         try:
             for number, answer in answers.copy().items():
                 if answers:
                     call = functools.partial(self._is_visible, *number)
-                    answer.set_result(await self.io.call(call, CHECK_MAX_S))
+                    answer.set(await self.io.call(call, CHECK_MAX_S))
         except Exception as error:
-            answer.set_result(error)
+            answer.set(error)
         finally:
-            self._slots.get().release()
+            self._running.get().discard(id(answers))
             _django.close_connections()

@@ -57,7 +57,10 @@ class Write:
     async def run(self) -> list[int]:
         if self._scope:
             with self._scope._watch() as watched:
-                return await self._run_in(self._scope, watched)
+                try:
+                    return await self._run_in(self._scope, watched)
+                finally:
+                    watched.ticket = None  # A signal in __exit__ must not delay the rollback.
         await self._commands.migrate(self._counters)
         late = await self._round(self._names, is_repeat=False)
         for _ in range(ROUNDS_MAX - 1):

@@ -13,7 +13,7 @@ import redis.asyncio
 from ._async_io import AsyncIo, forget_closed_loops
 from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
-from ._errors import UsageError
+from ._errors import UsageError, or_valkey
 from ._failover import Failover
 from ._guard import Guard
 from ._io import PerProcess, T, Work
@@ -30,7 +30,8 @@ __all__ = ["Client", "Reader", "Reservation", "Scope", "Transaction"]
 class Client:
     """Has the arguments, methods, limits and errors of `seqsvr.Client`, and `follow`.
 
-    It may be made before an event loop runs, and be used by several loops.
+    It may be made before an event loop runs, and be used by several loops. Health checks, and the
+    commands of every loop but the first, run in one background thread for each process.
     """
 
     def __init__(
@@ -43,15 +44,13 @@ class Client:
         is_visible: IsVisible | None = None,
     ) -> None:
         pool = getattr(connection, "connection_pool", None)
-        if not isinstance(pool, redis.asyncio.ConnectionPool):
+        if not isinstance(pool, or_valkey(redis.asyncio.ConnectionPool)):
             raise UsageError(f"connection must be a redis.asyncio.Redis, got {type(connection)}")
         guard = Guard(cluster)
         self._io = AsyncIo(pool, guard)
         self._failover = None
         if nodes is not None:
-            self._failover = Failover(
-                nodes, guard, lambda target: AsyncIo(pool, guard, target), asyncio.get_running_loop
-            )
+            self._failover = Failover(nodes, guard, lambda target: AsyncIo(pool, guard, target))
         self._commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
         self._check = None

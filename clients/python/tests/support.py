@@ -73,6 +73,7 @@ class Gateway(socketserver.ThreadingTCPServer):
             int(ticket.split(":")[1]): outcome
             for command, outcome in outcomes.items()
             for ticket, *_ in self.got[command]
+            if ticket != "ID"
         }
 
     def publish(self, state):
@@ -84,7 +85,7 @@ class Gateway(socketserver.ThreadingTCPServer):
     def hang_up(self):
         for session in list(self.sessions):
             with contextlib.suppress(OSError):
-                session.request.shutdown(socket.SHUT_RDWR)
+                socket.socket.shutdown(session.request, socket.SHUT_RDWR)  # Also below TLS.
 
 
 class _Session(socketserver.StreamRequestHandler):

@@ -1,9 +1,11 @@
 import asyncio
 import os
+import pickle
 import threading
 
 import pytest
 import redis.asyncio
+import valkey.asyncio
 from support import SILENCE, eventually, fail, until
 
 import seqsvr.asyncio
@@ -213,8 +215,56 @@ async def test_asyncio_client_leaves_a_frozen_node_and_leaks_no_task(pair, addre
     await eventually(lambda: all(task.done() for task in left))
 
 
-def test_asyncio_client_checks_the_nodes_again_in_each_loop(pair, addresses):
+def test_asyncio_client_keeps_checking_the_nodes_between_loops(pair, addresses):
     client = seqsvr.asyncio.Client(redis.asyncio.Redis(**PATIENT), nodes=addresses)
     assert asyncio.run(client.next("a")) == 1
     pair[0].info, pair[1].info = STANDBY, PRIMARY
+    counts = {node: len(node.got["INFO"]) for node in pair}
+    until(lambda: all(len(node.got["INFO"]) >= counts[node] + 2 for node in pair))
     assert asyncio.run(client.next("a")) == 1_000_001
+    asyncio.run(client.aclose())
+
+
+def test_silent_node_delays_only_the_first_call(pair, addresses, monkeypatch):
+    pair[1].is_frozen = True
+    client = seqsvr.asyncio.Client(redis.asyncio.Redis(**PATIENT), nodes=addresses)
+    assert asyncio.run(client.next("a")) == 1
+    for limit in "CHECK_EVERY_S", "CHECK_LIMIT_MAX_S":
+        monkeypatch.setattr(f"seqsvr._monitor.{limit}", 1000)
+    for seq in 2, 3:
+        assert asyncio.run(client.next("a")) == seq
+        asyncio.run(client.aclose())
+
+
+async def test_valkey_clients_fail_over_and_keep_their_error_classes(pair, addresses):
+    with seqsvr.Client(valkey.Valkey(**PATIENT), nodes=addresses) as blocking:
+        async with seqsvr.asyncio.Client(
+            valkey.asyncio.Valkey(**PATIENT), nodes=addresses
+        ) as other:
+            reader = other.follow("a", 0)
+            assert (blocking.next("a"), await other.next("a"), await anext(reader)) == (
+                1,
+                2,
+                (0, 1, 1),
+            )
+            pair[0].is_frozen = True
+            pair[0].hang_up()
+            assert (blocking.next("a"), await other.next("a")) == (1_000_001, 1_000_002)
+            assert await anext(reader) == (1, 2, 2)
+        pair[1].script["SEQ.NEXT"] = [Exception("REFUSED OUT_OF_RANGE: x")]
+        with pytest.raises(valkey.ResponseError) as caught:
+            blocking.next("a")
+    assert pickle.loads(pickle.dumps(caught.value)).code == "OUT_OF_RANGE"
+
+
+def test_health_checks_bypass_the_tracing_of_commands(pair, addresses):
+    traced = []
+
+    class Traced(redis.Redis):
+        def execute_command(self, *words):
+            traced.append(words[0])
+            return super().execute_command(*words)
+
+    with seqsvr.Client(Traced(**PATIENT), nodes=addresses) as client:
+        client.next("a")
+    assert traced == ["SEQ.NEXT"] and pair[1].got["INFO"]

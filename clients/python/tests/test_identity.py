@@ -73,6 +73,7 @@ def connect(request, gateway):
 
     def with_asyncio(**options):
         client = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address), **options)
+        stack.callback(lambda: asyncio.run(client.aclose()))
 
         async def read():
             return await asyncio.wait_for(anext(client.follow("a", gateway.last)), LIMIT_S)
@@ -187,6 +188,23 @@ def test_redis_with_a_password_is_foreign(gateway, connect, short_refusals, has_
     for call in connect(nodes=address_of(gateway) if has_list else None):
         with pytest.raises(seqsvr.SeqError, match="is not a seqsvr node"):
             call()
+
+
+@pytest.mark.parametrize("has_list", [False, True])
+def test_double_without_info_counts_as_an_old_node(gateway, connect, short_refusals, has_list):
+    nodes = address_of(gateway) if has_list else None
+    gateway.script["INFO"] = [Exception("section (seqsvr) is not supported")] * 1000
+    take, read = connect(nodes=nodes)
+    assert (take(), read().up_to) == (1, 9)
+    with pytest.raises(seqsvr.SeqError, match="is not a seqsvr node"):
+        connect(nodes=nodes, cluster=A)[0]()
+
+
+def test_redis_without_info_is_foreign(gateway, connect, short_refusals):
+    unknown = Exception("ERR unknown command 'INFO', with args beginning with: 'seqsvr'")
+    gateway.script["INFO"] = [unknown] * 1000
+    with pytest.raises(seqsvr.SeqError, match="is not a seqsvr node"):
+        connect()[0]()
 
 
 def test_next_outlasts_a_learning_node_and_one_wrong_backend(gateway, connect):

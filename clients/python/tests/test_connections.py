@@ -1,0 +1,159 @@
+import asyncio
+import contextlib
+import gc
+import inspect
+import itertools
+import os
+import socket
+import ssl
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
+
+import pytest
+import redis.asyncio
+import trustme
+import valkey.asyncio
+from support import LIMIT_S, SILENCE, until
+
+import seqsvr.asyncio
+from seqsvr._io import CONNECTIONS_MAX
+
+
+@pytest.fixture(params=[redis.Redis, redis.asyncio.Redis, valkey.Valkey, valkey.asyncio.Valkey])
+def connect(request, gateway):
+    """Returns a function that makes a client. Each call of an asyncio client gets its own loop."""
+
+    def make(**options):
+        settings = request.param(**gateway.address, socket_timeout=1000, **options)
+        if "asyncio" not in request.param.__module__:
+            return seqsvr.Client(settings)
+        client = seqsvr.asyncio.Client(settings)
+        return Mock(
+            next=lambda *args, **more: asyncio.run(client.next(*args, **more)),
+            stable=lambda *args, **more: asyncio.run(client.stable(*args, **more)),
+        )
+
+    return make
+
+
+def test_many_threads_and_loops_reuse_a_bounded_number_of_connections(gateway, connect):
+    client, released = connect(), threading.Event()
+    gateway.script["SEQ.NEXT"] = [lambda: released.wait(LIMIT_S) and 1] * 200
+    with ThreadPoolExecutor(150) as threads:
+        seqs = threads.map(client.next, ["a"] * 150)
+        until(lambda: len(gateway.got["SEQ.NEXT"]) > CONNECTIONS_MAX // 2)
+        released.set()
+        assert list(seqs) == [1] * 150
+    assert len(gateway.sessions) <= CONNECTIONS_MAX
+
+
+def test_long_polls_leave_connections_for_other_calls(gateway, connect):
+    client = connect()
+    gateway.script["SEQ.STABLE"] = [SILENCE] * 100
+    with ThreadPoolExecutor(100) as threads:
+        polls = threads.map(lambda _: client.stable("a", 0, wait_s=60), range(100))
+        until(lambda: not gateway.script["SEQ.STABLE"])
+        assert client.next("a") == 1
+        gateway.hang_up()
+        assert list(polls) == [0] * 100
+
+
+async def test_dropped_client_leaves_it_to_the_loop_to_close_its_sockets(gateway):
+    client = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+    await client.next("a")
+    (connection,) = (await client._io._state()).idle
+    descriptor = connection._writer.get_extra_info("socket").fileno()
+    gateway.hang_up()
+    await connection._reader.read()
+    await asyncio.sleep(0)
+    del client, connection
+    gc.collect()
+    assert os.fstat(descriptor)
+
+
+def test_hanging_dns_holds_a_bounded_number_of_threads(client, monkeypatch):
+    released = threading.Event()
+    lookup = Mock(side_effect=lambda *_: released.wait(LIMIT_S) and [])
+    monkeypatch.setattr(socket, "getaddrinfo", lookup)
+    for _ in range(200):
+        with pytest.raises(redis.TimeoutError):
+            client.next("a", timeout_s=0.001)
+    released.set()
+    assert lookup.call_count < 100
+
+
+def test_connections_share_a_tls_context_until_its_files_change(
+    gateway, connect, tmp_path, monkeypatch
+):
+    authority, trusted = trustme.CA(), str(tmp_path / "ca.crt")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+
+    def accept():
+        plain, address = gateway.socket.accept()
+        return context.wrap_socket(plain, server_side=True), address
+
+    gateway.get_request = accept
+    monkeypatch.setattr(
+        ssl, "create_default_context", build := Mock(wraps=ssl.create_default_context)
+    )
+    client = connect(ssl=True, ssl_ca_certs=trusted)
+    trustme.CA().cert_pem.write_to_path(trusted)
+    with pytest.raises(redis.ConnectionError):
+        client.next("a", timeout_s=2)
+    authority.cert_pem.write_to_path(trusted)
+    for _ in range(3):
+        client.next("a")
+        gateway.hang_up()
+    assert build.call_count == 2
+
+
+class TimeLimit(Exception):
+    pass
+
+
+def interrupt(work, position):
+    """Raises TimeLimit at the nth point where a signal handler can run. Returns whether it did."""
+    points, has_struck = itertools.count(), False
+
+    def strike(frame, event, _):
+        nonlocal has_struck
+        code = frame.f_code
+        # Nothing can guard the first instruction of __exit__, and finalizers drop every exception.
+        is_exit = code.co_name == "__exit__" and code.co_filename.endswith("_client.py")
+        is_exempt = (
+            is_exit or code.co_name in ("__del__", "remove") or code.co_flags & inspect.CO_GENERATOR
+        )
+        if event in ("call", "c_return") and not is_exempt and next(points) == position:
+            has_struck = True
+            raise TimeLimit
+
+    with contextlib.suppress(TimeLimit):
+        sys.setprofile(strike)
+        work()
+        sys.setprofile(None)
+    return has_struck
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("operation", ["next", "transaction"])
+def test_client_survives_the_exception_of_a_signal_handler_at_any_point(gateway, operation):
+    def transaction():
+        with client.transaction(contextlib.nullcontext()):
+            client.write("a", str)
+
+    nodes = "{host}:{port}".format(**gateway.address)
+    with seqsvr.Client(redis.Redis(**gateway.address, max_connections=1), nodes=nodes) as client:
+        work, position = (lambda: client.next("a")) if operation == "next" else transaction, 0
+        work()
+        while interrupt(work, position):
+            # A reentrant lock that stayed locked would block only other threads.
+            other = threading.Thread(target=client.next, args=["a"], daemon=True)
+            other.start()
+            other.join(LIMIT_S)
+            assert not other.is_alive()
+            assert client.write("a", str) in gateway.ended()
+            position += 1
+    assert position > 50
