@@ -190,6 +190,8 @@ function adviceOn(error: unknown, isSingleNode = false): string | undefined {
     return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
   const onDisk = diskAdvice(error, isSingleNode);
   if (onDisk !== undefined) return onDisk;
+  // classic-level names the file and the reason only in a cause.
+  if (error instanceof Error && hasCode(error.cause, 'LEVEL_IO_ERROR')) return messageOf(error.cause).trim();
   // Any other failed system call needs no explanation.
   if (error instanceof Error && 'syscall' in error) return undefined;
   return 'this may be a bug; --debug shows where it happened';

@@ -34,6 +34,11 @@ describe('advice on a disk error', () => {
     expect(explain(ofLevelDb('Permission denied'), { debug: false })).to.match(/000003.log: Permission denied$/);
   });
 
+  it('explain names a busy file, and does not call it a bug', () => {
+    const cause = Object.assign(new Error('IO error: CURRENT: Sharing violation.\r\n'), { code: 'LEVEL_IO_ERROR' });
+    expect(explain(new Error('failed to open', { cause }), { debug: false })).to.match(/CURRENT: Sharing violation.$/);
+  });
+
   it('diskAdvice returns undefined for a permission error', () => {
     expect(diskAdvice(ofLevelDb('Permission denied'))).to.equal(undefined);
   });

@@ -5,6 +5,7 @@ import type { Pair } from '../../../../src/cli/import/counters.js';
 import { readCommandOutput } from '../../../../src/cli/import/input.js';
 import { pairsOf } from '../../../../src/cli/import/tables.js';
 import { IS_WINDOWS } from '../../../harness/platform.js';
+import { need } from '../../../harness/processes/tools.js';
 import { skip } from '../../../harness/skip.js';
 
 /** What a table holds: `uid:number`, one after the other. */
@@ -289,7 +290,8 @@ describe('readCommandOutput with a POSIX shell', () => {
       );
   });
 
-  it('fails if a step, a part of a pipeline or an SQL statement fails', async () => {
+  it('fails if a step, a part of a pipeline or an SQL statement fails', async function () {
+    need(this, 'bash');
     for (const command of [
       '(echo 7,70; exit 3) | cat',
       '(exit 3); echo 7,70',
@@ -306,7 +308,8 @@ describe('readCommandOutput with a POSIX shell', () => {
       );
   });
 
-  it('returns the same output as /bin/sh', async () => {
+  it('returns the same output as /bin/sh', async function () {
+    need(this, 'bash');
     const command = String.raw`echo '7\t70'; echo {8,80} | tr -d {}`;
     const chunks: Uint8Array[] = [];
     for await (const chunk of readCommandOutput(command)) chunks.push(chunk);
