@@ -18,6 +18,7 @@ const TASKS = {
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
   'test:procedures': () => runMocha('deploy/procedures.long'),
+  'test:docker': () => runMocha('machines/docker.test'),
   'test:kubernetes': () => runHere(built('kubernetes/main')),
   'docs:api': apiDocs,
   bench: () => runHere(built('bench/main')),

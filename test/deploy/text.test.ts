@@ -31,7 +31,7 @@ describe('the GitHub Actions workflows', () => {
 
 /** The gate with what it calls, and the shell scripts of the deployment and its tests. */
 function scripts(): string[] {
-  const others = ['deploy', 'test/machines'].flatMap((folder) =>
+  const others = ['deploy', 'test/machines', 'test/platforms'].flatMap((folder) =>
     readdirSync(join(projectRoot, folder), { recursive: true, encoding: 'utf8' }).map((name) => join(folder, name)),
   );
   return ['.ci/run', '.ci/install', 'scripts/install-packages.sh', ...others].filter((name) => {

@@ -1,5 +1,6 @@
 #!/bin/sh
 # build-image.sh ROOT TARGET: builds the Dockerfile, copies the image's files to TARGET, and prints its settings.
+# A TARGET that ends in .tar becomes an archive for `docker load` instead.
 # The base is the directory ROOT, unless NODE_IMAGE names an image. Run it in the project, in a new mount namespace.
 set -eu
 root=$1 target=$2 work=$2.build
@@ -31,6 +32,11 @@ buildah build "$@" --isolation chroot --format docker --build-arg "NODE_IMAGE=$b
   --file "$PWD/deploy/docker/Dockerfile" "$work/context" >&2
 image=$(cat "$work/id")
 trap 'buildah rmi --force "$image" >&2' EXIT
+case $target in *.tar)
+  buildah push "$image" "docker-archive:$target:seqsvr:latest" >&2
+  exit
+  ;;
+esac
 container=$(buildah from --pull-never "$image")
 files=$(buildah mount "$container")
 cp -a "$files" "$target"

@@ -62,7 +62,15 @@ export class Container extends Guest {
 /** Builds the Dockerfile, and leaves the image's files below `folder`. */
 export function buildImage(folder: string): Image {
   const root = join(folder, 'image');
-  const args = ['--mount', 'sh', 'test/machines/build-image.sh', DEBIAN_ROOT, root];
-  const inspection = execFileSync('unshare', args, { ...COMMAND_OPTIONS, cwd: projectRoot });
-  return { ...JSON.parse(inspection).Docker.config, root };
+  return { ...JSON.parse(build({ checkout: projectRoot, target: root })).Docker.config, root };
+}
+
+/** Builds a checkout's Dockerfile as the image `seqsvr`, into a .tar file for `docker load`. */
+export function buildArchive({ checkout, file }: { readonly checkout: string; readonly file: string }): void {
+  build({ checkout, target: file });
+}
+
+function build({ checkout, target }: { readonly checkout: string; readonly target: string }): string {
+  const args = ['--mount', 'sh', join(projectRoot, 'test/machines/build-image.sh'), DEBIAN_ROOT, target];
+  return execFileSync('unshare', args, { ...COMMAND_OPTIONS, cwd: checkout });
 }

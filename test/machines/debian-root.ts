@@ -9,11 +9,10 @@ import { skip } from '../harness/skip.js';
 
 /** All clones share it. It is outside the project because a root has devices and absolute links. */
 const CACHE = '/var/cache/seqsvr-tests';
-const SCRIPT = join(projectRoot, 'test/machines/make-root.sh');
 const TOOLS = 'debootstrap micromamba systemd-nspawn ssh curl ip unshare nsenter setpriv'.split(' ');
 
 /** The files of an empty machine, which are also the base of the image. */
-export const DEBIAN_ROOT = join(CACHE, createHash('sha256').update(readFileSync(SCRIPT)).digest('hex').slice(0, 12));
+export const DEBIAN_ROOT = folderOf('make-root.sh');
 
 /** Creates DEBIAN_ROOT on first use, which takes minutes. Skips the tests if this host cannot run machines. */
 export function needDebianRoot(context: Context): void {
@@ -21,6 +20,21 @@ export function needDebianRoot(context: Context): void {
   for (const tool of TOOLS) need(context, tool);
   const trial = spawnSync('unshare', ['--mount', '--net', 'findmnt', '--types', 'cgroup2', '--options', 'rw']);
   if (trial.status !== 0) skip(context, 'machines need cgroup v2 and the right to create namespaces');
+  makeOnce('make-root.sh');
+}
+
+/** Lets a script of this folder fill its directory in the cache, and returns that directory. */
+export function makeOnce(script: string): string {
   mkdirSync(CACHE, { recursive: true, mode: 0o700 });
-  execFileSync('flock', [CACHE, 'unshare', '--mount', 'sh', SCRIPT, DEBIAN_ROOT], { stdio: 'pipe' });
+  execFileSync('flock', [CACHE, 'unshare', '--mount', 'sh', pathOf(script), folderOf(script)], { stdio: 'pipe' });
+  return folderOf(script);
+}
+
+function folderOf(script: string): string {
+  const text = readFileSync(pathOf(script));
+  return join(CACHE, createHash('sha256').update(text).digest('hex').slice(0, 12));
+}
+
+function pathOf(script: string): string {
+  return join(projectRoot, 'test/machines', script);
 }

@@ -91,7 +91,7 @@ describe('the image, built by buildah and run without a container engine', funct
   it('restores a snapshot onto its own volume', async () => {
     const node = serve();
     await next(1);
-    node.exec(fromManual(/docker exec seqsvr (seqctl snapshot .*) &&/));
+    node.exec(`seqctl ${fromManual(/ seqsvr (snapshot schedule .*)/).replace('/backup', '/tmp')}`);
     const file = node.exec('find /tmp -name *.snap');
     site.run(`cp /proc/${node.pid}/root${file} seq.snap`);
     const { clusterId } = JSON.parse(node.exec(`seqctl snapshot verify ${file} -o json`));

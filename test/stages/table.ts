@@ -168,6 +168,19 @@ const MACHINES: Stage = {
   ],
 };
 
+/** Where developers first try the product: Docker in an emulated machine, Wine, and an imitation of macOS. */
+const PLATFORMS: Stage = {
+  name: 'platforms',
+  serial: [
+    script('test:docker --fgrep (long) --invert', {
+      paths: ['machines/docker'],
+      reads: ['test/machines/', 'deploy/', 'docs/operations/one-node.md'],
+    }),
+    { ...files('platforms/windows'), reads: ['test/platforms/', 'deploy/'] },
+    { ...files('platforms/macos'), reads: ['test/platforms/', 'test/unit/', 'test/jepsen/'], readsSource: true },
+  ],
+};
+
 const COMPAT: Stage = {
   name: 'compat',
   program: 'test/compat/main.ts',
@@ -238,6 +251,7 @@ const RELEASE: readonly Stage[] = [
   USAGE,
   DEPLOY,
   MACHINES,
+  PLATFORMS,
   COMPAT,
   CLIENTS,
   {

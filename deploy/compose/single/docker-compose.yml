@@ -12,7 +12,6 @@ services:
     stop_grace_period: 120s
     environment: { SEQSVR_STOP_TIMEOUT: 110s }
     read_only: true
-    tmpfs: [/tmp]
     cap_drop: [ALL]
     security_opt: ['no-new-privileges:true']
     ulimits: { nofile: 65536 }
@@ -23,6 +22,9 @@ services:
     ports: ['127.0.0.1:7070:7070', '127.0.0.1:7078:7078', '127.0.0.1:7079:7079', '127.0.0.1:7080:7080']
     volumes:
       - data:/var/lib/seqsvr
+      # `docker cp` would find a tmpfs empty, and still report success.
+      - tmp:/tmp
 
 volumes:
   data:
+  tmp:

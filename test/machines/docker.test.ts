@@ -1,0 +1,167 @@
+import { existsSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { expectSeq } from '../harness/expect-seq.js';
+import { run } from '../harness/processes/run.js';
+import { need } from '../harness/processes/tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import { RELEASES } from '../harness/releases/released.js';
+import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
+import { buildArchive } from './container.js';
+import { needDebianRoot } from './debian-root.js';
+import { Engine, STEP_LIMIT_MS, systemFolder } from './engine.js';
+import { ONE_NODE, scriptsOf, VERSION } from './manual.js';
+
+const [SET_UP = '', BACK_UP = '', RESTORE = ''] = scriptsOf('In a container', ONE_NODE);
+const [, START = '', STATUS = ''] = SET_UP.split('\n');
+const [COMPOSE_BACK_UP = '', COMPOSE_RESTORE = ''] = scriptsOf('With Compose', ['deploy/README.md']);
+/** The manual of 0.6.0 told operators to schedule this. */
+const OLD_BACK_UP = 'docker exec NAME seqctl snapshot schedule --dir /tmp --once && docker cp NAME:/tmp/. old-backup';
+const PREVIOUS = RELEASES.at(-1)!;
+
+let engine: Engine;
+
+// The release leaves out the tests that are marked as long. `npm run test:docker` runs all.
+describe('Docker in an emulated machine', function () {
+  this.timeout(2 * STEP_LIMIT_MS).bail(true);
+  let folder: string | undefined;
+
+  before(async function () {
+    if (process.arch !== 'x64') skip(this, 'the guest needs a host with x64');
+    for (const tool of ['buildah', 'qemu-system-x86_64', 'qemu-img', 'mkfs.ext4', 'apt-get']) need(this, tool);
+    needDebianRoot(this);
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-docker-'));
+    const [deploy, image] = [join(folder, 'deploy.tar'), join(folder, 'image.tar')];
+    await run(['tar', '-cf', deploy, 'deploy']);
+    buildArchive({ checkout: projectRoot, file: image });
+    // The guest has the base layer already, and would take a minute to unpack it again.
+    const [baseLayer] = JSON.parse(await run(['tar', '-xOf', image, 'manifest.json']))[0].Layers;
+    const repack = `mkdir parts; tar -xf image.tar -C parts --exclude ${baseLayer}; tar -cf image.tar -C parts .`;
+    await run(['sh', '-ec', repack], { cwd: folder });
+    const from = await diskWithPreviousRelease({ folder, baseLayer });
+    engine = new Engine({ disk: join(folder, 'disk'), from, archives: [deploy, image] });
+    await engine.boot();
+    await engine.run('tar -xf /dev/vdb; chmod -R a+rX deploy');
+  });
+  afterEach(async function () {
+    if (this.currentTest?.state === 'failed')
+      console.log(await engine.run('docker ps -a; docker ps -aq | xargs -rn1 docker logs --tail 15'));
+  });
+  after(async () => {
+    await engine?.cutPower();
+    if (folder !== undefined) rmSync(folder, { recursive: true });
+  });
+
+  it(`upgrades the manual's container from ${PREVIOUS.version} without a gap`, async () => {
+    await engine.run(START);
+    expectSeq(await next(), 1n);
+    await engine.run('docker stop seqsvr; docker rm seqsvr; docker load </dev/vdc; docker tag seqsvr seqsvr:local');
+    await engine.run(`${START} --require-data`);
+    expectSeq(await next(), 2n);
+    expect(await engine.run('docker exec seqsvr grep version /opt/seqsvr/package.json')).to.include(`"${VERSION}"`);
+    await expectHealthy(1);
+    await engine.run(STATUS);
+  });
+
+  it('backs it up to the host, and fails if the snapshot does not fit there', async () => {
+    const onFullDisk = `mkdir full; mount -t tmpfs -o size=4k full full; cd full; echo >filler; ${BACK_UP}`;
+    expect(await engine.run(onFullDisk).catch(messageOf)).to.match(/failed with 1: [^]*ENOSPC/);
+    await engine.run(`${BACK_UP}; mv backup/*.snap seq.snap`);
+  });
+
+  it('continues without a gap after a reboot (long)', async () => {
+    await engine.shutDown();
+    await engine.boot();
+    expectSeq(await next(), 3n);
+  });
+
+  it('restarts it after a crash', () => expectOrderAcross(() => crash('seqsvr')));
+
+  it('restores it, even if the power fails right after the restore', async () => {
+    const [stop, restore, start] = (await confirming(RESTORE, 'seqsvr')).split('\n');
+    await expectOrderAcross(async () => {
+      await engine.run(`${stop}; rm -r /var/lib/docker/volumes/seqsvr/_data/*; sync; ${restore}`);
+      await engine.cutPower();
+      await engine.boot();
+      await engine.run(start!);
+    });
+  });
+
+  it('continues on a bind mount that belongs to another user', async () => {
+    const last = await next();
+    await engine.run(`docker stop seqsvr; docker rm seqsvr; cp -r /var/lib/docker/volumes/seqsvr/_data data
+      chown -R 1000 data; ${START.replace('-v seqsvr:', '--user 1000 -v "$PWD/data":')}`);
+    expectSeq(await next(), last + 1n);
+    await engine.run('docker rm --force seqsvr');
+  });
+
+  it('runs, backs up and restores the Compose file of one node', async () => {
+    const [file, name] = ['deploy/compose/single/docker-compose.yml', 'seqsvr-single-seqsvr-1'];
+    await engine.run(`docker compose -f ${file} up -d`);
+    expectSeq(await next(), 1n);
+    await expectHealthy(1);
+    await engine.run(`${OLD_BACK_UP.replaceAll('NAME', name)}; mv old-backup/*.snap seq.snap`);
+    const restore = await confirming(COMPOSE_RESTORE.replaceAll('FILE', file), name);
+    await expectOrderAcross(() => engine.run(restore));
+    await engine.run(`docker compose -f ${file} down`);
+  });
+
+  for (const [file, store, count] of [
+    ['deploy/compose/small/docker-compose.yml', 'node-1', 3],
+    ['deploy/compose/docker-compose.yml', 'store-1', 6],
+  ] as const)
+    it(`runs and backs up the Compose file of ${count} containers (long)`, async () => {
+      await engine.run(`docker compose -f ${file} up -d`);
+      expectSeq(await next(), 1n);
+      await expectHealthy(count);
+      await engine.run(`${COMPOSE_BACK_UP.replace('FILE', file).replace('SERVICE', store)}; mv backup/*.snap seq.snap`);
+      await engine.run(`docker compose -f ${file} down --timeout 0`);
+    });
+});
+
+/** Loading a whole image takes minutes, so the disk is cached. */
+async function diskWithPreviousRelease({ folder, baseLayer }: { folder: string; baseLayer: string }): Promise<string> {
+  const cached = join(systemFolder(), `${PREVIOUS.version}-${baseLayer.slice(0, 12)}.qcow2`);
+  if (existsSync(cached)) return cached;
+  const [file, disk] = [join(folder, 'old.tar'), `${cached}.${process.pid}`];
+  await run(['sh', '-c', `git archive --prefix old/ ${PREVIOUS.commit} | tar -xC "$0"`, folder]);
+  buildArchive({ checkout: join(folder, 'old'), file });
+  engine = new Engine({ disk, archives: [file] });
+  await engine.boot();
+  await engine.run('docker load </dev/vdb');
+  await engine.shutDown();
+  renameSync(disk, cached);
+  return cached;
+}
+
+/** Waits with a read, because a repeated allocation could skip a number. */
+async function next(): Promise<bigint> {
+  const url = 'localhost:7080/v1/uids/42';
+  await engine.run(`curl -fsS --retry 90 --retry-delay 1 --retry-all-errors ${url}`);
+  return BigInt(JSON.parse(await engine.run(`curl -fsS -X POST ${url}:next`)).seq);
+}
+
+async function expectOrderAcross(act: () => Promise<unknown>): Promise<void> {
+  const last = await next();
+  await act();
+  expect((await next()) > last, violation('order')).to.equal(true);
+}
+
+async function expectHealthy(count: number): Promise<void> {
+  await engine.run('while docker ps | grep -q starting; do sleep 2; done');
+  expect((await engine.run('docker ps')).match(/\(healthy\)/g)).to.have.length(count);
+}
+
+/** `docker kill` would count as a stop on purpose, after which Docker restarts nothing. */
+function crash(name: string): Promise<string> {
+  return engine.run(`kill -9 $(docker inspect --format '{{.State.Pid}}' ${name})`);
+}
+
+/** Replaces the prompt of a restore with the cluster id of a running container. */
+async function confirming(script: string, name: string): Promise<string> {
+  const { clusterId } = JSON.parse(await engine.run(`docker exec ${name} cat /var/lib/seqsvr/store-1/identity.json`));
+  return script.replace(' -it ', ' ').replace('--bump auto', `$& --confirm ${clusterId}`);
+}

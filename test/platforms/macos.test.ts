@@ -1,0 +1,37 @@
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { run } from '../harness/processes/run.js';
+import { need } from '../harness/processes/tools.js';
+import { skip } from '../harness/skip.js';
+
+/** A live cluster, and the units that depend on addresses, temporary paths or /proc. */
+const FILES = [
+  'jepsen/e2e',
+  'unit/alloc/handoff/counters-file',
+  'unit/cli/dev/pid-file',
+  'unit/rpc/server/listener',
+  'unit/store/peer/corruption',
+  'unit/store/storage/open',
+];
+const ONE_ADDRESS = 'ip link set lo up; ip -4 addr flush dev lo; ip addr add 127.0.0.1/32 dev lo; exec "$@"';
+
+describe('Linux that imitates macOS', function () {
+  this.timeout(600_000);
+
+  it('passes tests with one loopback address, without /proc, and with a link in the temporary path', async function () {
+    if (process.platform !== 'linux' || process.getuid?.() !== 0) skip(this, 'namespaces need root on Linux');
+    for (const tool of ['ip', 'unshare']) need(this, tool);
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-macos-'));
+    try {
+      mkdirSync(join(folder, 'private'));
+      symlinkSync('private', join(folder, 'folders'));
+      const preload = new URL('as-macos.js', import.meta.url);
+      const env = { TMPDIR: join(folder, 'folders/'), NODE_OPTIONS: `--import=${preload.href}` };
+      const mocha = ['node_modules/mocha/bin/mocha.js', ...FILES.map((name) => `dist/test/${name}.test.js`)];
+      await run(['unshare', '--net', 'sh', '-ec', ONE_ADDRESS, 'sh', process.execPath, ...mocha], { env });
+    } finally {
+      rmSync(folder, { recursive: true });
+    }
+  });
+});
