@@ -125,7 +125,7 @@ describe('one node that follows the manual under load', function () {
     await eventually('it reloads', () =>
       expect(machine(1).journal('-u seqsvr-serve')).to.include('certificateReplaced'),
     );
-    onNode('seqctl cluster status --fail-on-expiry');
+    onNode(quotedCommandsOf('Renew the certificates', ONE_NODE)[0]!);
   });
 
   it('gets certificates and an address from a bundle that refuses a machine without its data', () => {
