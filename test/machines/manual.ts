@@ -33,8 +33,8 @@ export function scriptsOf(heading: string, pages = PAGES): string[] {
 }
 
 /** The commands that the text below a heading quotes. */
-export function quotedCommandsOf(heading: string): string[] {
-  return [...sectionOf(heading, PAGES).matchAll(/`((?:seqctl|seqsvr|sudo) [^`]+)`/g)].map(([, command]) => command!);
+export function quotedCommandsOf(heading: string, pages: readonly string[] = PAGES): string[] {
+  return [...sectionOf(heading, pages).matchAll(/`((?:seqctl|seqsvr|sudo) [^`]+)`/g)].map(([, command]) => command!);
 }
 
 function sectionOf(heading: string, pages: readonly string[]): string {
