@@ -2,6 +2,8 @@ package seqsvr
 
 import (
 	"context"
+	"errors"
+	"net"
 	"runtime"
 	"time"
 
@@ -60,10 +62,17 @@ func (n *nodes) submit(r *request) error {
 	return nil
 }
 
-// runSender sends requests one at a time, until one fails or none follows. If the pool may hold unchecked connections,
-// it keeps to one of them, which go-redis never replaces, so that one INFO covers all these requests.
+// runSender keeps its slot for a while after a failed connection, so that a crowd does not spin on a dead node.
 func (n *nodes) runSender(it *node, r *request) {
-	defer func() { <-it.senders }()
+	if _, isNetwork := errors.AsType[*net.OpError](n.sendAll(it, r)); isNetwork {
+		time.Sleep(resendEvery)
+	}
+	<-it.senders
+}
+
+// sendAll sends requests one at a time, until one fails or none follows. If the pool may hold unchecked connections,
+// it keeps to one of them, which go-redis never replaces, so that one INFO covers all these requests.
+func (n *nodes) sendAll(it *node, r *request) error {
 	var via processor = it.redis
 	// At MaxActiveConns, the application's commands fail instead of waiting. In go-redis 9.20, a Conn cannot use
 	// streaming credentials.
@@ -82,7 +91,7 @@ func (n *nodes) runSender(it *node, r *request) {
 		r.cmd.SetErr(err)
 		close(r.done)
 		if err != nil || time.Since(start) >= senderAgeMax {
-			return
+			return err
 		}
 		if keepsConnection {
 			checkedFor = r.route.usable
@@ -91,7 +100,7 @@ func (n *nodes) runSender(it *node, r *request) {
 		select {
 		case r = <-it.requests:
 		case <-idle.C:
-			return
+			return nil
 		}
 	}
 }

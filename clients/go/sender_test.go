@@ -2,8 +2,10 @@ package seqsvr_test
 
 import (
 	"context"
+	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,4 +77,27 @@ func TestABurstUses60ConnectionsUnlessPoolSizeIsSet(t *testing.T) {
 			equal(t, len(g.sent("HELLO")), want)
 		})
 	}
+}
+
+// refusingLimiter counts the attempts to get a connection, and fails them like a dead node.
+type refusingLimiter struct{ count atomic.Int64 }
+
+func (l *refusingLimiter) Allow() error {
+	l.count.Add(1)
+	return &net.OpError{Op: "dial", Err: net.ErrClosed}
+}
+
+func (*refusingLimiter) ReportResult(error) {}
+
+func TestACrowdRetriesADeadNodeOnlyOnceForEachConnection(t *testing.T) {
+	var limiter refusingLimiter
+	testWith(t, redis.Options{Limiter: &limiter}, func(t *testing.T, g *gateway) {
+		ctx, poolSize := within(t, 100*time.Millisecond), g.rdb.Options().PoolSize
+		var callers sync.WaitGroup
+		for range 2 * poolSize {
+			callers.Go(func() { g.client.Next(ctx, inbox) })
+		}
+		callers.Wait()
+		equal(t, limiter.count.Load(), int64(poolSize))
+	})
 }
