@@ -23,6 +23,10 @@ export class Program {
     this.#exit = new Promise((resolve) => child.once('close', resolve));
   }
 
+  get pid(): number {
+    return this.#child.pid!;
+  }
+
   /** The end of its standard error. */
   get errorText(): string {
     return this.#errorText;

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { run } from '../../harness/processes/run.js';
+import { type Command, run } from '../../harness/processes/run.js';
 import { EXAMPLES, FETCH_LIMIT_MS, filesIn, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.js';
 
 export const QUICK_GO = {
@@ -53,4 +53,14 @@ export function go(): Language {
       launch: async () => [binary('application'), name],
     })),
   };
+}
+
+/** Unlike the other drivers, this one is optimized, because its CPU time is measured. */
+export async function buildGoBurst(): Promise<Command> {
+  const binary = join(WORK, 'go-burst');
+  await run(['go', 'build', '-buildvcs=false', '-o', binary, './burst'], {
+    cwd: join(HERE, 'go'),
+    env: { CGO_ENABLED: '0' },
+  });
+  return [binary];
 }

@@ -25,7 +25,6 @@ export function python(): Language {
   ];
   const ruff = (...args: string[]) =>
     run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
-  const script = (...args: string[]): Command => ['env', `PYTHONPATH=${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
   return {
     name: 'Python',
     fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
@@ -39,19 +38,24 @@ export function python(): Language {
       await ruff('format', '--diff');
       await ruff('check');
       const typed = [join(LIBRARIES, 'python/seqsvr'), join(EXAMPLES, 'python'), join(HERE, 'python/library.py')];
-      await run(script('-m', 'mypy', '--strict', '--cache-dir', join(WORK, 'mypy'), ...typed));
+      await run(pythonCommand('-m', 'mypy', '--strict', '--cache-dir', join(WORK, 'mypy'), ...typed));
     },
-    drivers: { 'redis-py': script(join(HERE, 'python/driver.py')) },
-    patterns: (url, key, lines) => script(join(HERE, 'python/patterns.py'), url, key, ...lines),
-    library: script(join(HERE, 'python/library.py')),
-    asyncLibrary: script(join(HERE, 'python/library_asyncio.py')),
+    drivers: { 'redis-py': pythonCommand(join(HERE, 'python/driver.py')) },
+    patterns: (url, key, lines) => pythonCommand(join(HERE, 'python/patterns.py'), url, key, ...lines),
+    library: pythonCommand(join(HERE, 'python/library.py')),
+    asyncLibrary: pythonCommand(join(HERE, 'python/library_asyncio.py')),
     transactions: {
-      Python: script(join(HERE, 'python/transactions.py')),
-      asyncio: script(join(HERE, 'python/transactions.py'), 'asyncio'),
+      Python: pythonCommand(join(HERE, 'python/transactions.py')),
+      asyncio: pythonCommand(join(HERE, 'python/transactions.py'), 'asyncio'),
     },
-    example: script(join(EXAMPLES, 'python/inbox.py')),
+    example: pythonCommand(join(EXAMPLES, 'python/inbox.py')),
     applications: [fastApi(), django()],
   };
+}
+
+/** Returns a command that runs with the installed library and its tools. */
+export function pythonCommand(...args: string[]): Command {
+  return ['env', `PYTHONPATH=${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
 }
 
 function fastApi(): Application {
