@@ -1,5 +1,6 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { cpSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { cp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { daysOf } from '../../../../src/cli/cert/lifetime.js';
@@ -37,7 +38,7 @@ describe('seqctl cert renew', () => {
       return [subjectAltName, keyUsage, issuer, statSync(at(`${name}.key`)).mode];
     };
     const before = [STORE, PEER, ADMIN].map((name) => ({ name, facts: factsOf(name), old: read(name) }));
-    cpSync(at('nodes/tls/admin'), at('copy'), { recursive: true });
+    await cp(at('nodes/tls/admin'), at('copy'), { recursive: true });
     await seqctl('cert renew @nodes @copy');
     for (const { name, facts, old } of before) {
       const key = createPrivateKey(readFileSync(at(`${name}.key`)));
