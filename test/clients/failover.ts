@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { markdownTable, showFixed } from '../harness/markdown.js';
-import { RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.js';
+import { isAtLeast, RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { makeScratch } from '../harness/scratch.js';
 import { Network } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
@@ -156,7 +156,13 @@ async function programOf(version: string): Promise<string | undefined> {
   const release = RELEASES.find((each) => each.version === version);
   if (release === undefined)
     throw new Error(`--release must be one of ${RELEASES.map((each) => each.version).join(', ')}, got ${version}`);
-  return (await releasedProgram(sourceOf(release)))?.main;
+  const released = await releasedProgram(sourceOf(release));
+  if (released !== undefined && isAtLeast(release, '0.6.0')) {
+    // Its units report a crash through the bundle, and would otherwise wait for the lease.
+    const script = "import('./scripts/bundle.mjs').then(({ bundleProgram }) => bundleProgram('dist'))";
+    execFileSync(process.execPath, ['--eval', script], { cwd: released.root });
+  }
+  return released?.main;
 }
 
 async function measure(start: (site: Site) => Promise<System>, site: Site): Promise<Outcome> {
