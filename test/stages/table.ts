@@ -208,8 +208,8 @@ const CLIENTS: Stage = {
   program: 'test/clients/main.ts',
   reads: ['test/clients/', 'clients/', 'examples/'],
   serial: [
-    // The first builds with Maven, and the second checks the time of a failover.
-    ...['clients', 'several-nodes'].map((name) => clientsJob(name)),
+    // The first builds with Maven, and the others measure time.
+    ...['clients', 'several-nodes', 'burst'].map((name) => clientsJob(name)),
     // These compile recipes against the client's typings.
     ...['applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),
   ],

@@ -6,7 +6,7 @@ import { inSlices, type Steps } from '../../base/slices.js';
 import type { SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../events.js';
 import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.js';
-import type { Section, StoreState } from '../state/state.js';
+import type { Cluster, Section, StoreState } from '../state/state.js';
 import type { Growth } from './growth.js';
 import { metadataToWire } from './metadata.js';
 import { downgradeSnapshot } from './source-downgrade.js';
@@ -107,15 +107,16 @@ export class SnapshotSource {
   /** Called after leadership is confirmed, so the snapshot contains everything committed before the request. */
   #begin(reader: SnapshotReader): void {
     if (reader.isClosed) return;
-    reader.cancelCopy = inSlices(this.#copyAndSend(reader), this.#clock);
+    const { cluster } = this.#node.state;
+    if (cluster === undefined)
+      return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
+    reader.cancelCopy = inSlices(this.#copyAndSend(reader, cluster), this.#clock);
   }
 
   /** The node changes between steps, so everything about the copy is read in the FIRST. */
-  *#copyAndSend(reader: SnapshotReader): Steps<void> {
+  *#copyAndSend(reader: SnapshotReader, cluster: Cluster): Steps<void> {
     const { state } = this.#node;
-    const { cluster, level, lineage } = state;
-    if (cluster === undefined)
-      return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
+    const { level, lineage } = state;
     const [takenAtMs, blocks] = [this.#clock.wallMs(), state.freezeSections()];
     const whole = { ...(yield* this.#node.copyState()), level };
     const block = (number: number): readonly Section[] => blocks[number]?.sections ?? [];

@@ -6,7 +6,10 @@ describe('inSlices', () => {
   function start(stepCount: number) {
     const run = { stepsDone: 0, results: [] as string[], deferred: [] as (() => void)[] };
     function* steps() {
-      while (++run.stepsDone < stepCount) yield;
+      for (let step = 1; step <= stepCount; step++) {
+        run.stepsDone = step;
+        if (step < stepCount) yield;
+      }
       return 'result';
     }
     const clock = { nowMs: () => run.stepsDone * SLICE_MS * 0.6, defer: (fire: () => void) => run.deferred.push(fire) };

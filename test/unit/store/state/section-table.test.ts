@@ -85,7 +85,8 @@ describe('SectionTable', function () {
   it('replaces only the frozen blocks that change', () => {
     const table = new SectionTable(3 * SECTIONS_PER_BLOCK);
     const before = table.freeze();
-    table.fill({ firstSection: SECTIONS_PER_BLOCK, sectionCount: 1 }, PLAIN);
+    const rangeAt = (firstSection: number) => ({ firstSection, sectionCount: 1 });
+    table.fill(rangeAt(SECTIONS_PER_BLOCK), PLAIN);
     expect(table.freeze().map((block, at) => block === before[at])).to.deep.equal([true, false, true]);
   });
 
