@@ -30,7 +30,7 @@ export interface CallLog {
   /** Called if no flag, variable or context names a cluster, so that the calls go to a dev cluster's address. */
   readonly onDefaultEndpoints?: () => void;
   /** Receives a line that names the cluster, if the user has several contexts and gave no --endpoints. */
-  readonly onContext?: (line: string) => void;
+  readonly onContext?: (line: string, facts: { readonly isFlagOverridden: boolean }) => void;
 }
 
 /** The paths of a command's TLS credentials. */
@@ -146,6 +146,7 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
       source === 'environment'
         ? `using SEQSVR_ENDPOINTS=${named}, which overrides context ${context}`
         : `using context ${context}`,
+      { isFlagOverridden: source === 'environment' && flags.context !== undefined },
     );
   if (named === undefined) flags.calls?.onDefaultEndpoints?.();
   const text = named ?? CONNECTION_DEFAULTS.endpoints;

@@ -78,8 +78,9 @@ export async function runProgram(
   const request = systemRandom.id128().slice(0, REQUEST_DIGITS);
   let devCommand: string | undefined;
   const commandOutput = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
-  // Scripts take and read numbers in loops, so those commands print nothing else.
-  let mayNameContext = pathOf(args)[0] !== 'seq' || pathOf(args)[1] === 'advance';
+  // Scripts take and read numbers in loops, so those commands name only a context that does not apply.
+  const isTerse = pathOf(args)[0] === 'seq' && pathOf(args)[1] !== 'advance';
+  let mayNameContext = true;
   const calls: CallLog = {
     request,
     log: args.includes('--verbose') ? (line) => output.talk(line) : undefined,
@@ -87,8 +88,8 @@ export async function runProgram(
       // Only a checkout has the script of `npm start`.
       devCommand = existsSync(join(packageFolder(), 'scripts', 'boot.mjs')) ? 'npm start' : 'seqsvr dev';
     },
-    onContext: (line) => {
-      if (mayNameContext) commandOutput.talk(line);
+    onContext: (line, { isFlagOverridden }) => {
+      if (mayNameContext && (isFlagOverridden || !isTerse)) commandOutput.talk(line);
       mayNameContext = false;
     },
   };

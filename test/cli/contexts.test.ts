@@ -44,7 +44,8 @@ describe('an operator who follows the manual for a second cluster', function () 
     });
 
   it('is told if a variable overrides the context', () => {
-    expect(stderrOf('cluster status', { SEQSVR_ENDPOINTS: staging })).to.include('which overrides context prod');
+    for (const line of ['cluster status', 'seq next 1 --context prod'])
+      expect(stderrOf(line, { SEQSVR_ENDPOINTS: staging })).to.include('which overrides context prod');
   });
 
   it('gets no extra line with --endpoints, --quiet or seq next', () => {

@@ -319,6 +319,6 @@ async function requireOldClusterStopped(
   if (alive.length === 0) return;
   throw new RefusedError(
     `nothing was done: the old cluster is still running (${alive.join(', ')}); ` +
-      'stop it permanently, or pass --rehearsal for a practice restore',
+      'if this is the right snapshot, stop it permanently, or pass --rehearsal for a practice restore',
   );
 }
