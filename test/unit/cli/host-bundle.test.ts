@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
@@ -10,7 +10,7 @@ import { systemRandom } from '../../../src/base/random.js';
 import { init, parseLayout, parseNamed } from '../../../src/cli/commands/init.js';
 import { contextFile, readContexts } from '../../../src/cli/contexts.js';
 import { loadConfig } from '../../../src/config/config.js';
-import { pathsBelow } from '../../harness/platform.js';
+import { expectMode, pathsBelow } from '../../harness/platform.js';
 
 type InitArgs = Parameters<typeof init>[0];
 
@@ -107,7 +107,7 @@ describe('init --release', () => {
       'units/seqsvr-alloc.service',
     ]);
     const etc = join(out, 'hosts', 'one.example', 'etc');
-    expect(statSync(join(etc, 'tls/a/a.key')).mode & 0o777).to.equal(0o600);
+    expectMode(join(etc, 'tls/a/a.key'), 0o600);
     expect(loadConfig(join(etc, 'store.yaml')).tls?.key).to.equal('/etc/seqsvr/tls/a/a.key');
     expect(readFileSync(join(etc, 'environment'), 'utf8')).to.include('SEQSVR_KEY=/etc/seqsvr/tls/a/a.key\n');
   });
