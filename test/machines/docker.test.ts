@@ -44,7 +44,7 @@ describe('Docker in an emulated machine', function () {
     const from = await diskWithPreviousRelease({ folder, baseLayer });
     engine = new Engine({ disk: join(folder, 'disk'), from, archives: [deploy, image] });
     await engine.boot();
-    await engine.run('tar -xf /dev/vdb; chmod -R a+rX deploy');
+    await engine.run('tar -xf /dev/vdb; chmod -R a+rX deploy; docker tag seqsvr seqsvr:previous');
   });
   afterEach(async function () {
     if (this.currentTest?.state === 'failed')
@@ -107,6 +107,22 @@ describe('Docker in an emulated machine', function () {
     const restore = await confirming(COMPOSE_RESTORE.replaceAll('FILE', file), name);
     await expectOrderAcross(() => engine.run(restore));
     await engine.run(`docker compose -f ${file} down`);
+  });
+
+  it('keeps the numbers under Compose through an upgrade, a crash and a reboot (long)', async () => {
+    const compose = 'docker compose -f deploy/compose/single/docker-compose.yml';
+    await engine.run(`${compose} down --volumes; docker tag seqsvr:previous seqsvr:local; ${compose} up -d`);
+    expectSeq(await next(), 1n);
+    await engine.run(`docker load </dev/vdc; docker tag seqsvr seqsvr:local; ${compose} up -d`);
+    expectSeq(await next(), 2n);
+    const name = 'seqsvr-single-seqsvr-1';
+    expect(await engine.run(`docker exec ${name} grep version /opt/seqsvr/package.json`)).to.include(`"${VERSION}"`);
+    await expectOrderAcross(() => crash(name));
+    const last = await next();
+    await engine.shutDown();
+    await engine.boot();
+    expectSeq(await next(), last + 1n);
+    await engine.run(`${compose} down --timeout 0`);
   });
 
   for (const [file, store, count] of [
