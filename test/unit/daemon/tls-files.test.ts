@@ -63,6 +63,18 @@ describe('the certificate files of a node', () => {
     close();
   });
 
+  it('expire while they are in use, and are valid again once renewed', async () => {
+    const { hasExpired, close } = watchTlsFiles(files, { clock, log });
+    const seen = [hasExpired()];
+    clock.suspend(101 * DAY_MS);
+    clock.advance(RELOAD_EVERY_MS);
+    seen.push(hasExpired());
+    put(await made(100));
+    clock.advance(RELOAD_EVERY_MS);
+    expect([...seen, hasExpired()]).to.deep.equal([false, true, false]);
+    close();
+  });
+
   it('are ignored with one logged error while invalid, and are loaded once valid again', async () => {
     const { identity, close } = watchTlsFiles(files, { clock, log });
     const first = identity.context;
