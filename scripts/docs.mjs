@@ -85,6 +85,7 @@ ${Object.keys(COMMANDS)
 ## Shared flags
 
 Each command below names the shared flags that it uses, and describes only those that differ.
+In those lists, \`--key\` is the one under "Counters".
 Every command accepts the connection and general flags, \`--output\` and \`--yes\`, so a script can pass the same ones \
 to all.
 A command that does not connect warns that it ignores the connection flags.
@@ -102,9 +103,19 @@ ${outputSection()}`;
 /** Returns the paragraphs of help for the flags that many commands have in common. */
 async function sharedFlags() {
   const common = (await helpOf(['cluster', 'status'])).filter((part) => /^(Connection|Output|General):/.test(part));
-  const entries = (await helpOf(['alloc', 'remove'])).flatMap(entriesOf);
-  const ofChanges = entries.filter((entry) => ['--dry-run', '--yes', '--reason'].includes(flagOf(entry)));
-  return [...common, ['Changes:', ...ofChanges].join('\n')];
+  return [
+    ...common,
+    await paragraphOf('Changes:', ['alloc', 'remove'], ['--dry-run', '--yes', '--reason']),
+    await paragraphOf('Waiting:', ['section', 'move'], ['--wait']),
+    await paragraphOf('Long timeout:', ['host', 'add'], ['--timeout']),
+    await paragraphOf('Counters:', ['seq', 'next'], ['--key', '--floor', '--tls-key']),
+  ];
+}
+
+/** Collects some flags of a command's help under a title. */
+async function paragraphOf(title, path, flags) {
+  const entries = (await helpOf(path)).flatMap(entriesOf);
+  return [title, ...entries.filter((entry) => flags.includes(flagOf(entry)))].join('\n');
 }
 
 /** A group's help repeats that of its subcommands, so the page only links to them. */
@@ -118,6 +129,7 @@ async function groupText(noun, subcommands) {
 async function commandText(path, shared) {
   const known = new Set(shared.flatMap(entriesOf).map(withoutSpaces));
   const isShared = (entry) => known.has(withoutSpaces(entry));
+  const [, longTimeout] = entriesOf(shared.find((part) => part.startsWith('Long timeout:'))).map(withoutSpaces);
   const parts = [];
   const names = [];
   for (const part of await helpOf(path)) {
@@ -126,6 +138,8 @@ async function commandText(path, shared) {
     const own = entries.filter((entry) => !isShared(entry));
     if (own.length > 0 || entries.length === 0) parts.push([title, ...own].join('\n'));
     names.push(...(title === 'Connection:' ? ['connection'] : entries.filter(isShared).map(flagOf)));
+    if (entries.map(withoutSpaces).includes(longTimeout)) names.push('long timeout');
+    if (entries.filter(isShared).map(flagOf).includes('--tls-key')) names.push('--tls-key');
   }
   if (names.length > 0) parts.push(`Shared flags: ${names.join(', ')}`);
   return `\`\`\`text\n${parts.join('\n\n')}\n\`\`\``;
@@ -311,7 +325,7 @@ ${keyTable(CONFIG_SCHEMAS.store)}
 
 ## An AllocSvr: \`role: alloc\`
 
-${keyTable(CONFIG_SCHEMAS.alloc)}
+${allocKeys()}
 
 ## A gateway: \`role: gateway\`
 
@@ -331,8 +345,22 @@ ${keyTable(
 `;
 }
 
+/** Renders an AllocSvr's keys. A key that reads exactly as a store's is only named. */
+function allocKeys() {
+  const ofStore = new Set(keysOf(CONFIG_SCHEMAS.store, '').map((row) => JSON.stringify(row)));
+  const isShared = (row) => ofStore.has(JSON.stringify(row));
+  const keys = keysOf(CONFIG_SCHEMAS.alloc, '');
+  const names = keys.filter(isShared).map(({ key }) => `\`${key}\``);
+  const own = keys.filter((row) => !isShared(row));
+  return `It also takes these keys of a store: ${names.join(', ')}.\n\n${tableOf(own)}`;
+}
+
 function keyTable(schema) {
-  const rows = keysOf(schema, '').map(
+  return tableOf(keysOf(schema, ''));
+}
+
+function tableOf(keys) {
+  const rows = keys.map(
     ({ key, type, range, fallback, description }) =>
       `| \`${key}\` | ${type} | ${range} | ${fallback} | ${description} |`,
   );
