@@ -130,6 +130,14 @@ export function sleep(clock: Clock, delayMs: number, signal?: CancelSignal): Pro
   });
 }
 
+/**
+ * Returns a function that reports the remaining time in ms. It reports at least 1, so that every call has a deadline.
+ */
+export function budgetOf(timeoutMs: number, clock: Clock): () => number {
+  const endMs = clock.nowMs() + timeoutMs;
+  return () => Math.max(1, endMs - clock.nowMs());
+}
+
 /** Calls `fire` repeatedly, `everyMs` after the previous call began. Returns a function that stops it. */
 export function every(clock: Clock, everyMs: number, fire: () => void): () => void {
   let cancel = clock.after(everyMs, repeat);

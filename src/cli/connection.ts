@@ -1,5 +1,4 @@
 import type { Options } from 'yargs';
-import type { Clock } from '../base/clock.js';
 import { parseDurationMs } from '../base/duration.js';
 import { optional, SeqError, show } from '../base/errors.js';
 import { splitAddress } from '../model/address.js';
@@ -290,12 +289,4 @@ export function fromEnv<Given extends Options & { readonly describe: string }>(n
 /** Declares an option that Settings also resolves from the environment or the context when the command runs. */
 function setting(name: string, describe: string, group: string) {
   return { type: 'string', describe: `${describe} [env ${variableOf(name)}]`, group, requiresArg: true } as const;
-}
-
-/**
- * Returns a function that reports the remaining time in ms. It reports at least 1, so that every call has a deadline.
- */
-export function budgetOf(timeoutMs: number, clock: Clock): () => number {
-  const endMs = clock.nowMs() + timeoutMs;
-  return () => Math.max(1, endMs - clock.nowMs());
 }

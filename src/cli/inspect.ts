@@ -1,6 +1,6 @@
 import { createConnection, isIP } from 'node:net';
 import { checkServerIdentity, connect } from 'node:tls';
-import { type Clock, sleep, systemClock } from '../base/clock.js';
+import { budgetOf, type Clock, sleep, systemClock } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
 import { GrowingTimeout } from '../base/growing-timeout.js';
@@ -11,7 +11,6 @@ import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { processHosts } from '../rpc/client/host-cache.js';
 import { tableFromWire } from '../rpc/codec/model.js';
-import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { quietGrpc } from '../rpc/transport.js';
 import {
   fetchStatuses,
@@ -22,8 +21,9 @@ import {
   type QueryOptions,
   withProgress,
 } from '../telemetry/cluster-health.js';
+import { discoverRoute } from '../telemetry/discovery.js';
 import { fetchSighting, withHistories } from '../telemetry/histories.js';
-import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
+import type { ConnectionArgs, DialFiles } from './connection.js';
 import { adminDialerOf, transportOf } from './dial.js';
 
 /** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
@@ -75,9 +75,7 @@ export async function fetchTable(
       const attemptMs = Math.min(attempt.ms, endMs - clock.nowMs());
       if (attemptMs <= 0) break;
       try {
-        const { routing } = await pool
-          .to(endpoint)
-          .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: attemptMs, signal });
+        const { routing } = await discoverRoute(endpoint, { pool, clock, timeoutMs: attemptMs, signal });
         const table = routing && tableFromWire(routing);
         if (table === undefined) throw new SeqError('UNAVAILABLE', `${endpoint} knows no routing table yet`);
         if (gatewayAddressOf(table) === undefined) return table;

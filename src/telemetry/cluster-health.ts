@@ -5,15 +5,9 @@ import type { RoutingTable } from '../model/routing.js';
 import { type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import { alarmsOf, versionToWire } from '../rpc/codec/model.js';
-import {
-  AdminServiceService,
-  type Alarm,
-  type AllocMember,
-  type GetStatusResponse,
-  type StoreMember,
-  type StoreStatus,
-} from '../rpc/gen/seqsvr/v1/admin.js';
+import type { Alarm, AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../rpc/gen/seqsvr/v1/common.js';
+import { discoverStatus } from './discovery.js';
 
 /** A node's status, or the error from requesting it. */
 export interface NodeAnswer {
@@ -142,10 +136,7 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
   return Promise.all(
     addresses.map(async (address) => {
       try {
-        const status = await options.pool
-          .to(address)
-          .call(AdminServiceService.getStatus, {}, { timeoutMs: options.timeoutMs, signal: options.signal });
-        return { address, status, error: '' };
+        return { address, status: await discoverStatus(address, options), error: '' };
       } catch (error) {
         if (!SeqError.is(error)) throw error;
         const { code, connectionFault } = error;

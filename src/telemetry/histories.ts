@@ -3,8 +3,8 @@ import { groupByHistory, type NodeIdentity, nodeIdentityOf } from '../model/iden
 import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
 import { NO_SETS } from '../model/sets.js';
 import { setMapFromWire, tableFromWire } from '../rpc/codec/model.js';
-import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { type Inspection, leaderAmong, type NodeAnswer, type QueryOptions, type Split } from './cluster-health.js';
+import { discoverRoute } from './discovery.js';
 
 /** The history to which the node at `address` belongs, according to its own routing table. */
 export interface Sighting {
@@ -103,11 +103,9 @@ export async function withHistories(
  * Returns nothing for a node that does not respond, waits to join, or is too old to name its history. The pool must
  * target no cluster.
  */
-export async function fetchSighting(address: string, { pool, timeoutMs, signal }: QueryOptions): Promise<Sighting[]> {
+export async function fetchSighting(address: string, options: QueryOptions): Promise<Sighting[]> {
   try {
-    const { routing, sets } = await pool
-      .to(address)
-      .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs, signal });
+    const { routing, sets } = await discoverRoute(address, options);
     const table = routing && tableFromWire(routing);
     // An older gateway drops the founding id.
     if (table === undefined || (gatewayAddressOf(table) !== undefined && table.foundingId === undefined)) return [];

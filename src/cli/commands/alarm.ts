@@ -1,4 +1,4 @@
-import { isoTime, systemClock } from '../../base/clock.js';
+import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
@@ -7,7 +7,7 @@ import { alarmsOf } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { gatewayAlarmsOf, type NodeAnswer } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
-import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connection.js';
+import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connection.js';
 import { inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type TableColumn, print, renderTable } from '../output.js';
 import { printDryRun, type Streams } from '../terminal.js';

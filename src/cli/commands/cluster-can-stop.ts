@@ -1,4 +1,4 @@
-import { type Clock, sleep, systemClock } from '../../base/clock.js';
+import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -6,7 +6,7 @@ import type { AllocMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { leaderAmong, type QueryOptions } from '../../telemetry/cluster-health.js';
-import { budgetOf, type ConnectionArgs, TIMEOUT_DEFAULT } from '../connection.js';
+import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connection.js';
 import { inspectHistories, withPool } from '../inspect.js';
 import { print } from '../output.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../stop-check.js';

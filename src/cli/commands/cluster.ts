@@ -1,4 +1,4 @@
-import { isoTime, systemClock } from '../../base/clock.js';
+import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
 import { formatAge, formatDuration } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -22,7 +22,6 @@ import {
 import { expiryWarnings } from '../cert/expiry-warnings.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import {
-  budgetOf,
   CONNECTION_OPTIONS,
   type ConnectionArgs,
   DRY_RUN,

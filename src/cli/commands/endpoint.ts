@@ -1,4 +1,4 @@
-import { systemClock } from '../../base/clock.js';
+import { budgetOf, systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -8,7 +8,7 @@ import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/
 import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type Health, type NodeAnswer } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
-import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connection.js';
+import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connection.js';
 import { adminDialerOf } from '../dial.js';
 import { ATTEMPT_LIMIT_MS, combinedHealth, exitOfHealth, inspectCluster } from '../inspect.js';
 import { type TableColumn, numberText, print, renderTable } from '../output.js';

@@ -1,5 +1,5 @@
 import type { Argv } from 'yargs';
-import { isoTime, systemClock } from '../../base/clock.js';
+import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { contains, locate } from '../../model/geometry.js';
@@ -26,7 +26,6 @@ import {
 } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
-  budgetOf,
   CONNECTION_OPTIONS,
   type ConnectionArgs,
   type ConnectionFlags,

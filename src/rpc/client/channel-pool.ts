@@ -3,10 +3,13 @@ import { SeqError } from '../../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
 import type { CallTarget } from '../misdirected.js';
 import type { Transport } from '../transport.js';
-import { type Channel, type DialSecurity, GrpcChannel } from './channel.js';
+import { type Channel, type ChannelCallOptions, type DialSecurity, GrpcChannel } from './channel.js';
 
 /** The half of a Transport that makes calls. Using it keeps the servers' code out of the client's package. */
-export type Dialer = Pick<Transport, 'channel'>;
+export interface Dialer extends Pick<Transport, 'channel'> {
+  /** Returns the address of the store in a gateway's process, if this dialer can reach one. Throws a SeqError. */
+  storeBehind?(gateway: Channel, options: ChannelCallOptions): Promise<string | undefined>;
+}
 
 /** `security` is `undefined` for plaintext. */
 export function grpcDialer(security?: DialSecurity): Dialer {
@@ -20,6 +23,8 @@ export class ChannelPool {
   readonly #targetAt: ((address: string) => CallTarget) | undefined;
   readonly #isUnref: boolean;
   readonly #channels = new Map<string, Channel>();
+  /** The store that resolveGateway() has found for an address. */
+  readonly #resolved = new Map<string, string>();
   readonly #branches: ChannelPool[] = [];
   #cluster: string | undefined;
   #isClosed = false;
@@ -49,9 +54,17 @@ export class ChannelPool {
     return branch;
   }
 
+  /** Call when discovery meets a gateway. Returns true if its address leads to its store from now on. */
+  async resolveGateway(gateway: Channel, options: ChannelCallOptions): Promise<boolean> {
+    const store = await this.#transport.storeBehind?.(gateway, options);
+    if (store !== undefined) this.#resolved.set(gateway.address, store);
+    return store !== undefined;
+  }
+
   /** Throws CLOSED once the pool is closed. */
-  to(address: string): Channel {
+  to(endpoint: string): Channel {
     if (this.#isClosed) throw new SeqError('CLOSED', 'closed');
+    const address = this.#resolved.get(endpoint) ?? endpoint;
     let channel = this.#channels.get(address);
     if (channel === undefined) {
       const target = (): CallTarget => this.#targetAt?.(address) ?? { cluster: this.#cluster };

@@ -3,8 +3,9 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { withLocalStore } from '../../../src/cli/local-store.js';
 import type { Channel } from '../../../src/rpc/client/channel.js';
-import type { Dialer } from '../../../src/rpc/client/channel-pool.js';
+import { ChannelPool, type Dialer } from '../../../src/rpc/client/channel-pool.js';
 import { AdminServiceService as Admin } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { discoverStatus } from '../../../src/telemetry/discovery.js';
 
 describe('withLocalStore', () => {
   const routing = { clusterId: 'own', stores: [], allocs: [] };
@@ -19,14 +20,14 @@ describe('withLocalStore', () => {
           const reply = method === Admin.getStatus ? replies.status : replies.route;
           return reply instanceof SeqError ? Promise.reject(reply) : Promise.resolve(reply);
         };
-        return { call, serverStream: call, close: () => undefined } as unknown as Channel;
+        return { address, call, close: () => undefined } as unknown as Channel;
       },
     });
     const status = new SeqError('NOT_LEADER', 'only counters', { redirect: { id: 'store-1', address: storeAddress } });
     const wire = dialerOf({ route: { routing }, status });
     const plain = dialerOf({ route: store, status: { name: 'store-1' } });
-    const channel = withLocalStore({ wire, plain }).channel({ address: endpoint, clock });
-    const result = await channel.call(Admin.getStatus, {}, { timeoutMs: 1_000 }).then(({ name }) => name, String);
+    const pool = new ChannelPool({ clock, wire: withLocalStore({ wire, plain }) });
+    const result = await discoverStatus(endpoint, { pool, clock, timeoutMs: 1_000 }).then(({ name }) => name, String);
     return { result, asked: asked.filter((address) => address !== endpoint) };
   }
 
