@@ -176,6 +176,9 @@ const PLATFORMS: Stage = {
       paths: ['machines/docker'],
       reads: ['test/machines/', 'deploy/', 'docs/operations/one-node.md'],
     }),
+  ],
+  // The emulator uses one core, and its clock does not run while it waits for that core.
+  parallel: [
     { ...files('platforms/windows'), reads: ['test/platforms/', 'deploy/'] },
     { ...files('platforms/macos'), reads: ['test/platforms/', 'test/unit/', 'test/jepsen/'], readsSource: true },
   ],
