@@ -55,10 +55,10 @@ export class FairQueue {
     return this.#charge(nowMs);
   }
 
-  /** Runs `task` in a later turn. */
-  enqueue(task: () => void, flow = ''): void {
+  /** Runs `task` in a later turn. A small task counts only as the share `cost` of one, in (0, 1]. */
+  enqueue(task: () => void, flow = '', cost = 1): void {
     this.#waitingCount += 1;
-    this.#tasks.push(task, flow);
+    this.#tasks.push(cost === 1 ? task : () => this.#runSmall(task, cost), flow);
     this.#schedule();
   }
 
@@ -69,8 +69,8 @@ export class FairQueue {
   }
 
   /** Resolves in a later turn. */
-  yield(): Promise<void> {
-    return new Promise((resolve) => this.enqueue(resolve));
+  yield(cost = 1): Promise<void> {
+    return new Promise((resolve) => this.enqueue(resolve, '', cost));
   }
 
   /** Returns `undefined` if the caller may go on in this turn, otherwise a promise that resolves when it may. */
@@ -102,6 +102,11 @@ export class FairQueue {
     }
     this.#startedCount += 1;
     return true;
+  }
+
+  #runSmall(task: () => void, cost: number): void {
+    this.#startedCount -= 1 - cost;
+    task();
   }
 
   #schedule(): void {

@@ -16,8 +16,13 @@ import { type ClientAttempt, attemptOf } from './server/grpc-internals.js';
 const BLOCK_USE_MIN_BYTES = 512;
 const BLOCK_BYTES = 32 * 1024;
 const SPARE_BLOCKS_MAX = 8;
-/** A stream is full with this many unsent messages, however small, or at the high-water mark of its HTTP/2 stream. */
+/**
+ * A stream is full with this many unsent messages, because each may keep a slab of Node's buffer pool alive. It is also
+ * full at the high-water mark of its HTTP/2 stream.
+ */
 export const UNSENT_MESSAGES_MAX = 16;
+/** The limit while all further messages share one slab. Such bursts let a stream catch up after a long turn. */
+export const BURST_MESSAGES_MAX = 128;
 
 export interface MessageListener<Message> {
   /** The deserializer of the call's method. It must not throw. */
@@ -167,6 +172,7 @@ class DirectStream<Message> implements MessageStream {
   #unread: Buffer[] = [];
   #isPaused = false;
   #unsentCount = 0;
+  #burstSlab: ArrayBufferLike | undefined;
   #isFull = false;
   /** The block that holds the oldest unsent message, if any does. */
   #block: Buffer | undefined;
@@ -191,7 +197,7 @@ class DirectStream<Message> implements MessageStream {
     if (!stream.writable) return true;
     const bytes = writeMessage(message, this.#bufferOf(PREFIX_BYTES + message.length));
     const hasRoom = stream.write(bytes, onWritten === undefined ? this.#onSent : this.#onSentAnd(onWritten));
-    if (++this.#unsentCount >= UNSENT_MESSAGES_MAX || !hasRoom) this.#isFull = true;
+    if ((++this.#unsentCount >= UNSENT_MESSAGES_MAX && !this.#continuesBurst(bytes)) || !hasRoom) this.#isFull = true;
     return !this.#isFull;
   }
 
@@ -214,6 +220,11 @@ class DirectStream<Message> implements MessageStream {
     this.#deliver();
   }
 
+  #continuesBurst({ buffer }: Buffer): boolean {
+    this.#burstSlab ??= buffer;
+    return buffer === this.#burstSlab && this.#unsentCount < BURST_MESSAGES_MAX;
+  }
+
   /** A stream holds at most one block. Node joins the messages that queue up behind it into one write. */
   #bufferOf(sizeBytes: number): Buffer {
     if (sizeBytes < BLOCK_USE_MIN_BYTES || sizeBytes > BLOCK_BYTES || this.#unsentCount > 0)
@@ -234,7 +245,9 @@ class DirectStream<Message> implements MessageStream {
     if (error || this.#raw.stream.destroyed) return;
     if (this.#block !== undefined && spareBlocks.length < SPARE_BLOCKS_MAX) spareBlocks.push(this.#block);
     this.#block = undefined;
-    if (--this.#unsentCount > 0 || !this.#isFull) return;
+    if (--this.#unsentCount > 0) return;
+    this.#burstSlab = undefined;
+    if (!this.#isFull) return;
     this.#isFull = false;
     this.#listener.onDrain();
   };

@@ -55,7 +55,7 @@ export interface ExchangeStats {
 interface ExchangeStreamOptions {
   readonly node: AllocNode;
   readonly frames: FrameServer;
-  /** Continues deferred work, one task per turn. All streams share the three queues. */
+  /** Continues deferred work, one large task per turn. All streams share the three queues. */
   readonly workQueue: FairQueue;
   /** Holds frames that arrived after the time budget of their turn was spent. */
   readonly frameQueue: FairQueue;

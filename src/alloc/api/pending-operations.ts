@@ -102,6 +102,8 @@ interface PendingOperationsOptions {
  */
 export class PendingOperations {
   readonly #options: PendingOperationsOptions;
+  /** The share of a turn that one step takes. Its reply counts as one more operation. */
+  readonly #cost: number;
   #settled: SettledOp[] = [];
   /** Operations served since the last yield. */
   #servedCount = 0;
@@ -110,6 +112,7 @@ export class PendingOperations {
 
   constructor(options: PendingOperationsOptions) {
     this.#options = options;
+    this.#cost = Math.min(1, (options.waiting.length + 1) / SLOW_OPS_PER_TURN);
   }
 
   /** Resolves when all operations are flushed or the caller has cancelled. Rejects only on a bug. */
@@ -122,7 +125,7 @@ export class PendingOperations {
     }
     await Promise.all([...bySection.values()].map((ops) => this.#serveInOrder(ops)));
     // The last flush is already queued and runs first.
-    if (this.#settled.length > 0) await this.#options.workQueue?.yield();
+    if (this.#settled.length > 0) await this.#options.workQueue?.yield(this.#cost);
   }
 
   async #serveInOrder(ops: readonly WaitingOp[]): Promise<void> {
@@ -143,7 +146,7 @@ export class PendingOperations {
   }
 
   #yield(): Promise<void> {
-    this.#turn ??= Promise.resolve(this.#options.workQueue?.yield()).then(() => {
+    this.#turn ??= Promise.resolve(this.#options.workQueue?.yield(this.#cost)).then(() => {
       this.#turn = undefined;
       this.#servedCount = 0;
     });
@@ -165,7 +168,7 @@ export class PendingOperations {
     const { workQueue } = this.#options;
     this.#settled.push(op);
     if (workQueue === undefined) this.#flush();
-    else if (this.#settled.length === 1) workQueue.enqueue(() => this.#flush());
+    else if (this.#settled.length === 1) workQueue.enqueue(() => this.#flush(), '', this.#cost);
   }
 
   #flush(): void {

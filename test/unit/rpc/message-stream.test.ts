@@ -10,6 +10,7 @@ import { exchangeCall } from '../../../src/rpc/codec/exchange.js';
 import { asIs } from '../../../src/rpc/codec/protobuf.js';
 import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
 import {
+  BURST_MESSAGES_MAX,
   ClientMessages,
   type MessageStream,
   serverMessages,
@@ -151,15 +152,22 @@ describe('a message stream', () => {
     expect(await code).to.equal(status.OK);
   });
 
-  it('returns false from write at UNSENT_MESSAGES_MAX, and signals drain once they are sent', async () => {
-    const { stream, inbox } = open(await serve());
-    stream.write(Buffer.of(0));
-    await inbox.received(1);
-    const answers = Array.from({ length: UNSENT_MESSAGES_MAX }, () => stream.write(Buffer.of(1)));
-    expect(answers.indexOf(false)).to.equal(UNSENT_MESSAGES_MAX - 1);
-    await once(inbox, 'drain');
-    expect(stream.write(Buffer.of(2))).to.equal(true);
-  });
+  for (const [what, sharesSlab, acceptedCount] of [
+    ['UNSENT_MESSAGES_MAX', false, UNSENT_MESSAGES_MAX],
+    ['BURST_MESSAGES_MAX if the messages share a slab', true, BURST_MESSAGES_MAX - 1],
+  ] as const)
+    it(`returns false from write at ${what}, and signals drain once they are sent`, async () => {
+      const { stream, inbox } = open(await serve());
+      stream.write(Buffer.of(0));
+      await inbox.received(1);
+      const answers = Array.from({ length: BURST_MESSAGES_MAX }, (_, at) => {
+        if (at === 0 || !sharesSlab) useUpSlab();
+        return stream.write(Buffer.of(1));
+      });
+      expect(answers.indexOf(false)).to.equal(acceptedCount);
+      await once(inbox, 'drain');
+      expect(stream.write(Buffer.of(2))).to.equal(true);
+    });
 
   it('reports each message as written, but only when the peer has room for it', async () => {
     let paused: MessageStream | undefined;
@@ -215,3 +223,9 @@ describe('a message stream', () => {
     });
   }
 });
+
+/** Makes Node's buffer pool begin a new slab. */
+function useUpSlab(): void {
+  const { buffer } = Buffer.allocUnsafe(1);
+  while (Buffer.allocUnsafe(256).buffer === buffer);
+}

@@ -355,16 +355,20 @@ describe('ExchangeStream', () => {
       fixture.store.held.add('raise');
       for (let id = 2; id < 200; id++) send([{ uid: BigInt(id), count: 200 }], { id });
       await fixture.clock.settle();
-      let isSent = false;
+      let [isSent, earlierCount] = [false, 0];
       stream.onWritten = () => {
         if (isSent) return;
         isSent = true;
-        fixture.clock.defer(() => send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 1_005n }]));
+        fixture.clock.defer(() => {
+earlierCount = stream.replies.length;
+send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 1_005n }]);
+});
       };
       fixture.store.heal();
       await fixture.clock.elapse(10);
       expect(stream.replies).to.have.length(200);
-      expect(stream.replies.findLastIndex(({ id }) => id === 1)).to.be.below(10);
+      expect(earlierCount).to.be.below(SLOW_OPS_PER_TURN);
+      expect(stream.replies.findLastIndex(({ id }) => id === 1) - earlierCount).to.be.below(10);
     });
 
     it('get an immediate empty reply if their whole frame waits, once acknowledge was set', async () => {

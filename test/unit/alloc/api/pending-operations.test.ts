@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { PendingOperations, type WaitingOp } from '../../../../src/alloc/api/pending-operations.js';
+import { PendingOperations, SLOW_OPS_PER_TURN, type WaitingOp } from '../../../../src/alloc/api/pending-operations.js';
 import type { AllocNode } from '../../../../src/alloc/node.js';
 import { systemClock } from '../../../../src/base/clock.js';
 import { FairQueue } from '../../../../src/base/scheduler.js';
@@ -9,10 +9,15 @@ import type { Allocation } from '../../../../src/model/operation.js';
 const FRAMES = 30;
 
 describe('pending operations', () => {
-  it('of many frames that wait for the same raise resume one frame per turn', async () => {
-    const answeredIn = await turnsOfReplies({ frameCount: FRAMES, sectionCount: 1 });
+  it('of many large frames that wait for the same raise resume one frame per turn', async () => {
+    const answeredIn = await turnsOfReplies({ frameCount: FRAMES, sectionCount: SLOW_OPS_PER_TURN });
     expect(answeredIn).to.have.length(FRAMES);
     expect(new Set(answeredIn).size).to.equal(FRAMES);
+  });
+
+  it('of small frames share their turns, up to a limit', async () => {
+    const answeredIn = await turnsOfReplies({ frameCount: 5 * SLOW_OPS_PER_TURN, sectionCount: 1 });
+    expect(new Set(answeredIn).size).to.equal(10);
   });
 
   // Their numbers are taken already, and would be skipped if the caller gave up meanwhile.
