@@ -1,5 +1,5 @@
 import { type CounterPages, SectionCounters } from '../../src/alloc/counters/counters.js';
-import { encodePage, HASH_BYTES, KEY_PAGES } from '../../src/alloc/counters/page.js';
+import { HASH_BYTES, KEY_PAGES } from '../../src/alloc/counters/page.js';
 import { LONG_AGO, Timeline } from '../../src/alloc/readers/timeline.js';
 import { InvariantError } from '../../src/base/assert.js';
 import { ceilingOf, CEILINGS_LEVEL, type OwnCeiling } from '../../src/model/ceilings.js';
@@ -13,6 +13,7 @@ import type { Command } from '../../src/store/state/command.js';
 import { UNTOUCHED } from '../../src/store/state/section-table.js';
 import { apply } from '../../src/store/state/state-machine.js';
 import { type Section, StoreState } from '../../src/store/state/state.js';
+import { encodedPage } from '../harness/encoded-page.js';
 import { callerOf } from './store-values.js';
 import { Violation } from './world.js';
 
@@ -393,7 +394,7 @@ function waitsForWriters(window: WindowRange): boolean {
 
 function pagesOf({ defaultSeq, cur }: Counters): CounterPages {
   const page = {
-    bytes: encodePage(
+    bytes: encodedPage(
       Uint32Array.from(cur, (seq) => seq - defaultSeq),
       KEY_PAGES,
     ),

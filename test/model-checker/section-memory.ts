@@ -1,10 +1,11 @@
 import type { CounterPages } from '../../src/alloc/counters/counters.js';
 import { OwnedSections } from '../../src/alloc/counters/owned-sections.js';
-import { encodePage, hashPage, slotCountOf } from '../../src/alloc/counters/page.js';
+import { hashPage, slotCountOf } from '../../src/alloc/counters/page.js';
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
 import type { Clock } from '../../src/base/clock.js';
 import { type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
 import type { WindowRange } from '../../src/model/window.js';
+import { encodedPage } from '../harness/encoded-page.js';
 import type { Bounds } from './bounds.js';
 import { Interner, Memo } from './interner.js';
 import type { Mutant } from './mutants.js';
@@ -228,7 +229,7 @@ export class Memories {
       0,
       slotCountOf({ uidCount: this.#uidCount, page: 0 }),
     );
-    const bytes = encodePage(distances);
+    const bytes = encodedPage(distances);
     return {
       defaultSeq: seq,
       touchedPages: () => (isTouched ? [0] : []),

@@ -354,7 +354,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('sparse-successor-keeps-pages', {
     rule: 'a lone uid stays small at the successor',
     file: 'alloc/counters/counters.ts',
-    from: 'if (isSparsePage(bytes, this.#format))',
+    from: 'if (isSparsePage(encoded, this.#format))',
     to: 'if (false)',
     test: [
       'alloc/counters/sparse.test.ts',
@@ -460,8 +460,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('wide-counters-as-numbers', {
     rule: 'H20, F27: counters more than 2^53 above their default keep every digit on their way',
     file: 'alloc/counters/page.ts',
-    from: "typeof distance === 'number' ? writeNumber(bytes, at, distance)",
-    to: 'true ? writeNumber(bytes, at, Number(distance))',
+    from: 'Number(distance & 0xffffffffn)',
+    to: 'Number(distance) % 2 ** 32',
     test: ['alloc/counters/page.test.ts', 'round-trips boundary values from 0 to SEQ_MAX'],
   }),
   mutant('number-before-its-raise', {
@@ -597,8 +597,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('changes-after-the-copy-are-lost', {
     rule: 'what changes while counters are copied is sent again',
     file: 'alloc/handoff/sender.ts',
-    from: 'if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) continue;',
-    to: 'if (sent.has(page)) continue;',
+    from: 'if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) return 0;',
+    to: 'if (sent.has(page)) return 0;',
     test: [
       'alloc/handoff/handoff.test.ts',
       'keeps serving during the copy, and transfers the numbers allocated meanwhile',

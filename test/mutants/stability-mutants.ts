@@ -11,8 +11,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('old-plain-number-hides-inherited-one', {
     rule: 'a move carries the wait of the newest plain number, whichever owner handed it out',
     file: TRACKER,
-    from: 'inherited.plain.set(slot, Math.max(known ?? LONG_AGO, bucket))',
-    to: 'inherited.plain.set(slot, known ?? bucket)',
+    from: 'bucket > last && slots.includes(slot)',
+    to: 'last === anyPlain && slots.includes(slot)',
     test: [MOVE_TEST, 'remembers an older one of the counter'],
   }),
   mutant('merged-hold-is-shortened', {
@@ -147,7 +147,7 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('inherited-overflow-not-held', {
     rule: 'an inherited reservation beyond a limit counts as a plain number',
     file: TRACKER,
-    from: 'continue; this.#inheritPlain(inherited, slot, bucket);',
+    from: 'continue; this.#inheritPlain(inherited, [slot], bucket);',
     to: 'continue;',
     test: [TRACKER_TEST, 'holds an inherited reservation beyond openMax for the write timeout'],
   }),

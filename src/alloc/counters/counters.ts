@@ -2,24 +2,21 @@ import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import { highestOf, type OwnCeiling } from '../../model/ceilings.js';
 import { type Epoch, NO_SEQ, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
-import { type Distance, HotCounters, SlotWords, SPARSE_COUNT_MAX } from './hot-counters.js';
+import { type Distance, HotCounters, SlotWords } from './hot-counters.js';
 import {
+  CounterColumns,
   type CounterPage,
-  type CounterVisitor,
-  decodeDense,
   decodePage,
   digestOf,
   encodePage,
   formatOf,
   hashPage,
-  hasMoreVarints,
   isSparsePage,
   KEY_PAGES,
   NARROW_MAX,
   type PageFormat,
   SLOTS_PER_PAGE,
   SPARSE_UID_PAGES,
-  sparseCounterCountOf,
   UID_PAGES,
 } from './page.js';
 
@@ -266,9 +263,7 @@ export class SectionCounters {
   /** Encodes the current state of a touched page. */
   copyPage(page: number): CounterPage {
     assert(this.#isTouched(page), 'only a touched page is copied');
-    const bytes =
-      this.#encoded?.get(page) ??
-      encodePage(this.#denseWordsOf(page) ?? { forEach: (visit) => this.#visitPage(page, visit) }, this.#format);
+    const bytes = this.#encoded?.get(page) ?? encodePage(this.#columnsOf(page), this.#format);
     // The hash is kept until the next write, so that sealing after a copy hashes only what changed meanwhile.
     const hash = this.#cachedHashOf(page) ?? hashPage(bytes);
     this.#cacheHash(page, hash);
@@ -309,17 +304,15 @@ export class SectionCounters {
     return this.#encoded?.has(page) ?? false;
   }
 
-  /** Returns the distances of a page that is exactly one dense memory page of 4-byte counters. */
-  #denseWordsOf(page: number): Uint32Array | undefined {
-    return this.#format !== UID_PAGES || this.hot.isWide(page) ? undefined : this.hot.densePage(page);
-  }
-
-  #visitPage(page: number, visit: CounterVisitor): void {
+  #columnsOf(page: number): CounterColumns {
+    const columns = CounterColumns.shared;
     const firstSlot = page * this.#format.slotsPerPage;
-    const narrow = (slot: number, low: number): void => visit(low, slot - firstSlot);
-    const wide = (slot: number): void => visit(this.#distanceAt(slot), slot - firstSlot);
-    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++)
-      this.hot.visitPage(at, this.hot.isWide(at) ? wide : narrow);
+    columns.count = 0;
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) {
+      if (this.hot.isWide(at)) this.hot.visitPage(at, (slot) => columns.add(slot - firstSlot, this.#distanceAt(slot)));
+      else this.hot.listPage(at, columns, firstSlot);
+    }
+    return columns;
   }
 
   /** Returns the first memory page of a page, or the number of memory pages if the section ends before it. */
@@ -357,31 +350,33 @@ export class SectionCounters {
   }
 
   /** A distance only grows, so high bits never have to be cleared. */
-  #setDistance(slot: number, distance: number | bigint): void {
+  #setDistance(slot: number, distance: bigint): void {
     if (distance <= NARROW_MAX) return this.hot.set(slot, Number(distance));
-    this.hot.set(slot, Number(BigInt(distance) & 0xffff_ffffn));
+    this.hot.set(slot, Number(distance & 0xffff_ffffn));
     this.hot.markWide(Math.floor(slot / SLOTS_PER_PAGE));
     this.#high ??= new SlotWords(this.uidCount);
-    this.#high.set(slot, Number(BigInt(distance) >> 32n));
+    this.#high.set(slot, Number(distance >> 32n));
   }
 
-  #install(page: number, { bytes, hash }: CounterPage): void {
+  #install(page: number, encoded: CounterPage): void {
+    const { bytes, hash } = encoded;
     // The hash of a sparse page is dropped, because it can take more memory than the counters.
-    if (isSparsePage(bytes, this.#format)) return this.#decode(page, bytes);
+    if (isSparsePage(encoded, this.#format)) return this.#decode(page, bytes);
     this.#encoded ??= new Map();
     this.#encoded.set(page, bytes);
     this.#cacheHash(page, hash);
   }
 
   #decode(page: number, bytes: Uint8Array): void {
-    if (this.#format === UID_PAGES && hasMoreVarints(bytes, SPARSE_COUNT_MAX)) this.hot.reserveDense(page);
-    if (this.isSparse) this.hot.reserveSparse(sparseCounterCountOf(bytes));
-    const words = this.#denseWordsOf(page);
-    if (words !== undefined && decodeDense(bytes, words)) return;
+    const columns = decodePage(bytes, this.#format);
+    const { count, slots, highs } = columns;
     const firstSlot = page * this.#format.slotsPerPage;
+    if (this.isSparse) this.hot.reserveSparse(count);
     // An empty page is part of the digest, so it must stay touched.
-    if (bytes.length === 0) this.hot.set(firstSlot, 0);
-    decodePage(bytes, (distance, slot) => this.#setDistance(firstSlot + slot, distance), this.#format);
+    if (count === 0) this.hot.set(firstSlot, 0);
+    this.hot.fill(columns, firstSlot);
+    for (let index = 0; index < count; index++)
+      if (highs[index] !== 0) this.#setDistance(firstSlot + (slots[index] ?? 0), columns.distanceAt(index));
   }
 
   /** Returns Infinity if the distance is not a safe integer. */

@@ -1,5 +1,6 @@
+import { assert } from '../../base/assert.js';
 import type { Epoch, Seq, Slot } from '../../model/ids.js';
-import { SLOTS_PER_PAGE } from './page.js';
+import { type CounterColumns, SLOTS_PER_PAGE } from './page.js';
 
 const PAGE_BITS = Math.log2(SLOTS_PER_PAGE);
 const SLOT_MASK = SLOTS_PER_PAGE - 1;
@@ -75,33 +76,61 @@ export class SlotWords {
     this.words[page] = this.entryOf(page) & ~HASHED;
   }
 
-  /** Visits the slots of a page that occupy memory, in order. */
-  visitPage(page: number, visit: (slot: number, word: number) => void): void {
+  /** Visits the slots of a touched page that occupy memory, in order. */
+  visitPage(page: number, visit: (slot: number) => void): void {
     const { words } = this;
     const entry = this.entryOf(page);
     const from = entry >>> FLAG_BITS;
-    if ((entry & DENSE) !== 0) {
-      for (let at = 0; at < SLOTS_PER_PAGE; at++) visit((page << PAGE_BITS) + at, words[from + at] ?? 0);
-    } else if (entry !== 0) {
-      const end = from + 2 * (words[from] ?? 0);
-      for (let at = from + 1; at < end; at += 2) visit(words[at] ?? 0, words[at + 1] ?? 0);
+    if ((entry & DENSE) !== 0) for (let at = 0; at < SLOTS_PER_PAGE; at++) visit((page << PAGE_BITS) + at);
+    else for (let at = 0; at < (words[from] ?? 0); at++) visit(words[from + 1 + 2 * at] ?? 0);
+  }
+
+  /** Appends the nonzero words of a page to columns whose slots count from `firstSlot`. */
+  listPage(page: number, columns: CounterColumns, firstSlot: number): void {
+    const { words } = this;
+    const { slots, lows, highs } = columns;
+    const entry = this.entryOf(page);
+    if (entry === 0) return;
+    const from = entry >>> FLAG_BITS;
+    const isDense = (entry & DENSE) !== 0;
+    const end = from + (isDense ? SLOTS_PER_PAGE : 1 + 2 * (words[from] ?? 0));
+    const step = isDense ? 1 : 2;
+    const denseOffset = (page << PAGE_BITS) - from;
+    let { count } = columns;
+    for (let at = isDense ? from : from + 2; at < end; at += step) {
+      const word = words[at] ?? 0;
+      if (word === 0) continue;
+      slots[count] = (isDense ? at + denseOffset : (words[at - 1] ?? 0)) - firstSlot;
+      lows[count] = word;
+      highs[count++] = 0;
+    }
+    columns.count = count;
+  }
+
+  /** Writes the low words of columns whose slots count from `firstSlot`, which begins a page, to untouched pages. */
+  fill({ count, slots, lows }: CounterColumns, firstSlot: number): void {
+    for (let index = 0, end = 0; index < count; ) {
+      const lastSlot = (slots[index] ?? 0) | SLOT_MASK;
+      while (end < count && (slots[end] ?? 0) <= lastSlot) end += 1;
+      const page = (firstSlot + lastSlot) >>> PAGE_BITS;
+      assert(!this.isTouched(page), 'only an untouched page is filled');
+      this.#growPage(page, lengthFor(end - index));
+      const { words } = this;
+      let at = this.entryOf(page) >>> FLAG_BITS;
+      if ((this.entryOf(page) & DENSE) !== 0) {
+        for (; index < end; index++) words[at + ((slots[index] ?? 0) & SLOT_MASK)] = lows[index] ?? 0;
+        continue;
+      }
+      words[at] = end - index;
+      this.#residentCount += end - index;
+      for (; index < end; index++) {
+        words[++at] = firstSlot + (slots[index] ?? 0);
+        words[++at] = lows[index] ?? 0;
+      }
     }
   }
 
-  /** Returns the words of a page if it is dense. The view is valid until another page is written. */
-  densePage(page: number): Uint32Array | undefined {
-    const entry = this.entryOf(page);
-    return (entry & DENSE) === 0
-      ? undefined
-      : this.words.subarray(entry >>> FLAG_BITS, (entry >>> FLAG_BITS) + SLOTS_PER_PAGE);
-  }
-
-  /** Makes an untouched page dense at once, for a caller that is about to fill it. */
-  reserveDense(page: number): void {
-    this.#growPage(page, SLOTS_PER_PAGE);
-  }
-
-  /** Allocates the first buffer with room for `slotCount` scattered slots, which the caller then sets in order. */
+  /** Allocates the first buffer with room for `slotCount` scattered slots. */
   reserveSparse(slotCount: number): void {
     const length = Math.max(PAGES_LENGTH_MIN, slotCount * lengthFor(1));
     if (this.words.length > 0 || this.#needsFullSize(length)) return;

@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto';
 import { SeqError } from '../../base/errors.js';
-import { type Seq, SEQ_MAX } from '../../model/ids.js';
+import type { Seq } from '../../model/ids.js';
 
 /** Neighbouring slots whose counters are stored together in memory. */
 export const SLOTS_PER_PAGE = 1024;
@@ -14,8 +14,7 @@ export const NARROW_MAX = 2 ** 32 - 1;
 
 export const HASH_BYTES = 32;
 
-/** Receives how far a counter is above the section's default, and its slot, counted within the page. */
-export type CounterVisitor = (distance: number | bigint, slot: number) => void;
+const UNFINISHED = 'a page with a counter that does not end';
 
 /**
  * The canonical form of counters on the wire, in files and for digests. A page lists the counters above the default in
@@ -28,8 +27,8 @@ export interface PageFormat {
   readonly slotsPerPage: number;
   /** 'zeros' writes a zero byte for each skipped slot. 'count' writes their number as a varint before each counter. */
   readonly skip: 'zeros' | 'count';
-  /** The most nonzero varints that a sparse page has. See isSparsePage(). */
-  readonly sparseVarintsMax: number;
+  /** The most counters that a sparse page has. See isSparsePage(). */
+  readonly sparseCountMax: number;
 }
 
 /** The format of uid sections that every release understands. */
@@ -37,14 +36,14 @@ export const UID_PAGES: PageFormat = {
   domain: 'seqsvr counters 1',
   slotsPerPage: SLOTS_PER_PAGE,
   skip: 'zeros',
-  sparseVarintsMax: 32,
+  sparseCountMax: 32,
 };
 /** The format of key sections. A hash scatters keys, so that UID_PAGES would hold little but zeros. */
 export const KEY_PAGES: PageFormat = {
   domain: 'seqsvr key counters 1',
   slotsPerPage: 16 * SLOTS_PER_PAGE,
   skip: 'count',
-  sparseVarintsMax: 2048,
+  sparseCountMax: 1024,
 };
 
 /**
@@ -55,7 +54,7 @@ export const SPARSE_UID_PAGES: PageFormat = {
   domain: 'seqsvr sparse counters 1',
   slotsPerPage: 128 * SLOTS_PER_PAGE,
   skip: 'count',
-  sparseVarintsMax: Number.POSITIVE_INFINITY,
+  sparseCountMax: Number.POSITIVE_INFINITY,
 };
 export const SPARSE_PAGES_LEVEL = 3;
 
@@ -74,12 +73,41 @@ export function formatOf({
 const scratch = new Uint8Array(SPARSE_UID_PAGES.slotsPerPage * (1 + VARINT_BYTES_MAX));
 const scratchBuffer = Buffer.from(scratch.buffer);
 
+/**
+ * The counters of one page that are above the section's default, in slot order. Moves are rare, so their code runs
+ * before it is optimized. Columns let it work without a call or an object for each counter.
+ */
+export class CounterColumns {
+  /** The one instance, which holds a page only until the next is encoded or decoded. */
+  static readonly shared = new CounterColumns();
+  count = 0;
+  /** Counted within the page. */
+  readonly slots = new Uint32Array(SPARSE_UID_PAGES.slotsPerPage);
+  /** The two halves of each counter's distance from the default. */
+  readonly lows = new Uint32Array(SPARSE_UID_PAGES.slotsPerPage);
+  readonly highs = new Uint32Array(SPARSE_UID_PAGES.slotsPerPage);
+
+  /** Appends a counter, unless it is at the default. */
+  add(slot: number, distance: bigint): void {
+    if (distance === 0n) return;
+    this.slots[this.count] = slot;
+    this.lows[this.count] = Number(distance & 0xffff_ffffn);
+    this.highs[this.count++] = Number(distance >> 32n);
+  }
+
+  distanceAt(index: number): bigint {
+    return (BigInt(this.highs[index] ?? 0) << 32n) + BigInt(this.lows[index] ?? 0);
+  }
+}
+
 /** An encoded page with its hash. */
 export interface CounterPage {
   /** The output of encodePage(). */
   readonly bytes: Uint8Array;
   /** SHA-256 of `bytes`. */
   readonly hash: Uint8Array;
+  /** Known if the page was checked. */
+  readonly counterCount?: number;
 }
 
 /** Returns how many of a section's slots are on the given page. */
@@ -90,101 +118,98 @@ export function slotCountOf(
   return Math.max(0, Math.min(slotsPerPage, uidCount - page * slotsPerPage));
 }
 
-/** Encodes a page. `distances` visits its counters in slot order, and may omit those at the default. */
-export function encodePage(distances: { forEach(visit: CounterVisitor): void }, format = UID_PAGES): Uint8Array {
-  if (distances instanceof Uint32Array && format === UID_PAGES) return encodeDense(distances);
+export function encodePage({ count, slots, lows, highs }: CounterColumns, format = UID_PAGES): Uint8Array {
   const bytes = scratch;
   const countsSkips = format.skip === 'count';
+  if (!countsSkips) bytes.fill(0, 0, PAGE_BYTES_MAX);
   let at = 0;
-  let nextSlot = 0;
-  distances.forEach((distance, slot) => {
-    if (Number(distance) === 0) return;
-    if (countsSkips) at = writeNumber(bytes, at, slot - nextSlot);
-    else for (; nextSlot < slot; nextSlot++) bytes[at++] = 0;
-    at = typeof distance === 'number' ? writeNumber(bytes, at, distance) : writeBigint(bytes, at, distance);
-    nextSlot = slot + 1;
-  });
+  for (let index = 0, nextSlot = 0; index < count; index++) {
+    let skipped = (slots[index] ?? 0) - nextSlot;
+    nextSlot += skipped + 1;
+    if (countsSkips) {
+      for (; skipped >= 0x80; skipped >>>= 7) bytes[at++] = skipped | 0x80;
+      bytes[at++] = skipped;
+    } else at += skipped;
+    let low = lows[index] ?? 0;
+    for (let high = highs[index] ?? 0; high > 0 || low >= 0x80; high >>>= 7) {
+      bytes[at++] = low | 0x80;
+      low = ((low >>> 7) | (high << 25)) >>> 0;
+    }
+    bytes[at++] = low;
+  }
   return bytes.slice(0, at);
 }
 
-/** Gives the same bytes as a visitor would, in a third of the time. */
-function encodeDense(distances: Uint32Array): Uint8Array {
-  let count = distances.length;
-  while (distances[count - 1] === 0) count -= 1;
-  let at = 0;
-  for (let slot = 0; slot < count; slot++) at = writeNumber(scratch, at, distances[slot] ?? 0);
-  return scratch.slice(0, at);
-}
-
-/** Decodes a checked page of UID_PAGES into zeroed words. Stops and returns false at a counter beyond 4 bytes. */
-export function decodeDense(bytes: Uint8Array, words: Uint32Array): boolean {
-  const reader = new VarintReader(bytes);
-  for (let slot = 0; !reader.isAtEnd; slot++) {
-    const distance = reader.next();
-    if (typeof distance === 'bigint' || distance > NARROW_MAX) return false;
-    words[slot] = distance;
+/** Fills and returns the shared columns. Throws PROTOCOL unless the page is in canonical form. */
+export function decodePage(bytes: Uint8Array, { skip, slotsPerPage } = UID_PAGES): CounterColumns {
+  const columns = CounterColumns.shared;
+  const { slots, lows, highs } = columns;
+  const { length } = bytes;
+  const countsSkips = skip === 'count';
+  let [count, slot, isSkip] = [0, 0, countsSkips];
+  for (let at = 0; at < length; ) {
+    let byte = bytes[at++] ?? 0;
+    if (byte === 0 && !countsSkips) {
+      slot += 1;
+      continue;
+    }
+    let low = byte & 0x7f;
+    let high = 0;
+    for (let shift = 7; byte >= 0x80; shift += 7) {
+      if (at === length || shift === 7 * VARINT_BYTES_MAX) throw protocolError(UNFINISHED);
+      byte = bytes[at++] ?? 0;
+      if (byte === 0) throw protocolError('a page with a counter whose encoding is too long');
+      if (shift < 32) low |= (byte & 0x7f) << shift;
+      if (shift >= 28) high |= shift === 28 ? (byte & 0x7f) >>> 4 : (byte & 0x7f) << (shift - 32);
+    }
+    if (isSkip) slot += high > 0 ? slotsPerPage : low >>> 0;
+    else {
+      if ((low | high) === 0) throw protocolError('a page that lists a counter at its default');
+      if (slot >= slotsPerPage) throw protocolError(`a page with a counter beyond its ${slotsPerPage} slots`);
+      slots[count] = slot++;
+      lows[count] = low;
+      highs[count++] = high;
+    }
+    isSkip = countsSkips && !isSkip;
   }
-  return true;
-}
-
-/** Visits the counters above the default, in slot order. Throws PROTOCOL unless the page is in canonical form. */
-export function decodePage(bytes: Uint8Array, visit: CounterVisitor, format = UID_PAGES): void {
-  const reader = new VarintReader(bytes);
-  const countsSkips = format.skip === 'count';
-  for (let slot = 0; !reader.isAtEnd; slot++) {
-    slot += countsSkips ? Number(reader.next()) : reader.skipZeros();
-    const distance = reader.next();
-    if (distance === 0) throw protocolError('a page that lists a counter at its default');
-    visit(distance, slot);
-  }
+  if (isSkip !== countsSkips) throw protocolError(UNFINISHED);
+  if (bytes.at(-1) === 0) throw protocolError('a page that ends with a counter at its default');
+  columns.count = count;
+  return columns;
 }
 
 /**
  * Whether a checked page is best decoded as soon as it is installed. That is quick for a sparse page. Left encoded, a
  * lone uid would keep a kilobyte, and one frame of scattered keys would have to decode every page in one turn.
  */
-export function isSparsePage(bytes: Uint8Array, { sparseVarintsMax }: PageFormat): boolean {
-  return bytes.length <= sparseVarintsMax || !hasMoreVarints(bytes, sparseVarintsMax);
-}
-
-/** Whether a checked page has more than `limit` nonzero varints. In UID_PAGES, each is a counter. */
-export function hasMoreVarints(bytes: Uint8Array, limit: number): boolean {
-  let count = 0;
-  for (let at = 0; at < bytes.length && count <= limit; at++) {
-    const byte = bytes[at] ?? 0;
-    if (byte > 0 && byte < 0x80) count += 1;
-  }
-  return count > limit;
-}
-
-/** Returns the number of counters on a checked page of SPARSE_UID_PAGES, where each takes two varints. */
-export function sparseCounterCountOf(bytes: Uint8Array): number {
-  let varintCount = 0;
-  for (let at = 0; at < bytes.length; at++) if ((bytes[at] ?? 0) < 0x80) varintCount += 1;
-  return varintCount / 2;
+export function isSparsePage({ bytes, counterCount }: CounterPage, format: PageFormat): boolean {
+  return (counterCount ?? decodePage(bytes, format).count) <= format.sparseCountMax;
 }
 
 /**
- * Validates an untrusted page and returns its largest distance. Throws PROTOCOL unless the page is in canonical form,
- * so that equal counters always have equal hashes.
+ * Validates an untrusted page, and returns its largest distance and the number of its counters. Throws PROTOCOL unless
+ * the page is in canonical form, so that equal counters always have equal hashes.
  */
-export function checkPage(bytes: Uint8Array, slotCount: number, format = UID_PAGES): bigint {
+export function checkPage(
+  bytes: Uint8Array,
+  slotCount: number,
+  format = UID_PAGES,
+): { readonly distanceMax: bigint; readonly counterCount: number } {
   const slotBytesMax = VARINT_BYTES_MAX + Number(format.skip === 'count');
   if (bytes.length > slotCount * slotBytesMax)
     throw protocolError(`a page of ${slotCount} counters has ${bytes.length} bytes`);
-  if (bytes.length > 0 && bytes.at(-1) === 0) throw protocolError('a page that ends with a counter at its default');
-  let count = 0;
-  let largest = 0;
-  let largestWide = 0n;
-  const measure: CounterVisitor = (distance, slot) => {
-    count = slot + 1;
-    if (typeof distance === 'bigint') largestWide = distance > largestWide ? distance : largestWide;
-    else if (distance > largest) largest = distance;
-  };
-  decodePage(bytes, measure, format);
-  if (count > slotCount) throw protocolError(`a page of ${slotCount} counters has ${count}`);
-  if (largestWide > SEQ_MAX) throw protocolError(`a counter ${largestWide} above its default`);
-  return largestWide > BigInt(largest) ? largestWide : BigInt(largest);
+  const { count, slots, lows, highs } = decodePage(bytes, format);
+  const endSlot = count === 0 ? 0 : (slots[count - 1] ?? 0) + 1;
+  if (endSlot > slotCount) throw protocolError(`a page of ${slotCount} counters has ${endSlot}`);
+  let [lowMax, highMax] = [0, 0];
+  for (let index = 0; index < count; index++) {
+    const high = highs[index] ?? 0;
+    const low = lows[index] ?? 0;
+    if (high < highMax || (high === highMax && low <= lowMax)) continue;
+    highMax = high;
+    lowMax = low;
+  }
+  return { distanceMax: (BigInt(highMax) << 32n) + BigInt(lowMax), counterCount: count };
 }
 
 export function hashPage(bytes: Uint8Array): Uint8Array {
@@ -219,65 +244,6 @@ export function digestOf(
     at += pageHash.length;
   }
   return hash('sha256', scratch.subarray(0, at), 'hex');
-}
-
-/** Reads varints as numbers, or as bigints above 2^53. Throws PROTOCOL for a varint that is not in shortest form. */
-class VarintReader {
-  readonly #bytes: Uint8Array;
-  #at = 0;
-
-  constructor(bytes: Uint8Array) {
-    this.#bytes = bytes;
-  }
-
-  get isAtEnd(): boolean {
-    return this.#at >= this.#bytes.length;
-  }
-
-  /** Skips zeros and returns how many there were. */
-  skipZeros(): number {
-    const from = this.#at;
-    while (this.#bytes[this.#at] === 0) this.#at += 1;
-    return this.#at - from;
-  }
-
-  next(): number | bigint {
-    const from = this.#at;
-    let value = 0;
-    let scale = 1;
-    for (let byte = 0x80; byte >= 0x80; scale *= 128) {
-      const read = this.#bytes[this.#at++];
-      if (read === undefined || this.#at - from > VARINT_BYTES_MAX)
-        throw protocolError('a page with a counter that does not end');
-      byte = read;
-      value += (byte & 0x7f) * scale;
-    }
-    if (this.#at - from > 1 && this.#bytes[this.#at - 1] === 0)
-      throw protocolError('a page with a counter whose encoding is too long');
-    return Number.isSafeInteger(value) ? value : this.#wide(from);
-  }
-
-  #wide(from: number): bigint {
-    let value = 0n;
-    for (let at = this.#at - 1; at >= from; at--) value = (value << 7n) | BigInt((this.#bytes[at] ?? 0) & 0x7f);
-    return value;
-  }
-}
-
-function writeNumber(bytes: Uint8Array, from: number, value: number): number {
-  let at = from;
-  let left = value;
-  for (; left >= 0x80; left = Math.floor(left / 128)) bytes[at++] = (left % 128) | 0x80;
-  bytes[at++] = left;
-  return at;
-}
-
-function writeBigint(bytes: Uint8Array, from: number, value: bigint): number {
-  let at = from;
-  let left = value;
-  for (; left >= 0x80n; left >>= 7n) bytes[at++] = Number(left & 0x7fn) | 0x80;
-  bytes[at++] = Number(left);
-  return at;
 }
 
 function protocolError(message: string): SeqError {

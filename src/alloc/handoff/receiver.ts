@@ -385,10 +385,10 @@ export class CounterAssembler implements SealedSection {
     const format = formatOf(this);
     const slotCount = slotCountOf({ uidCount: this.uidCount, page }, format);
     if (slotCount === 0) throw this.#protocolError(`page ${page} of ${Math.ceil(this.uidCount / format.slotsPerPage)}`);
-    const distanceMax = checkPage(given, slotCount, format);
     // Copy the bytes, which may be a view that keeps a much larger buffer alive.
     const bytes = new Uint8Array(given);
-    this.#pages.set(page, { bytes, hash: hashPage(bytes), distanceMax });
+    const { distanceMax, counterCount } = checkPage(bytes, slotCount, format);
+    this.#pages.set(page, { bytes, hash: hashPage(bytes), distanceMax, counterCount });
   }
 
   /** Completes the counters. Throws PROTOCOL unless the trailer matches the pages. */

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/clock.js';
+import { type Clock, sleep } from '../../base/clock.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { keysIn, type OwnedSectionRange } from '../counters/owned-sections.js';
@@ -14,6 +14,15 @@ const KEEP_MS = 1_000;
 const CHUNK_BYTES = 16 * 1024;
 /** What a page or trailer counts beside its bytes, because its hash costs the successor as much as this many. */
 const ITEM_BYTES = 128;
+/** A pull of at most this many sections first copies the large ones slowly. A drain cannot afford that. */
+const SLOW_COPY_SECTIONS_MAX = 4;
+const SLOW_COPY_COUNTERS_MIN = 1_025;
+const SLOW_COPY_CHUNK_BYTES = 4 * 1024;
+/** What is left of a section after this many chunks is copied at full speed. */
+const SLOW_COPY_CHUNKS_MAX = 64;
+const PAUSE_AFTER_CHUNK_MS = 4;
+/** Lets both nodes finish with the new table before the copy, and optimize the copy's code before the seal needs it. */
+const PAUSE_AROUND_COPY_MS = 20;
 
 /** A successor's request for counters. */
 export interface Pull {
@@ -55,6 +64,8 @@ interface Copied {
   readonly allocator: SectionAllocator;
   readonly sent: Map<number, Uint8Array>;
 }
+
+type PageSource = Pick<SealedSection, 'isSparse' | 'touchedPages' | 'copyPage' | 'hashOf'>;
 
 interface HandoffSenderOptions {
   readonly clock: Clock;
@@ -246,12 +257,32 @@ export class HandoffSender {
       await this.#turns.admit();
     }
     await writer.flush();
+    if (sections.length <= SLOW_COPY_SECTIONS_MAX)
+      for (const each of live)
+        if (each.allocator.residentUidCount >= SLOW_COPY_COUNTERS_MIN) await this.#copySlowly(each, writer);
     for (let first = 0; first < live.length && !sink.isCancelled(); ) {
       await this.#options.waitForReleases?.();
       const batch = await this.#copyBatch(live.slice(first, first + BATCH_SECTIONS_MAX), writer);
       if (!sink.isCancelled()) await this.#sealBatch(batch, allocId, writer);
       first += batch.length;
     }
+  }
+
+  /** Leaves most of both nodes' time to their calls. The batch then sends only the pages that changed meanwhile. */
+  async #copySlowly({ allocator: { section, counters }, sent }: Copied, writer: ChunkWriter): Promise<void> {
+    const { clock } = this.#options;
+    await sleep(clock, PAUSE_AROUND_COPY_MS);
+    let chunkCount = 0;
+    for (const page of counters.touchedPages()) {
+      if (writer.sink.isCancelled() || chunkCount === SLOW_COPY_CHUNKS_MAX) return;
+      writer.addPage({ section, page }, counters, sent);
+      if (writer.sizeBytes < SLOW_COPY_CHUNK_BYTES) continue;
+      chunkCount += 1;
+      await writer.flush();
+      await sleep(clock, PAUSE_AFTER_CHUNK_MS);
+    }
+    await writer.flush();
+    await sleep(clock, PAUSE_AROUND_COPY_MS);
   }
 
   /** Copies the first sections until the batch is full. They are still served, so pages may change after their copy. */
@@ -325,21 +356,35 @@ class ChunkWriter {
     this.#onSent = onSent;
   }
 
-  /** Adds the pages that differ from `sent`, records them there, and returns their size in bytes. */
+  /** The size of the chunk that has not been sent yet. */
+  get sizeBytes(): number {
+    return this.#sizeBytes;
+  }
+
+  /** Adds a page if it differs from `sent`, records it there, and returns the bytes that it added. */
+  addPage(
+    { section, page }: { readonly section: SectionId; readonly page: number },
+    counters: PageSource,
+    sent: Map<number, Uint8Array>,
+  ): number {
+    if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) return 0;
+    const { bytes, hash } = counters.copyPage(page);
+    sent.set(page, hash);
+    this.#chunk.pages.push({ section, page, bytes, isSparse: counters.isSparse === true });
+    this.#sizeBytes += ITEM_BYTES + bytes.length;
+    return bytes.length;
+  }
+
+  /** Does addPage() for all pages, and sends each chunk that is full. */
   async addPages(
     section: SectionId,
-    counters: Pick<SealedSection, 'isSparse' | 'touchedPages' | 'copyPage' | 'hashOf'>,
+    counters: PageSource,
     sent: Map<number, Uint8Array>,
   ): Promise<number> {
     let sizeBytes = 0;
     for (const page of counters.touchedPages()) {
       if (this.sink.isCancelled()) break;
-      if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) continue;
-      const { bytes, hash } = counters.copyPage(page);
-      sent.set(page, hash);
-      this.#chunk.pages.push({ section, page, bytes, isSparse: counters.isSparse === true });
-      sizeBytes += bytes.length;
-      this.#sizeBytes += ITEM_BYTES + bytes.length;
+      sizeBytes += this.addPage({ section, page }, counters, sent);
       if (this.#sizeBytes >= CHUNK_BYTES) await this.flush();
     }
     return sizeBytes;

@@ -262,10 +262,7 @@ export class StabilityTracker {
       plain: new Map(),
     };
     home.inherited = inherited;
-    for (const { waitMs, slots } of plain) {
-      const bucket = bucketAfter(waitMs);
-      for (const slot of slots) this.#inheritPlain(inherited, slot, bucket);
-    }
+    for (const { waitMs, slots } of plain) this.#inheritPlain(inherited, slots, bucketAfter(waitMs));
     for (const { slot, stable, waitMs, id } of tracked) {
       const track = home.tracks.get(slot) ?? this.#newTrack(home, slot, source.current(slot).seq);
       this.#keep(track, now);
@@ -275,7 +272,7 @@ export class StabilityTracker {
         const name = nameOf(source.section, { slot, id });
         if (this.#tryOpen(track, new ReservationHold(name, { seq: stable + 1n, bucket, at: now, lastsMs: 0 })))
           continue;
-        this.#inheritPlain(inherited, slot, bucket);
+        this.#inheritPlain(inherited, [slot], bucket);
       }
       this.#holdPlain(track, stable, bucket);
     }
@@ -392,7 +389,7 @@ export class StabilityTracker {
     let track = home.tracks.get(slot);
     if (track === undefined) {
       track = this.#newTrack(home, slot, seq);
-      const inherited = Math.max(home.inherited?.anyPlain ?? LONG_AGO, home.inherited?.plain.get(slot) ?? LONG_AGO);
+      const inherited = home.inherited === undefined ? LONG_AGO : inheritedBucketOf(home.inherited, slot);
       // Any number of a used counter may be a recent plain one. What the log suspects of an unused counter is
       // another's.
       if (exact && seq > 0n)
@@ -446,25 +443,25 @@ export class StabilityTracker {
   } {
     const inherited = this.#sections.get(section)?.inherited;
     const { slotsByBucket, omitted } = this.#plain.recentOf(section);
-    inherited?.plain.forEach((bucket, slot) => {
-      const slots = slotsByBucket.get(bucket);
-      if (slots !== undefined) slots.push(slot);
-      else if (!this.timeline.isExpired(bucket)) slotsByBucket.set(bucket, [slot]);
+    inherited?.plain.forEach((slots, bucket) => {
+      if (!this.timeline.isExpired(bucket)) slotsByBucket.set(bucket, slots.concat(slotsByBucket.get(bucket) ?? []));
     });
     return { slotsByBucket, anyPlain: Math.max(omitted, inherited?.anyPlain ?? LONG_AGO) };
   }
 
-  #inheritPlain(inherited: Inherited, slot: Slot, bucket: Bucket): void {
-    const known = inherited.plain.get(slot);
-    if (this.#inheritedPlainCount >= this.#limits.plainMax) inherited.anyPlain = Math.max(inherited.anyPlain, bucket);
-    else {
-      inherited.plain.set(slot, Math.max(known ?? LONG_AGO, bucket));
-      if (known === undefined) this.#inheritedPlainCount += 1;
+  #inheritPlain(inherited: Inherited, slots: readonly Slot[], bucket: Bucket): void {
+    if (this.#inheritedPlainCount + slots.length > this.#limits.plainMax) {
+      inherited.anyPlain = Math.max(inherited.anyPlain, bucket);
+      return;
     }
+    this.#inheritedPlainCount += slots.length;
+    const known = inherited.plain.get(bucket);
+    if (known === undefined) inherited.plain.set(bucket, slots.slice());
+    else for (const slot of slots) known.push(slot);
   }
 
   #dropInherited(home: SectionTracks): void {
-    this.#inheritedPlainCount -= home.inherited?.plain.size ?? 0;
+    for (const slots of home.inherited?.plain.values() ?? []) this.#inheritedPlainCount -= slots.length;
     home.inherited = undefined;
   }
 
@@ -600,7 +597,15 @@ interface Inherited {
   readonly at: Bucket;
   readonly grant: Bucket;
   anyPlain: Bucket;
-  readonly plain: Map<Slot, Bucket>;
+  /** The lists stay as they arrived, because building an index would delay the section's first answers. */
+  readonly plain: Map<Bucket, Slot[]>;
+}
+
+/** Returns the bucket of a counter's last plain number at earlier owners, or a later one. */
+function inheritedBucketOf({ anyPlain, plain }: Inherited, slot: Slot): Bucket {
+  let last = anyPlain;
+  for (const [bucket, slots] of plain) if (bucket > last && slots.includes(slot)) last = bucket;
+  return last;
 }
 
 /** Keeps a counter's stable number at `stable`, or unknown, until `bucket` expires. */

@@ -100,7 +100,7 @@ export const handoff: Target = {
 function installed(counters: SectionCounters, digest: string): Outcome {
   mustHold(counters.digest() === digest, 'counters that are installed have the digest that was committed');
   for (const page of counters.touchedPages()) {
-    const most = checkPage(counters.copyPage(page).bytes, slotCountOf({ uidCount: UID_COUNT, page }));
+    const { distanceMax: most } = checkPage(counters.copyPage(page).bytes, slotCountOf({ uidCount: UID_COUNT, page }));
     mustHold(counters.defaultSeq + most <= counters.trueMax, 'what former epochs handed out lies at or below base');
   }
   for (let slot = 0; slot < UID_COUNT; slot += 7) {

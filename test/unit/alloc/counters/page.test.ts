@@ -1,8 +1,8 @@
+import { BinaryWriter } from '@bufbuild/protobuf/wire';
 import { expect } from 'chai';
 import {
   checkPage,
   decodePage,
-  encodePage,
   KEY_PAGES,
   NARROW_MAX,
   PAGE_BYTES_MAX,
@@ -11,6 +11,7 @@ import {
   UID_PAGES,
 } from '../../../../src/alloc/counters/page.js';
 import { SEQ_MAX } from '../../../../src/model/ids.js';
+import { encodedPage } from '../../../harness/encoded-page.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const narrow = (...distances: number[]): Uint32Array => {
@@ -24,9 +25,8 @@ const wide = (...distances: bigint[]): BigUint64Array => {
   return page;
 };
 const decoded = (bytes: Uint8Array, format = UID_PAGES): Map<number, bigint> => {
-  const distances = new Map<number, bigint>();
-  decodePage(bytes, (distance, slot) => distances.set(slot, BigInt(distance)), format);
-  return distances;
+  const columns = decodePage(bytes, format);
+  return new Map(Array.from({ length: columns.count }, (_, at) => [columns.slots[at]!, columns.distanceAt(at)]));
 };
 const EDGES = [
   0n,
@@ -51,21 +51,23 @@ describe('an encoded counter page', () => {
       const distances = EDGES.slice(0, last + 1);
       const most = EDGES[last] ?? 0n;
       const page = most > NARROW_MAX ? wide(...distances) : narrow(...distances.map(Number));
-      const bytes = encodePage(page);
+      const bytes = encodedPage(page);
       expect([...decoded(bytes)]).to.deep.equal([...distances.entries()].slice(1));
-      expect(checkPage(bytes, SLOTS_PER_PAGE)).to.equal(most);
+      expect(checkPage(bytes, SLOTS_PER_PAGE)).to.deep.equal({ distanceMax: most, counterCount: last });
     }
   });
 
-  it('is identical for 4-byte and 8-byte arrays of the same values', () => {
-    const page = narrow(...EDGES.filter((distance) => distance <= NARROW_MAX).map(Number));
-    expect([...encodePage(BigUint64Array.from(page, BigInt))]).to.deep.equal([...encodePage(page)]);
+  it('writes the varints of protobuf, whatever their length', () => {
+    const distances = Array.from({ length: 63 }, (_, bits) => 0x5a3c_96e1_d2b4_78f1n >> BigInt(bits));
+    const bytes = distances.reduce((writer, distance) => writer.uint64(distance), new BinaryWriter()).finish();
+    expect([...encodedPage(distances)]).to.deep.equal([...bytes]);
+    expect([...decoded(bytes).values()]).to.deep.equal(distances);
   });
 
   it('leaves trailing defaults out', () => {
-    expect([...encodePage(narrow(0, 3))]).to.deep.equal([0, 3]);
-    expect([...encodePage(wide(0n, 3n))]).to.deep.equal([0, 3]);
-    expect(encodePage(narrow()).length).to.equal(0);
+    expect([...encodedPage(narrow(0, 3))]).to.deep.equal([0, 3]);
+    expect([...encodedPage(wide(0n, 3n))]).to.deep.equal([0, 3]);
+    expect(encodedPage(narrow()).length).to.equal(0);
   });
 
   it('is canonical: any bytes that checkPage accepts re-encode identically', () => {
@@ -80,7 +82,7 @@ describe('an encoded counter page', () => {
         continue;
       }
       taken += 1;
-      expect([...encodePage(decoded(bytes, format), format)]).to.deep.equal([...bytes]);
+      expect([...encodedPage(decoded(bytes, format), format)]).to.deep.equal([...bytes]);
     }
     expect(taken).to.be.greaterThan(1000);
   });
@@ -107,12 +109,15 @@ describe('an encoded counter page', () => {
       [1, 6],
       [302, 128],
     ]);
-    expect([...encodePage(distances, KEY_PAGES)]).to.deep.equal([0, 5, 0, 6, 0xac, 2, 0x80, 1]);
+    expect([...encodedPage(distances, KEY_PAGES)]).to.deep.equal([0, 5, 0, 6, 0xac, 2, 0x80, 1]);
   });
 
   it('of keys holds the largest counter in every slot', () => {
-    const bytes = encodePage(new BigUint64Array(KEY_PAGES.slotsPerPage).fill(SEQ_MAX), KEY_PAGES);
-    expect([bytes.length, checkPage(bytes, KEY_PAGES.slotsPerPage, KEY_PAGES)]).to.deep.equal([163_840, SEQ_MAX]);
+    const bytes = encodedPage(new BigUint64Array(KEY_PAGES.slotsPerPage).fill(SEQ_MAX), KEY_PAGES);
+    expect([bytes.length, checkPage(bytes, KEY_PAGES.slotsPerPage, KEY_PAGES).distanceMax]).to.deep.equal([
+      163_840,
+      SEQ_MAX,
+    ]);
   });
 
   const badKeys: [string, number[]][] = [
@@ -131,7 +136,7 @@ describe('an encoded counter page', () => {
 
   it('is never longer than PAGE_BYTES_MAX', () => {
     const values = new BigUint64Array(SLOTS_PER_PAGE).fill(SEQ_MAX);
-    expect(encodePage(values).length).to.equal(PAGE_BYTES_MAX);
+    expect(encodedPage(values).length).to.equal(PAGE_BYTES_MAX);
   });
 
   it('has 1,024 slots, or the remainder at the end of a section', () => {

@@ -110,6 +110,27 @@ describe('the handoff', () => {
       expect(fixture.pulls, 'in one stream').to.have.length(1);
     });
 
+    it('copies a large section with pauses, and transfers the numbers allocated in them', async () => {
+      for (let slot = 0; slot < 3000; slot++) takes(0, slot, 1);
+      plan(b, 0);
+      for (let slot = 0; slot < 3000; slot += 500) {
+        await fixture.clock.elapse(6);
+        takes(0, slot, 1);
+      }
+      await fixture.clock.elapse(50);
+      const seqs = Array.from({ length: 3000 }, (_, slot) => fixture.next(b, 0, { slot }));
+      expect(seqs).to.deep.equal(seqs.map((_, slot) => (slot % 500 === 0 ? 3n : 2n)));
+    });
+
+    it('does not seal a large section whose move is cancelled in a pause', async () => {
+      for (let slot = 0; slot < 3000; slot++) takes(0, slot, 1);
+      plan(b, 0);
+      await fixture.clock.elapse(30);
+      plan(a, 0);
+      await fixture.clock.elapse(500);
+      expect([fixture.releases, fixture.next(a, 0)]).to.deep.equal([[], 2n]);
+    });
+
     it('lets the successor pull again after the release if the stream broke at the seal', async () => {
       takes(0, 0, 9);
       fixture.faults.isBrokenAtSeal = true;
