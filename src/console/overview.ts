@@ -1,5 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import { formatAge } from '../base/duration.js';
+import { inSlices, type Steps } from '../base/slices.js';
 import { isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.js';
 import type { AlarmKind } from '../model/alarms.js';
 import { type Geometry, sectionCountOf } from '../model/geometry.js';
@@ -167,12 +168,13 @@ export class Monitor {
     const outageFromMs = last?.outageFromMs ?? atMs;
     const gateways = gatewayReportsOf(sample.answers, last?.gateways ?? new Map());
     const intervals = intervalsOf(sample.answers, last?.sample.answers ?? []);
-    const overview = overviewOf(sample, {
+    const steps = overviewOf(sample, {
       intervals,
       gateways,
       atUnixMs: this.#clock.wallMs(),
       outageSeenMs: atMs - outageFromMs,
     });
+    const overview = await new Promise<Overview>((resolve) => inSlices(steps, this.#clock, resolve));
     const isOutage = [...overview.uidRanges, ...overview.keyRanges].some(isUnserved);
     this.#last = { atMs, sample, gateways, overview, outageFromMs: isOutage ? outageFromMs : undefined };
     return overview;
@@ -207,22 +209,25 @@ type ServiceState = 'served' | 'unserved' | 'unknown';
 
 type Ranges = Pick<Overview, 'uidRanges' | 'keyRanges'>;
 
-function overviewOf(sample: Sample, moment: Moment): Overview {
+function* overviewOf(sample: Sample, moment: Moment): Steps<Overview> {
   const { table, answers, storeLinks } = sample;
   const isCluster = storeLinks === undefined;
   const view = isCluster ? viewOf(sample) : ownViewOf(sample);
+  yield;
   const statuses = answers.flatMap(({ status }) => status ?? []);
   const store = bestInformedOf(statuses);
   const serviceOf = isCluster ? servicesOf(view, store) : ownServicesOf(view);
   const { uids, keys } = splitRanges(table);
   const ranges = { uidRanges: ownedRangesOf(table, uids, serviceOf), keyRanges: ownedRangesOf(table, keys, serviceOf) };
   const rows = rowsOf(view, sample, { uidRanges: ranges.uidRanges, intervals: moment.intervals, serviceOf });
+  yield;
   const allocs = rows.filter(({ role }) => role === 'alloc');
   const gateways = gatewayRowsOf(moment.gateways);
   const isPartial = isCluster && isOutOfSight(ranges, allocs);
   const traffic = trafficOf({ answers, allocs: [...moment.intervals.values()], gateways, isPartial });
   const service = serviceCheck(ranges, store, moment);
   const quorum = quorumCheck(view, store);
+  yield;
   return {
     scope: isCluster ? 'cluster' : 'alloc',
     atUnixMs: moment.atUnixMs,

@@ -1,5 +1,5 @@
 import type { AllocServer } from '../alloc/server.js';
-import type { Clock } from '../base/clock.js';
+import { type Clock, sleep } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { consoleAddressOf, DECISIONS_MAX, type Sample } from '../console/overview.js';
 import { isDialable } from '../model/address.js';
@@ -16,6 +16,8 @@ import { fetchSighting, judgeHistories, withHistories } from '../telemetry/histo
 const STATUS_LIMIT_MS = 1_000;
 /** Limits the concurrent status calls, because hundreds of TLS handshakes at once would delay Raft's heartbeats. */
 const STATUS_CALLS_MAX = 32;
+/** Concurrent calls start this far apart, so that neither they nor their replies add up to one long turn. */
+const STATUS_CALL_GAP_MS = 5;
 /** The console's connections to other nodes are closed after this long without a viewer. */
 const IDLE_LIMIT_MS = 60_000;
 
@@ -38,10 +40,11 @@ export function nodeQueries(clock: Clock, wire: Transport | undefined): { readon
       pool.keepOnly(wanted);
       const queue = wanted.values();
       const answers: Awaited<ReturnType<typeof ask>> = [];
-      const work = async (): Promise<void> => {
+      const work = async (index: number): Promise<void> => {
+        await sleep(clock, index * STATUS_CALL_GAP_MS);
         for (const address of queue) answers.push(...(await ask(address, { pool, clock, timeoutMs: STATUS_LIMIT_MS })));
       };
-      await Promise.all(Array.from({ length: STATUS_CALLS_MAX }, work));
+      await Promise.all(Array.from({ length: Math.min(wanted.size, STATUS_CALLS_MAX) }, (_, index) => work(index)));
       return answers.sort((one, other) => one.address.localeCompare(other.address));
     },
     close: () => {

@@ -7,8 +7,8 @@ import type { CounterPages } from './counters.js';
 import type { HotCounters } from './hot-counters.js';
 import type { SectionAllocator } from './section-allocator.js';
 
-/** The sections that one renewal reads in `scanUnusedCount`. That takes about a millisecond. */
-const SECTIONS_PER_SCAN = 4_096;
+/** The sections that one renewal reads in `scanUnusedCount`. That takes a fraction of a millisecond. */
+const SECTIONS_PER_SCAN = 512;
 /**
  * With more sections in use, a short gap between them is not given up ahead of its neighbours. Each such gap would add
  * two ranges to the routing table, which is sent again after every batch of the move.
