@@ -6,7 +6,7 @@ import { checkGuards } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
 import { ROLES } from './rest.js';
-import type { Figure, Results } from './results.js';
+import type { Cell, Figure, Results } from './results.js';
 import { WIRE_RATES } from './wire/latency.js';
 
 const { one, three, small, gateway, redis, replicated, waiting, etcd, http2, socket, http } = SYSTEMS;
@@ -255,12 +255,16 @@ function tailTable(results: Results): Table {
 
 function choreTable(results: Results): Table {
   const layouts = Object.keys(CHORE_LAYOUTS);
+  const cellOf = (cell: Cell): string => {
+    const of = (figure: Figure): string => showFixed(results.median(figure, cell), 1);
+    return of('longestMs') === NOT_MEASURED ? NOT_MEASURED : `${of('longestMs')} (${of('longestWithoutGcMs')})`;
+  };
   return {
-    columns: ['CPU, ms', ...layouts],
+    columns: ['CPU, ms (without GC)', ...layouts],
     labelCount: 1,
-    rows: [...CHORES, 'timers'].map((chore) => [
+    rows: [...CHORES, 'compaction', 'timers'].map((chore) => [
       chore,
-      ...layouts.map((layout) => showFixed(results.median('longestMs', [chore, layout]), 1)),
+      ...layouts.map((layout) => cellOf([chore, layout])),
     ]),
   };
 }

@@ -12,6 +12,7 @@ export type Figure =
   | 'p99Ms'
   | 'p999Ms'
   | 'longestMs'
+  | 'longestWithoutGcMs'
   /** From a server's command to its first number. */
   | 'startMs'
   | 'cpuMs'

@@ -1,5 +1,6 @@
 import { SeqClient } from '../../../src/client/client.js';
 import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
+import { COMPACT_CHUNKS_MAX } from '../../../src/store/storage/log.js';
 import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
 import { pause } from '../../harness/until.js';
 import { isGuarded } from '../guards.js';
@@ -24,12 +25,21 @@ const ROUND_PAUSE_MS = 1_000;
 const MARGIN_MS = 30;
 /** Covers the timers that fire once a minute. */
 const TIMERS_MS = 62_000;
+/** A store with such a short log compacts as many entries at a time, in writes of the usual size. */
+const KEPT_ENTRIES = 2 * COMPACT_CHUNKS_MAX;
+/** This range nearly empties a section's first window, so that a raise follows at once. */
+const RAISING_RANGE = 9_000;
+/** Gives each raise its own log entry. */
+const RAISE_EVERY_MS = 15;
 
 export const CHORE_LAYOUTS = {
   'one node': startOneNode,
   'three machines': startThreeMachines,
   'ten times the sections': (stage: Stage, options: DeploymentOptions) =>
-    startThreeMachines(stage, { ...options, storeConfig: withSections(10 * sectionCountOf(DEFAULT_GEOMETRY)) }),
+    startThreeMachines(stage, {
+      ...options,
+      storeConfig: { ...withSections(10 * sectionCountOf(DEFAULT_GEOMETRY)), keepLogEntries: KEPT_ENTRIES },
+    }),
 };
 
 /** Measures the longest turn that each chore causes in any process of a warm deployment without callers. */
@@ -47,7 +57,10 @@ export async function measureChoreTurns(stage: Stage): Promise<void> {
       for (const { pid } of deployment.processes) process.kill(pid, 'SIGUSR2');
       const all = await Promise.all(deployment.processes.map(({ readLog }) => turnsIn(readLog, index)));
       index += 1;
-      stage.record([chore, layout], { longestMs: Math.max(...all.map(({ longestCpuMs }) => longestCpuMs)) });
+      stage.record([chore, layout], {
+        longestMs: Math.max(...all.map(({ longestCpuMs }) => longestCpuMs)),
+        longestWithoutGcMs: Math.max(...all.map(({ longestWithoutGcMs }) => longestWithoutGcMs)),
+      });
       for (const { cpuMs, calls = [] } of isTraced ? all.flatMap(({ longest }) => longest.slice(0, 3)) : [])
         console.log([`  ${cpuMs.toFixed(1)} ms`, ...calls].join('\n    '));
     };
@@ -57,6 +70,11 @@ export async function measureChoreTurns(stage: Stage): Promise<void> {
         await (round < 0 ? act() : measure(chore, act));
       }
       await pause(ROUND_PAUSE_MS);
+    }
+    if (layout === 'ten times the sections') {
+      await using client = await SeqClient.connect({ endpoints: [deployment.grpc] });
+      await causeCompaction(client, 0);
+      for (let round = 1; round <= rounds; round++) await measure('compaction', () => causeCompaction(client, round));
     }
     await measure('timers', () => pause(TIMERS_MS));
     await stage.clear();
@@ -68,6 +86,14 @@ async function fill({ grpc }: Deployment): Promise<void> {
   await using client = await SeqClient.connect({ endpoints: [grpc], timeoutMs: 60_000 });
   await takeBatches(KEY_COUNT, (indexes) => client.nextManyKeys(indexes.map((index) => `user/${index}`)));
   await Promise.all(
-    Array.from({ length: USED_SECTION_COUNT }, (_, at) => client.nextRange(40 * at * UIDS_PER_SECTION, 9_000)),
+    Array.from({ length: USED_SECTION_COUNT }, (_, at) => client.nextRange(40 * at * UIDS_PER_SECTION, RAISING_RANGE)),
   );
+}
+
+/** Each round raises other sections, between those of fill(). Its turns include the raises. */
+async function causeCompaction(client: SeqClient, round: number): Promise<void> {
+  for (let at = 0; at < 2 * KEPT_ENTRIES; at++) {
+    await client.nextRange((40 * at + 1 + round) * UIDS_PER_SECTION, RAISING_RANGE);
+    await pause(RAISE_EVERY_MS);
+  }
 }

@@ -1,4 +1,5 @@
 import { existsSync, openSync, readSync, writeSync } from 'node:fs';
+import { type PerformanceEntry, PerformanceObserver } from 'node:perf_hooks';
 import { TurnTrace } from './turn-trace.js';
 import type { LongTurn, Turns } from './turns.js';
 
@@ -25,6 +26,7 @@ process.on('exit', report);
 function start(): void {
   const trace = process.env['SEQSVR_TRACE_TURNS'] === undefined ? undefined : new TurnTrace();
   const long: (LongTurn & { readonly fromMs: number; readonly toMs: number })[] = [];
+  const stopWatching = watchCollections();
   const first = read();
   let [turnCount, last] = [0, first];
   const endTurn = (end: Reading): void => {
@@ -52,13 +54,28 @@ function start(): void {
     clearInterval(timer);
     trace?.stop();
     const longest = long.sort((one, other) => other.cpuMs - one.cpuMs).slice(0, LONG_TURNS_LOGGED);
+    const collectedAtMs = stopWatching();
+    const own = long.find(({ fromMs, toMs }) => !collectedAtMs.some((atMs) => atMs >= fromMs && atMs <= toMs));
     return {
       turnCount,
+      longestWithoutGcMs: own?.cpuMs ?? LONG_TURN_MS,
       cpuMs: last.cpuMs - first.cpuMs,
       longestCpuMs: longest[0]?.cpuMs ?? (schedstat === undefined ? 0 : LONG_TURN_MS),
       longest: longest.map((turn) => ({ cpuMs: turn.cpuMs, ...(trace && { calls: trace.callsIn(turn) }) })),
       peakBytes: process.resourceUsage().maxRSS * 1024,
     };
+  };
+}
+
+/** Returns a function that stops watching, and returns when each garbage collection began. */
+function watchCollections(): () => number[] {
+  const seen: PerformanceEntry[] = [];
+  const observer = new PerformanceObserver((list) => seen.push(...list.getEntries()));
+  observer.observe({ type: 'gc' });
+  return () => {
+    seen.push(...observer.takeRecords());
+    observer.disconnect();
+    return seen.map(({ startTime }) => startTime);
   };
 }
 

@@ -11,6 +11,8 @@ export interface Turns {
   readonly cpuMs: number;
   /** At least 1 ms, because shorter turns are not recorded. */
   readonly longestCpuMs: number;
+  /** The longest turn in which no garbage was collected. */
+  readonly longestWithoutGcMs: number;
   /** The longest turns, longest first. */
   readonly longest: readonly LongTurn[];
   /** The highest resident memory since the node started. */
