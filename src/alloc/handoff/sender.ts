@@ -376,11 +376,7 @@ class ChunkWriter {
   }
 
   /** Does addPage() for all pages, and sends each chunk that is full. */
-  async addPages(
-    section: SectionId,
-    counters: PageSource,
-    sent: Map<number, Uint8Array>,
-  ): Promise<number> {
+  async addPages(section: SectionId, counters: PageSource, sent: Map<number, Uint8Array>): Promise<number> {
     let sizeBytes = 0;
     for (const page of counters.touchedPages()) {
       if (this.sink.isCancelled()) break;

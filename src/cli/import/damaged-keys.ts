@@ -31,6 +31,7 @@ const DAMAGES: readonly (readonly [pattern: RegExp, why: string])[] = [
     /^[\u200b\u200e\u200f\u202a-\u202e]|[\u200b\u200e\u200f\u202a-\u202e]$/,
     'begins or ends with an invisible character',
   ],
+  [/\0$/, 'ends with zero bytes, as in a BINARY column (select TRIM(TRAILING 0x00 FROM the column))'],
   [/(?:\.\.\.|…)$/, 'looks shortened'],
 ];
 
@@ -39,6 +40,8 @@ const COLUMN_DAMAGES: readonly {
   readonly affects: RegExp;
   readonly shows: (key: string) => boolean;
   readonly why: string;
+  /** Such keys are often right, so they only get a warning. */
+  readonly isDoubtful?: boolean;
 }[] = [
   {
     affects: /^[1-9]\d{15,}$/,
@@ -52,6 +55,14 @@ const COLUMN_DAMAGES: readonly {
     shows: isTextInHex,
     why: 'is text in hexadecimal, like every key in this column (mysql needs --skip-binary-as-hex)',
   },
+  {
+    affects: /^/,
+    shows: (key) => /^0x(?:[\dA-F]{2})+$/.test(key),
+    why:
+      'looks as mysql prints bytes, like every key in this column: unless your application writes it so, ' +
+      'export text with --skip-binary-as-hex, and UUIDs with BIN_TO_UUID',
+    isDoubtful: true,
+  },
 ];
 
 /**
@@ -59,14 +70,16 @@ const COLUMN_DAMAGES: readonly {
  * advance the wrong counter, and the right one would restart at 1.
  */
 export class DamagedKeys {
-  readonly #onAccepted: ((warning: string) => void) | undefined;
+  readonly #onWarning: (warning: string) => void;
+  readonly #isVerbatim: boolean;
   readonly #reported = new Set<string>();
   /** For each of COLUMN_DAMAGES, the first key that shows it, or false once a key has disproved it. */
   readonly #suspects: ({ readonly key: string; readonly where: string } | false | undefined)[] = [];
 
-  /** With `onAccepted`, damaged keys are accepted, and the first of each kind is reported to it. */
-  constructor(onAccepted: ((warning: string) => void) | undefined) {
-    this.#onAccepted = onAccepted;
+  /** With `isVerbatim`, damaged keys are accepted, and the first of each kind gets a warning. */
+  constructor(onWarning: (warning: string) => void, { isVerbatim }: { readonly isVerbatim: boolean }) {
+    this.#onWarning = onWarning;
+    this.#isVerbatim = isVerbatim;
   }
 
   /** Throws INVALID_ARGUMENT if the key looks damaged. */
@@ -79,23 +92,23 @@ export class DamagedKeys {
 
   /** Call after the last row. Throws INVALID_ARGUMENT if the whole column looks damaged. */
   finish(): void {
-    for (const [at, { why }] of COLUMN_DAMAGES.entries()) {
+    for (const [at, { why, isDoubtful }] of COLUMN_DAMAGES.entries()) {
       const suspect = this.#suspects[at];
-      if (suspect) this.report(suspect, why);
+      if (suspect) this.report(suspect, why, isDoubtful);
     }
   }
 
-  /** Throws INVALID_ARGUMENT, unless damaged keys are accepted. */
-  report({ key, where }: { readonly key: string; readonly where: string }, why: string): void {
+  /** Throws INVALID_ARGUMENT, unless keys are verbatim or the damage is doubtful. */
+  report({ key, where }: { readonly key: string; readonly where: string }, why: string, isDoubtful = false): void {
     if (this.#reported.has(why)) return;
     const finding = `${where}: the key ${show(key)} ${why}`;
-    if (this.#onAccepted === undefined)
+    if (!this.#isVerbatim && !isDoubtful)
       throw new SeqError(
         'INVALID_ARGUMENT',
         `${finding}: export it again as plain UTF-8 text, or add --verbatim-keys if the key is right`,
       );
     this.#reported.add(why);
-    this.#onAccepted(finding);
+    this.#onWarning(finding);
   }
 }
 

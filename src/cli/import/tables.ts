@@ -88,7 +88,7 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
   let columns: ImportColumns | undefined;
   let header: Row | undefined;
   const segments = new SegmentRows();
-  const damaged = new DamagedKeys(input.hasVerbatimKeys === true ? onWarning : undefined);
+  const damaged = new DamagedKeys(onWarning, { isVerbatim: input.hasVerbatimKeys === true });
   const count = new RowCount(name, onWarning);
   const rows = rowsOf(decodeInput(chunks, name), { name, kind, onWarning });
   const head = await headOf(rows);

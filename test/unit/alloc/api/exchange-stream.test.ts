@@ -360,9 +360,9 @@ describe('ExchangeStream', () => {
         if (isSent) return;
         isSent = true;
         fixture.clock.defer(() => {
-earlierCount = stream.replies.length;
-send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 1_005n }]);
-});
+          earlierCount = stream.replies.length;
+          send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 1_005n }]);
+        });
       };
       fixture.store.heal();
       await fixture.clock.elapse(10);

@@ -133,6 +133,16 @@ describe('a table of keys', () => {
       expect((await read(`${text}${other},5\n`)).keys).to.deep.equal([...keys, other]);
   });
 
+  it('rejects a key that a BINARY column has padded with zero bytes', async () => {
+    expect((await read('name\tseq\nfull-key\t4\nlobby\0\0\0\t5\n')).error).to.match(/zero bytes.*TRIM/);
+  });
+
+  it('warns if all keys are printed as mysql prints bytes, but only some are text', async () => {
+    const { warnings } = await read('0x6C6F626279,5\n0x9F3C11AA,6\n');
+    expect(warnings.join()).to.match(/0x6C6F626279.*--skip-binary-as-hex.*BIN_TO_UUID/);
+    expect((await read('0x9f3c11aa,5\n0x9F3C11AA,6\n')).warnings).to.deep.equal([]);
+  });
+
   it('names the export options for a layout that it cannot read', async () => {
     for (const text of [
       'mysql> SELECT name, seq FROM rooms\\G\n******** 1. row ********\nname: lobby\n seq: 5\n',
