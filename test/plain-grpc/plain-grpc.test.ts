@@ -32,6 +32,8 @@ const SUITES = [
 ].map((name) => join('dist', 'test', 'unit', `${name}.test.js`));
 /** Tests of what only the internals of grpc-js give, and of words that are its own. */
 const LEFT_OUT = [
+  // grpc-js allows no bursts.
+  'at BURST_MESSAGES_MAX',
   'bypasses grpc-js',
   // A connection ends without notice.
   'when the certificate of the server has expired',

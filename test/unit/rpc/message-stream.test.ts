@@ -152,9 +152,10 @@ describe('a message stream', () => {
     expect(await code).to.equal(status.OK);
   });
 
-  for (const [what, sharesSlab, acceptedCount] of [
-    ['UNSENT_MESSAGES_MAX', false, UNSENT_MESSAGES_MAX],
-    ['BURST_MESSAGES_MAX if the messages share a slab', true, BURST_MESSAGES_MAX - 1],
+  for (const [what, sharesSlab, acceptedCounts] of [
+    // A direct stream needs one more message to see that the slab has changed.
+    ['UNSENT_MESSAGES_MAX', false, [UNSENT_MESSAGES_MAX - 1, UNSENT_MESSAGES_MAX]],
+    ['BURST_MESSAGES_MAX if the messages share a slab', true, [BURST_MESSAGES_MAX - 1]],
   ] as const)
     it(`returns false from write at ${what}, and signals drain once they are sent`, async () => {
       const { stream, inbox } = open(await serve());
@@ -164,7 +165,7 @@ describe('a message stream', () => {
         if (at === 0 || !sharesSlab) useUpSlab();
         return stream.write(Buffer.of(1));
       });
-      expect(answers.indexOf(false)).to.equal(acceptedCount);
+      expect(answers.indexOf(false)).to.be.oneOf(acceptedCounts);
       await once(inbox, 'drain');
       expect(stream.write(Buffer.of(2))).to.equal(true);
     });
