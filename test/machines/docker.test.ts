@@ -17,10 +17,18 @@ import { ONE_NODE, scriptsOf, VERSION } from './manual.js';
 
 const [SET_UP = '', BACK_UP = '', RESTORE = ''] = scriptsOf('In a container', ONE_NODE);
 const [, START = '', STATUS = ''] = SET_UP.split('\n');
-const [COMPOSE_BACK_UP = '', COMPOSE_RESTORE = ''] = scriptsOf('With Compose', ['deploy/README.md']);
+const [COMPOSE_BACK_UP = '', COMPOSE_RESTORE = '', CLUSTER_RESTORE = ''] = scriptsOf('With Compose', [
+  'deploy/README.md',
+]);
 /** The manual of 0.6.0 told operators to schedule this. */
 const OLD_BACK_UP = 'docker exec NAME seqctl snapshot schedule --dir /tmp --once && docker cp NAME:/tmp/. old-backup';
 const PREVIOUS = RELEASES.at(-1)!;
+const LOAD_IMAGE = 'docker load </dev/vdc; docker tag seqsvr seqsvr:local';
+const CLUSTERS = [
+  { home: 'deploy/compose/small', service: 'node', dataDir: 'store-$n', count: 3 },
+  { home: 'deploy/compose', service: 'store', dataDir: 'data', count: 6 },
+];
+const NEW_ID = 'ab'.repeat(16);
 
 let engine: Engine;
 
@@ -58,7 +66,7 @@ describe('Docker in an emulated machine', function () {
   it(`upgrades the manual's container from ${PREVIOUS.version} without a gap`, async () => {
     await engine.run(START);
     expectSeq(await next(), 1n);
-    await engine.run('docker stop seqsvr; docker rm seqsvr; docker load </dev/vdc; docker tag seqsvr seqsvr:local');
+    await engine.run(`docker stop seqsvr; docker rm seqsvr; ${LOAD_IMAGE}`);
     await engine.run(`${START} --require-data`);
     expectSeq(await next(), 2n);
     expect(await engine.run('docker exec seqsvr grep version /opt/seqsvr/package.json')).to.include(`"${VERSION}"`);
@@ -113,7 +121,7 @@ describe('Docker in an emulated machine', function () {
     const compose = 'docker compose -f deploy/compose/single/docker-compose.yml';
     await engine.run(`${compose} down --volumes; docker tag seqsvr:previous seqsvr:local; ${compose} up -d`);
     expectSeq(await next(), 1n);
-    await engine.run(`docker load </dev/vdc; docker tag seqsvr seqsvr:local; ${compose} up -d`);
+    await engine.run(`${LOAD_IMAGE}; ${compose} up -d`);
     expectSeq(await next(), 2n);
     const name = 'seqsvr-single-seqsvr-1';
     expect(await engine.run(`docker exec ${name} grep version /opt/seqsvr/package.json`)).to.include(`"${VERSION}"`);
@@ -125,16 +133,36 @@ describe('Docker in an emulated machine', function () {
     await engine.run(`${compose} down --timeout 0`);
   });
 
-  for (const [file, store, count] of [
-    ['deploy/compose/small/docker-compose.yml', 'node-1', 3],
-    ['deploy/compose/docker-compose.yml', 'store-1', 6],
-  ] as const)
-    it(`runs and backs up the Compose file of ${count} containers (long)`, async () => {
-      await engine.run(`docker compose -f ${file} up -d`);
-      expectSeq(await next(), 1n);
-      await expectHealthy(count);
-      await engine.run(`${COMPOSE_BACK_UP.replace('FILE', file).replace('SERVICE', store)}; mv backup/*.snap seq.snap`);
-      await engine.run(`docker compose -f ${file} down --timeout 0`);
+  for (const { home, service, dataDir, count } of CLUSTERS)
+    describe(`the Compose file of ${count} containers (long)`, () => {
+      const file = `${home}/docker-compose.yml`;
+      const compose = `docker compose -f ${file}`;
+      after(() => engine.run(`${compose} down --timeout 0`));
+
+      it(`is healthy after an upgrade from ${PREVIOUS.version}`, async () => {
+        await engine.run(`docker tag seqsvr:previous seqsvr:local; ${compose} up -d`);
+        expectSeq(await next(), 1n);
+        await expectOrderAcross(() => engine.run(`${LOAD_IMAGE}; ${compose} up -d`));
+        const manifest = await engine.run(`${compose} exec ${service}-3 cat /opt/seqsvr/package.json`);
+        expect(JSON.parse(manifest).version).to.equal(VERSION);
+        await expectHealthy(count);
+      });
+
+      it('restarts after all containers crash', () => expectOrderAcross(() => crash('$(docker ps -q)')));
+
+      it('restarts after a reboot', () => expectOrderAcross(() => engine.shutDown().then(() => engine.boot())));
+
+      it('is backed up and restored', async () => {
+        const backUp = COMPOSE_BACK_UP.replace('FILE', file).replace('SERVICE', `${service}-1`);
+        await engine.run(`${backUp}; mv backup/*.snap seq.snap`);
+        const setId = `sed -i -e "1a cluster: '${NEW_ID}'" -e /^cluster:/d ${home}/config/*.yaml`;
+        const restore = withConfirmation(CLUSTER_RESTORE, NEW_ID)
+          .replaceAll('FILE', file)
+          .replace('node-$n', `${service}-$n`)
+          .replace('store-$n;', `${dataDir};`);
+        await expectOrderAcross(() => engine.run(`${compose} stop; ${setId}; ${restore}`));
+        await expectHealthy(count);
+      });
     });
 });
 
@@ -179,5 +207,9 @@ function crash(name: string): Promise<string> {
 /** Replaces the prompt of a restore with the cluster id of a running container. */
 async function confirming(script: string, name: string): Promise<string> {
   const { clusterId } = JSON.parse(await engine.run(`docker exec ${name} cat /var/lib/seqsvr/store-1/identity.json`));
+  return withConfirmation(script, clusterId);
+}
+
+function withConfirmation(script: string, clusterId: string): string {
   return script.replace(' -it ', ' ').replace('--bump auto', `$& --confirm ${clusterId}`);
 }
