@@ -25,8 +25,6 @@ const ROUND_PAUSE_MS = 1_000;
 const MARGIN_MS = 30;
 /** Covers the timers that fire once a minute. */
 const TIMERS_MS = 62_000;
-/** V8 shrinks the heap once after the warm-up. The median leaves that out, but not a collection in every minute. */
-const TIMERS_ROUNDS = 3;
 /** A store with such a short log compacts as many entries at a time, in writes of the usual size. */
 const KEPT_ENTRIES = 2 * COMPACT_CHUNKS_MAX;
 /** This range nearly empties a section's first window, so that a raise follows at once. */
@@ -78,7 +76,7 @@ export async function measureChoreTurns(stage: Stage): Promise<void> {
       await causeCompaction(client, 0);
       for (let round = 1; round <= rounds; round++) await measure('compaction', () => causeCompaction(client, round));
     }
-    for (let round = 0; round < TIMERS_ROUNDS; round++) await measure('timers', () => pause(TIMERS_MS));
+    await measure('timers', () => pause(TIMERS_MS));
     await stage.clear();
   }
 }
