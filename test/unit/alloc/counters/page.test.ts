@@ -64,6 +64,12 @@ describe('an encoded counter page', () => {
     expect([...decoded(bytes).values()]).to.deep.equal(distances);
   });
 
+  it('reports its largest counter, wherever that stands', () => {
+    for (const first of EDGES)
+      for (const second of EDGES)
+        expect(checkPage(encodedPage([first, second]), 2).distanceMax).to.equal(first > second ? first : second);
+  });
+
   it('leaves trailing defaults out', () => {
     expect([...encodedPage(narrow(0, 3))]).to.deep.equal([0, 3]);
     expect([...encodedPage(wide(0n, 3n))]).to.deep.equal([0, 3]);
