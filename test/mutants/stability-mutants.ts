@@ -11,8 +11,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('old-plain-number-hides-inherited-one', {
     rule: 'a move carries the wait of the newest plain number, whichever owner handed it out',
     file: TRACKER,
-    from: 'bucket > last && slots.includes(slot)',
-    to: 'last === anyPlain && slots.includes(slot)',
+    from: 'Math.max(bucket, last.get(slot) ?? LONG_AGO)',
+    to: 'last.get(slot) ?? bucket',
     test: [MOVE_TEST, 'remembers an older one of the counter'],
   }),
   mutant('merged-hold-is-shortened', {

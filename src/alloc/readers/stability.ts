@@ -597,14 +597,22 @@ interface Inherited {
   readonly at: Bucket;
   readonly grant: Bucket;
   anyPlain: Bucket;
-  /** The lists stay as they arrived, because building an index would delay the section's first answers. */
+  /** Only the install adds to these lists. */
   readonly plain: Map<Bucket, Slot[]>;
+  /** An index of `plain`. The first reader or writer builds it, so that plain calls do not wait for it after a move. */
+  bucketsBySlot?: ReadonlyMap<Slot, Bucket>;
 }
 
 /** Returns the bucket of a counter's last plain number at earlier owners, or a later one. */
-function inheritedBucketOf({ anyPlain, plain }: Inherited, slot: Slot): Bucket {
-  let last = anyPlain;
-  for (const [bucket, slots] of plain) if (bucket > last && slots.includes(slot)) last = bucket;
+function inheritedBucketOf(inherited: Inherited, slot: Slot): Bucket {
+  inherited.bucketsBySlot ??= lastBucketsOf(inherited.plain);
+  return Math.max(inherited.anyPlain, inherited.bucketsBySlot.get(slot) ?? LONG_AGO);
+}
+
+function lastBucketsOf(slotsByBucket: ReadonlyMap<Bucket, readonly Slot[]>): Map<Slot, Bucket> {
+  const last = new Map<Slot, Bucket>();
+  for (const [bucket, slots] of slotsByBucket)
+    for (const slot of slots) last.set(slot, Math.max(bucket, last.get(slot) ?? LONG_AGO));
   return last;
 }
 
