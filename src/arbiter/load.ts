@@ -47,13 +47,11 @@ export class LoadTracker {
   /** Records an incarnation's full report. The load of a section that it no longer lists decays. */
   record(by: Incarnation, report: readonly SectionLoad[], nowMs: number): void {
     const entry = { by, atMs: nowMs };
-    const named = new Map(
-      report
-        .slice(0, LOADS_PER_REPORT_MAX)
-        .flatMap(({ section, callsPerSecond }) => (callsPerSecond > 0 ? [[section, callsPerSecond] as const] : [])),
-    );
+    const named = new Map<SectionId, number>();
+    for (const { section, callsPerSecond } of report.slice(0, LOADS_PER_REPORT_MAX))
+      if (callsPerSecond > 0) named.set(section, callsPerSecond);
     for (const section of this.#sectionsOf.get(by) ?? []) if (!named.has(section)) this.#decay(section, entry);
-    for (const [section, callsPerSecond] of named) this.#set(section, callsPerSecond, entry);
+    named.forEach((callsPerSecond, section) => this.#set(section, callsPerSecond, entry));
   }
 
   /** Forgets the reports of all other incarnations. */

@@ -174,16 +174,13 @@ export class PendingReads {
     if (this.#queued.length === 0) return;
     const isLeader = core.role === 'leader';
     const reads = this.#queued.filter(({ mustLead }) => isLeader || !mustLead);
-    this.#reject(
-      this.#queued.filter(({ mustLead }) => !isLeader && mustLead),
-      notLeaderError(),
-    );
+    if (!isLeader) this.#reject(this.#queued.filter(({ mustLead }) => mustLead));
     this.#queued = [];
     if (reads.length === 0) return;
     const context = this.#nextContext++;
     if (core.readIndex(context))
       this.#unconfirmed.set(context, { reads, startTick: tick, startMs: this.#clock.nowMs() });
-    else this.#reject(reads, notLeaderError());
+    else this.#reject(reads);
   }
 
   get count(): number {
@@ -219,7 +216,7 @@ export class PendingReads {
       // The map is in request order, so all remaining reads are newer.
       if (tick - startTick < afterTicks) return;
       this.#unconfirmed.delete(context);
-      this.#reject(reads, notLeaderError());
+      this.#reject(reads);
     }
   }
 
@@ -233,10 +230,12 @@ export class PendingReads {
     this.#queued = [];
     this.#unconfirmed.clear();
     this.#confirmed = [];
-    this.#reject(reads, notLeaderError());
+    this.#reject(reads);
   }
 
-  #reject(reads: readonly Read[], error: SeqError): void {
+  #reject(reads: readonly Read[]): void {
+    if (reads.length === 0) return;
+    const error = new SeqError('NOT_LEADER', 'no leadership was confirmed for this read');
     this.#count -= reads.length;
     for (const { reject } of reads) reject(error);
   }
@@ -261,8 +260,4 @@ function refusalOf(proposed: Exclude<Proposed, { type: 'accepted' }>): SeqError 
     default:
       return unreachable(proposed.why);
   }
-}
-
-function notLeaderError(): SeqError {
-  return new SeqError('NOT_LEADER', 'no leadership was confirmed for this read');
 }

@@ -207,7 +207,7 @@ export class StoreClient {
       allocId,
       incarnation,
       routingVersion,
-      loads: loads.map((load) => ({ ...load })),
+      loads: [...loads],
       unusedCount,
       callCount: args.probes?.callCount,
       probeResults: [...(args.probes?.results ?? [])],
