@@ -48,13 +48,14 @@ export const GUARDS: readonly Guard[] = [
   atMost('Forwarded `INCR`, `-P 16`: CPU relative to a replicated Redis', 2, cpu('INCR -P 16', [gateway, replicated])),
   atMost('HTTP at the owner: CPU relative to the `node:http` echo', 3.4, cpu('HTTP', [one, http])),
   atMost('Forwarded HTTP: CPU relative to the `node:http` echo', 6.3, cpu('HTTP', [gateway, http])),
-  ...['backup', 'timers'].map((chore) =>
-    atMost(`Longest turn with ten times the sections, ms: ${chore}`, 8, {
-      figure: 'longestMs',
-      cell: [chore, 'ten times the sections'],
-      per: 1,
-    }),
+  ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) =>
+    atMost(`Longest turn with ten times the sections, ms: ${chore}`, 8, turn('longestMs', chore)),
   ),
+  // These phases include collections that V8 starts by itself.
+  ...['compaction', 'warming up'].flatMap((phase) => [
+    atMost(`Longest turn with ten times the sections, ms: ${phase}`, 40, turn('longestMs', phase)),
+    atMost(`Longest turn with ten times the sections, ms: ${phase}, without GC`, 8, turn('longestWithoutGcMs', phase)),
+  ]),
   atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
   atMost('10,000 idle HTTP connections, MB', 110, bytes(['idle connections', 'HTTP'], 1e6)),
   atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, bytes(['counter', 'uid'])),
@@ -101,4 +102,8 @@ function writeRate(load: string): Quantity {
 
 function bytes(cell: Cell, unit = 1): Quantity {
   return { figure: 'bytes', cell, per: unit };
+}
+
+function turn(figure: Figure, chore: string): Quantity {
+  return { figure, cell: [chore, 'ten times the sections'], per: 1 };
 }

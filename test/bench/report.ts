@@ -262,7 +262,7 @@ function choreTable(results: Results): Table {
   return {
     columns: ['CPU, ms (without GC)', ...layouts],
     labelCount: 1,
-    rows: [...CHORES, 'compaction', 'timers'].map((chore) => [
+    rows: [...CHORES, 'compaction', 'warming up', 'timers'].map((chore) => [
       chore,
       ...layouts.map((layout) => cellOf([chore, layout])),
     ]),

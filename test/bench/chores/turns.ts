@@ -25,6 +25,8 @@ const ROUND_PAUSE_MS = 1_000;
 const MARGIN_MS = 30;
 /** Covers the timers that fire once a minute. */
 const TIMERS_MS = 62_000;
+/** V8 shrinks a heap that has grown, at most 110 s after its last full collection. Only then is a node warm. */
+const WARMING_MS = 115_000;
 /** A store with such a short log compacts as many entries at a time, in writes of the usual size. */
 const KEPT_ENTRIES = 2 * COMPACT_CHUNKS_MAX;
 /** This range nearly empties a section's first window, so that a raise follows at once. */
@@ -76,6 +78,7 @@ export async function measureChoreTurns(stage: Stage): Promise<void> {
       await causeCompaction(client, 0);
       for (let round = 1; round <= rounds; round++) await measure('compaction', () => causeCompaction(client, round));
     }
+    await measure('warming up', () => pause(WARMING_MS));
     await measure('timers', () => pause(TIMERS_MS));
     await stage.clear();
   }
