@@ -112,6 +112,8 @@ class BaseScope:
             current_scope.set(self._previous)
         if self._is_open:
             self._has_failed, self._is_open = True, False
+            if self._attempt:
+                self._attempt.is_stopped = True
 
     def _close(self, error: BaseException | None) -> list[Ticket]:
         """Returns the tickets to end now. The others pass to an outer scope, or expire."""

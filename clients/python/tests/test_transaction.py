@@ -39,6 +39,19 @@ def test_any_error_rolls_back_frees_the_numbers_and_stays_the_same(gateway, clie
     assert (caught.value, rows_of(db), gateway.ended()) == (error, [], {1: "cancelled"})
 
 
+def test_interrupted_end_refuses_the_writes_of_other_threads(client, db, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    transaction = client.transaction(db)
+    monkeypatch.setattr(transaction, "_end", interrupt)
+    with pytest.raises(KeyboardInterrupt), transaction:
+        pass
+    with pytest.raises(seqsvr.SeqError, match="nothing was stored"):
+        client.write("a", insert_into(db), scope=transaction)
+    assert rows_of(db) == []
+
+
 def test_time_of_a_manual_reservation_counts(client, db, expire):
     with pytest.raises(seqsvr.ExpiredError), client.transaction(db):
         reservation = client.reserve("a")
