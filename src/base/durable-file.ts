@@ -11,7 +11,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
-import { type FileHandle, lstat, open, readdir, rename, rm } from 'node:fs/promises';
+import { type FileHandle, lstat, open, readdir, realpath, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { sleep, systemClock } from './clock.js';
@@ -52,6 +52,16 @@ export async function writeFileDurably(
     await rm(temporary, { force: true });
     throw error;
   }
+}
+
+/**
+ * Replaces an existing file, or the target of a link. It keeps its owner and mode, so that a service can still read it.
+ * Rejects, and changes nothing, if this user cannot give a file to that owner.
+ */
+export async function overwriteFile(path: string, text: string): Promise<void> {
+  const target = await realpath(path);
+  const { uid, gid, mode } = await lstat(target);
+  await writeFileDurably(target, text, { mode, owner: { uid, gid }, temporary: `${target}.${process.pid}.new` });
 }
 
 /** Renames a file or directory whose content is ALREADY synced. */

@@ -1,7 +1,7 @@
-import { readdirSync, realpathSync, statSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseDocument, Scalar } from 'yaml';
-import { writeFileDurably } from '../base/durable-file.js';
+import { overwriteFile } from '../base/durable-file.js';
 import { invalid, messageOf } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
 import { intendedRoleOf } from '../config/config.js';
@@ -53,12 +53,6 @@ async function setJoin(file: string): Promise<boolean> {
   const defaultKeyType = text.trimStart().startsWith('{') ? 'QUOTE_DOUBLE' : 'PLAIN';
   const joining = document.toString({ lineWidth: 0, defaultKeyType, defaultStringType: 'QUOTE_DOUBLE' });
   storeConfigOf({ file, text: joining });
-  await replaceFile(realpathSync(file), joining);
+  await overwriteFile(file, joining);
   return true;
-}
-
-/** Replaces a file atomically and durably. It keeps its owner and mode, so that the service can still read it. */
-async function replaceFile(file: string, text: string): Promise<void> {
-  const { uid, gid, mode } = statSync(file);
-  await writeFileDurably(file, text, { mode, owner: { uid, gid }, temporary: `${file}.${process.pid}.new` });
 }

@@ -1,8 +1,8 @@
 import type { X509Certificate } from 'node:crypto';
-import { existsSync, readdirSync, realpathSync, statSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { isoTime, systemClock } from '../../base/clock.js';
-import { writeFileDurably } from '../../base/durable-file.js';
+import { overwriteFile, writeFileDurably } from '../../base/durable-file.js';
 import { invalid } from '../../base/errors.js';
 import { statIfExists } from '../../base/file-stats.js';
 import { systemRandom } from '../../base/random.js';
@@ -74,8 +74,8 @@ export async function renewCertificates(args: RenewArgs, output: Output): Promis
     await writeFileDurably(join(bundle, 'renew.sh'), script, { mode: 0o755 });
   }
   for (const { old, renewed } of renewals) {
-    await overwrite(old.key, renewed.key);
-    await overwrite(old.cert, renewed.cert);
+    await overwriteFile(old.key, renewed.key);
+    await overwriteFile(old.cert, renewed.cert);
   }
 
   const certificates = renewals.map(({ old: { cert, key }, renewed }) => ({
@@ -86,7 +86,7 @@ export async function renewCertificates(args: RenewArgs, output: Output): Promis
   const table = certificates.map(({ cert, validTo }) => `${cert} is valid until ${validTo.slice(0, 10)}\n`).join('');
   print(output, args.output, { kind: 'CertificatesRenewed', body: { certificates, bundles }, table });
   if (renewals.some(({ renewed }) => renewed.isShortened))
-    output.talk(`warning: certificates were shortened to expire with their CA; ${ROTATE}`);
+    output.talk(`warning: certificates were shortened to expire with their CA; ${ROTATE}, then renew with --days`);
   if (bundles.length > 0) output.talk('copy each bundle to its machine, and run its renew.sh there as root');
   output.talk('nodes reload an installed certificate and key within 10 s, but applications need a restart');
   return EXIT.ok;
@@ -153,11 +153,4 @@ async function reissue(
     random: systemRandom,
   });
   return { ...issued, toMs, isShortened: toMs < wanted.toMs };
-}
-
-/** Keeps the file's permissions, and under sudo its owner, so that a node can still read it. */
-function overwrite(file: string, text: string): Promise<void> {
-  const stats = statSync(file);
-  const owner = process.getuid?.() === 0 ? stats : undefined;
-  return writeFileDurably(realpathSync(file), text, { mode: stats.mode & 0o777, ...(owner && { owner }) });
 }

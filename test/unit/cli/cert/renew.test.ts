@@ -1,5 +1,5 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { chmodSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
 import { cp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -48,10 +48,23 @@ describe('seqctl cert renew', () => {
     expect(read('copy/admin').serialNumber).to.equal(read(ADMIN).serialNumber);
   });
 
+  it('keeps the permissions for a user other than root, under a strict umask', async () => {
+    const key = at(`${STORE}.key`);
+    chmodSync(key, 0o640);
+    const [{ mode }, { getuid }, umask] = [statSync(key), process, process.umask(0o077)];
+    process.getuid = () => 1_000;
+    try {
+      await seqctl('cert renew @nodes');
+    } finally {
+      Object.assign(process, { getuid }).umask(umask);
+    }
+    expect(statSync(key).mode).to.equal(mode);
+  });
+
   it('shortens --days to the life of the CA, and warns', async () => {
     expect(
       await seqctl(`cert renew @${ADMIN}.crt --days 5000 --ca-cert @${CALLERS}/ca.crt --ca-key @${CALLERS}/ca.key`),
-    ).to.include('Rotate a CA');
+    ).to.match(/Rotate a CA.* --days/);
     expect(read(ADMIN).validTo).to.equal(read(`${CALLERS}/ca`).validTo);
   });
 
