@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises';
-import { networkInterfaces } from 'node:os';
 import { budgetOf, systemClock } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
+import { ownAddresses } from '../daemon/own-address.js';
 import { bareHostOf, isDialable, isLoopback, isWildcard } from '../model/address.js';
 import type { Channel, ChannelCallOptions, DialOptions } from '../rpc/client/channel.js';
 import type { Dialer } from '../rpc/client/channel-pool.js';
@@ -61,6 +61,6 @@ async function routeOf(store: Channel, options: ChannelCallOptions): Promise<Get
 async function isThisMachine(endpoint: string): Promise<boolean> {
   if (isLoopback(endpoint) || isWildcard(endpoint)) return true;
   const found = await lookup(bareHostOf(endpoint), { all: true }).catch(() => []);
-  const own = Object.values(networkInterfaces()).flatMap((entries = []) => entries.map(({ address }) => address));
+  const own = ownAddresses().map(({ address }) => address);
   return found.some(({ address }) => address.startsWith('127.') || own.includes(address));
 }

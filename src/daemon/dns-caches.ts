@@ -1,5 +1,4 @@
 import { isIP } from 'node:net';
-import { networkInterfaces } from 'node:os';
 import { hasSavedCounters } from '../alloc/handoff/counters-file.js';
 import { KnownStoresFile } from '../alloc/known-stores.js';
 import { sleep } from '../base/clock.js';
@@ -10,6 +9,7 @@ import { tableFromWire } from '../rpc/codec/model.js';
 import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import type { Transport } from '../rpc/transport.js';
+import { ownAddresses } from './own-address.js';
 import type { ProcessContext } from './process.js';
 
 /** The DNS of Kubernetes keeps an answer for 30 s, and takes a moment to learn the address of a new pod. */
@@ -83,7 +83,7 @@ async function servedByOthers(
 
 /** IPv6 addresses are left out, because a machine that stays in place changes its temporary ones. */
 function thisMachine(): Machine {
-  const all = Object.values(networkInterfaces()).flatMap((entries) => entries ?? []);
+  const all = ownAddresses();
   return {
     addresses: all.filter(({ family, internal }) => family === 'IPv4' && !internal).map(({ address }) => address),
     isPod: process.env['KUBERNETES_SERVICE_HOST'] !== undefined,

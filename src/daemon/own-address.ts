@@ -1,5 +1,5 @@
 import { connect, createServer, isIP, type Socket } from 'node:net';
-import { networkInterfaces } from 'node:os';
+import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os';
 import { type Clock, systemClock } from '../base/clock.js';
 import { hasCode } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
@@ -53,12 +53,15 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
 
 /** Whether the host of `host:port` is certainly an address of this machine. It looks up no name. */
 export function isLocalAddress(address: string): boolean {
-  if (isLoopback(address)) return true;
+  return isLoopback(address) || ownAddresses().some((own) => own.address === bareHostOf(address));
+}
+
+/** The IP addresses of this machine, or none if a sandbox hides them. */
+export function ownAddresses(): NetworkInterfaceInfo[] {
   try {
-    return Object.values(networkInterfaces()).some((all) => all?.some((own) => own.address === bareHostOf(address)));
+    return Object.values(networkInterfaces()).flatMap((entries) => entries ?? []);
   } catch (error) {
-    // A sandbox may hide the interfaces.
-    if (hasCode(error, 'ERR_SYSTEM_ERROR')) return false;
+    if (hasCode(error, 'ERR_SYSTEM_ERROR')) return [];
     throw error;
   }
 }
