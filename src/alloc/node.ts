@@ -15,7 +15,7 @@ import type { Assignment, Registration } from '../store/client/client.js';
 import type { AdvanceLimits } from './api/limits.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import { SectionAllocator } from './counters/section-allocator.js';
-import { type SectionMemory, sectionMemoryOf, type SectionStats, sectionStatsOf } from './counters/section-stats.js';
+import { type SectionStats, sectionStatsOf } from './counters/section-stats.js';
 import { Executor, type LargeAdvance } from './executor.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
@@ -215,12 +215,8 @@ export class AllocNode implements Locator<CounterLocation> {
   }
 
   /** Lists up to `countMax` sections. */
-  sectionMemory(countMax: number): Promise<SectionMemory> {
-    return new Promise((resolve) => inSlices(sectionMemoryOf(this.opened, countMax), this.#clock, resolve));
-  }
-
-  sectionStats(): Promise<SectionStats> {
-    return new Promise((resolve) => inSlices(sectionStatsOf(this.opened), this.#clock, resolve));
+  sectionStats(countMax = 0): Promise<SectionStats> {
+    return new Promise((resolve) => inSlices(sectionStatsOf(this.opened, countMax), this.#clock, resolve));
   }
 
   get stabilityStats(): StabilityStats {

@@ -38,7 +38,7 @@ import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
 import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
-import type { SectionMemory } from '../counters/section-stats.js';
+import type { SectionStats } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
 import { routingUpdateFor } from '../routing-state.js';
@@ -167,7 +167,7 @@ export class AllocService {
 
   /** The reply to GetStatus. */
   async status(): Promise<GetStatusResponse> {
-    const memory = await this.#node.sectionMemory(SECTIONS_SHOWN_MAX);
+    const memory = await this.#node.sectionStats(SECTIONS_SHOWN_MAX);
     const uptimeMs = BigInt(Math.floor(this.#clock.nowMs() - this.#startedAtMs));
     const clusterId = this.#node.registration?.clusterId ?? '';
     const role = { $case: 'alloc', value: this.#allocStatus(memory) } as const;
@@ -344,7 +344,7 @@ export class AllocService {
     };
   }
 
-  #allocStatus({ residentUidCount, largest }: SectionMemory): AllocStatus {
+  #allocStatus({ residentUidCount, largest }: SectionStats): AllocStatus {
     const node = this.#node;
     const now = this.#clock.now();
     return {

@@ -1031,7 +1031,7 @@ describe('AllocNode', () => {
     await started(0, 1);
     next(0, { count: 10 });
     next(1);
-    expect([node.handedOutCount, (await node.sectionMemory(0)).residentUidCount, node.sectionCount]).to.deep.equal([
+    expect([node.handedOutCount, (await node.sectionStats(0)).residentUidCount, node.sectionCount]).to.deep.equal([
       11, 2, 2,
     ]);
   });

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { atOnce } from '../../../src/base/slices.js';
 import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
-import { sectionMemoryOf, sectionStatsOf } from '../../../src/alloc/counters/section-stats.js';
+import { sectionStatsOf } from '../../../src/alloc/counters/section-stats.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
@@ -26,10 +26,10 @@ describe('sectionStatsOf', () => {
       [2_599, 50],
     ] as const)
       sections[at]?.take(0 as Slot, count);
-    expect(atOnce(sectionStatsOf(sections))).to.deep.equal({ residentUidCount: 2, headroomRatioMin: 10 / 25 });
+    expect(atOnce(sectionStatsOf(sections))).to.include({ residentUidCount: 2, headroomRatioMin: 10 / 25 });
     expect([...sectionStatsOf(sections)].length).to.be.at.least(40);
     for (const at of [7, 2_599]) sections[at]?.take(1 as Slot, 1);
-    const { residentUidCount, largest } = atOnce(sectionMemoryOf(sections.toReversed(), 2));
+    const { residentUidCount, largest } = atOnce(sectionStatsOf(sections.toReversed(), 2));
     expect([residentUidCount, largest.map(({ section }) => section)]).to.deep.equal([4, [2_599, 7]]);
   });
 
@@ -37,7 +37,7 @@ describe('sectionStatsOf', () => {
     const sealed = open(0);
     sealed.take(0 as Slot, 99);
     sealed.seal();
-    expect(atOnce(sectionStatsOf([sealed]))).to.deep.equal({ residentUidCount: 1, headroomRatioMin: 1 });
-    expect(atOnce(sectionStatsOf([]))).to.deep.equal({ residentUidCount: 0, headroomRatioMin: 1 });
+    expect(atOnce(sectionStatsOf([sealed]))).to.include({ residentUidCount: 1, headroomRatioMin: 1 });
+    expect(atOnce(sectionStatsOf([]))).to.include({ residentUidCount: 0, headroomRatioMin: 1 });
   });
 });
