@@ -22,6 +22,9 @@ export interface Failure {
 export class WorkAttempt {
   readonly #clock: Clock;
   readonly #running = new Set<WatchedWrite>();
+  /** Omits the writes of nested transactions, which await them. They may be waiting for the locks of this one. */
+  readonly #awaited = new Set<WatchedWrite>();
+  #writeFailure: Failure | undefined;
   /** The numbers whose time for the commit ends first. */
   #mostUrgent: StoreTime | undefined;
   #isStopped = false;
@@ -39,25 +42,22 @@ export class WorkAttempt {
   update(write: WatchedWrite): void {
     if (write.hasEnded) this.#running.delete(write);
     else this.#running.add(write);
+    if (!write.hasEnded && write.attempts[0] === this) this.#awaited.add(write);
+    else if (this.#awaited.delete(write)) this.#writeFailure ??= write.failure;
     if (spareMsOf(write.time) < spareMsOf(this.#mostUrgent)) this.#mostUrgent = write.time;
     this.#onChange?.();
   }
 
   /** Resolves once the work may commit. Rejects with the error of a write that was still running, or with Expired. */
   async awaitWrites(): Promise<void> {
-    const awaited = new Set<WatchedWrite>();
-    for (;;) {
-      // A nested transaction awaits its own writes, which may be waiting for the locks of this one.
-      for (const write of this.#running) if (write.attempts[0] === this) awaited.add(write);
-      for (const write of awaited) {
-        if (write.failure !== undefined) throw write.failure.error;
-        if (write.hasEnded) awaited.delete(write);
-      }
-      const spareMs = spareMsOf(this.#mostUrgent);
-      if (this.#mostUrgent !== undefined && spareMs <= 0) throw new Expired(this.#mostUrgent);
-      if (awaited.size === 0) return;
-      await this.#awaitChange(spareMs);
-    }
+    this.#writeFailure = undefined;
+    while (!this.#mayCommit()) await this.#awaitChange(spareMsOf(this.#mostUrgent));
+  }
+
+  #mayCommit(): boolean {
+    if (this.#writeFailure !== undefined) throw this.#writeFailure.error;
+    if (this.#mostUrgent !== undefined && spareMsOf(this.#mostUrgent) <= 0) throw new Expired(this.#mostUrgent);
+    return this.#awaited.size === 0;
   }
 
   /** Refuses every further `store`, which could commit by itself after the ROLLBACK. */

@@ -166,7 +166,7 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-transaction-ignores-running-writes', {
     rule: 'the commit waits for running writes',
     file: 'client/work-attempt.ts',
-    from: 'awaited.size === 0',
+    from: 'this.#awaited.size === 0',
     to: 'true',
     test: ['client/transaction.test.ts', 'awaits its writes'],
   }),
