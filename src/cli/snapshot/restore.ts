@@ -183,6 +183,7 @@ function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf }: RestoreAr
   if (isRehearsal)
     return [...notices, 'a rehearsal has no set map: it serves only its own counters and never calls another set'];
   notices.push(
+    'if you have restored since this snapshot, numbers repeat unless this bump exceeds that one plus the numbers since',
     'no snapshot covers a later import: ' +
       'if you imported counters after this one, import them again before the writers start',
   );
@@ -270,7 +271,7 @@ function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
   if (estimate === undefined)
     return `bump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
   const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least, byAge } = estimate;
-  const seen = observedPerSecond === undefined ? 'no rate was observed' : `${observedPerSecond} observed at most`;
+  const seen = observedPerSecond === undefined ? 'no peak was recorded' : `${observedPerSecond} observed at most`;
   const lines = [
     `age of the snapshot: ${formatAge(ageMs)}; ` +
       `numbers per second in the busiest section: ${seen}, ${meanPerSecond} on average`,
