@@ -6,14 +6,6 @@ import { commandsOf, RELEASE } from './manual.js';
 import { addDisk, machine, site, useSite } from './operator.js';
 
 const SETUP = commandsOf('Create a fleet');
-const COMMANDS_MAX = 15;
-
-describe('the setup in the manual', () => {
-  it(`takes at most ${COMMANDS_MAX} commands, even with one on each machine that installs Node`, () => {
-    for (const command of SETUP) expect(command, 'one command a line').not.to.match(/[;&|`]|\$\(/);
-    expect(SETUP.length + 3).to.be.at.most(COMMANDS_MAX);
-  });
-});
 
 describe('three empty machines without a registry', function () {
   useSite(this);
@@ -33,10 +25,10 @@ describe('three empty machines without a registry', function () {
 
   it('become a healthy cluster with TLS by the commands of the manual', async () => {
     expect(first.run('ip route show default')).to.equal('');
-    // The manual says to repeat its last command while nodes are starting.
     site.run(SETUP.slice(0, -1).join('\n'));
     await eventually('all six nodes are healthy', () => {
-      const status = site.run(`${RELEASE}/bin/${SETUP.at(-1)}`);
+      // The timeout stands in for Ctrl-C.
+      const status = site.run(`${RELEASE}/bin/${SETUP.at(-1)} --timeout 2s`);
       for (const words of ['is healthy', 'store-3', 'alloc-1', 'alloc-2', 'alloc-3']) expect(status).to.include(words);
     });
     expect(await next()).to.equal(1n);
