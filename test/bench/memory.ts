@@ -16,6 +16,7 @@ const BATCHES_IN_FLIGHT = 16;
  * counter.
  */
 const WARM_UP_BATCHES = 5_000;
+const MEMORY_READINGS = 5;
 const IDLE_CONNECTIONS = 10_000;
 const CONNECT_BATCH = 200;
 /** Idle connections come from several loopback addresses, because a port limits those of one address. */
@@ -79,10 +80,17 @@ export function startMetered(stage: Stage, options: ClusterOptions = {}): Promis
   return startCluster(stage, { stores: 1, allocs: 1, ...options }, prepareMetered);
 }
 
-/** Returns the heap and buffers of all AllocSvrs after a garbage collection. */
+/**
+ * Returns the heap and buffers that all AllocSvrs retain. A reading includes up to 2 MB that a node has allocated since
+ * its last collection, so the lowest of several counts.
+ */
 export async function usedBytesOf(cluster: TestCluster): Promise<number> {
-  const usages = await Promise.all(cluster.allocNames.map((name) => memoryOf(cluster, name)));
-  return usages.reduce((sum, { usedBytes }) => sum + usedBytes, 0);
+  const lowestOf = async (name: string): Promise<number> => {
+    const readings: number[] = [];
+    while (readings.length < MEMORY_READINGS) readings.push((await memoryOf(cluster, name)).usedBytes);
+    return Math.min(...readings);
+  };
+  return (await Promise.all(cluster.allocNames.map(lowestOf))).reduce((sum, bytes) => sum + bytes, 0);
 }
 
 /** Gets the AllocSvr's code compiled and its bounded logs filled, with few counters. */
