@@ -52,6 +52,7 @@ const CHECK: Stage = {
   parallel: [
     files('clients/lint'),
     script('check'),
+    files('machines/manual'),
     files(
       'deployment files',
       ...['chart', 'compose', 'hand-over', 'image', 'k8s', 'monitoring', 'systemd', 'text'].map(
