@@ -25,6 +25,7 @@ DECLARE
     'undo_ignored', array_to_string(ARRAY(SELECT format('NEW.%1$s := OLD.%1$s;', unnest(ignored))), ' '),
     'type', format_type(counter.type, -1),
     'collate', counter.collate_clause,
+    'collation', quote_literal(coalesce(substring(counter.collate_clause FROM ' COLLATE (.*)'), '-')),
     -- An extension's type, such as citext, has its = in the extension's schema.
     'type_schema', (SELECT typnamespace::regnamespace::text FROM pg_type WHERE oid = counter.type)
   );
@@ -50,6 +51,7 @@ BEGIN
   END IF;
   CALL seqsvr_mark._create_trigger(names);
   CALL seqsvr_mark._create_raise(names);
+  CALL seqsvr_mark._create_try_raise(names);
   INSERT INTO seqsvr_mark.tables VALUES (feed, target::text) ON CONFLICT DO NOTHING;
 END $$;
 
@@ -65,8 +67,12 @@ BEGIN
   IF NOT FOUND THEN RAISE 'feed % has no table %', feed, target; END IF;
   EXECUTE format('DROP FUNCTION %s CASCADE', seqsvr_mark._check_name(feed, removed));
   IF NOT EXISTS (SELECT FROM seqsvr_mark.tables WHERE tables.feed = unprotect.feed) THEN
-    CALL seqsvr_mark._run(jsonb_build_object('feed', feed),
-      'DROP ROUTINE seqsvr_mark.raise_{feed}, seqsvr_mark._raise_{feed}; DROP TABLE seqsvr_mark.marks_{feed}');
+    CALL seqsvr_mark._run(jsonb_build_object('feed', feed), $template$
+      DROP ROUTINE seqsvr_mark.raise_{feed}, seqsvr_mark._raise_{feed};
+      -- A feed that release 0.7.0 protected lacks these.
+      DROP ROUTINE IF EXISTS seqsvr_mark.try_raise_{feed}, seqsvr_mark._try_raise_{feed};
+      DROP TABLE seqsvr_mark.marks_{feed};
+    $template$);
   END IF;
 END $$;
 
@@ -118,16 +124,37 @@ BEGIN
   END IF;
 END $$;
 
--- Creates the readers' side. It has two parts, because a procedure that commits cannot run as its owner.
+-- Runs a template of the readers' side, with the steps that both raises share.
+-- Each raise has two parts, because a procedure that commits cannot run as its owner.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._run_for_readers(names jsonb, statements text) LANGUAGE plpgsql AS $$
+BEGIN
+  statements := replace(statements, '{begin_raise}', $template$
+    COMMIT; -- This fails in a caller's transaction, which could undo the raise or read from an older snapshot.
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    SET LOCAL synchronous_commit = on;
+    SET LOCAL lock_timeout = '250ms'; -- New writers of the counter queue for this long.
+  $template$);
+  statements := replace(statements, '{require_triggers}', $template$
+    DECLARE
+      unguarded text;
+    BEGIN
+      SELECT table_name INTO unguarded FROM seqsvr_mark.tables WHERE feed = '{feed}' AND NOT EXISTS (
+        SELECT FROM pg_trigger
+        WHERE tgrelid = to_regclass(table_name) AND tgname = 'seqsvr_mark_{feed}' AND tgenabled IN ('O', 'A')
+      );
+      IF unguarded IS NOT NULL THEN RAISE 'table % has lost its trigger: protect or unprotect it', unguarded; END IF;
+    END;
+  $template$);
+  CALL seqsvr_mark._run(names, statements);
+END $$;
+
+-- Creates the raise of one counter, which fails if a writer stays open.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._create_raise(names jsonb) LANGUAGE plpgsql AS $$
 BEGIN
-  CALL seqsvr_mark._run(names, $template$
+  CALL seqsvr_mark._run_for_readers(names, $template$
     CREATE OR REPLACE PROCEDURE seqsvr_mark.raise_{feed}(counter {type}, up_to bigint) LANGUAGE plpgsql AS $body$
     BEGIN
-      COMMIT; -- This fails in a caller's transaction, which could undo the raise or read from an older snapshot.
-      SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-      SET LOCAL synchronous_commit = on;
-      SET LOCAL lock_timeout = '250ms'; -- New writers of the counter queue for this long.
+      {begin_raise}
       PERFORM seqsvr_mark._raise_{feed}(counter, up_to);
       COMMIT;
     END $body$;
@@ -136,19 +163,97 @@ BEGIN
     LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp AS $body$
     DECLARE
       wanted {type}{collate} := given;
-      unguarded text;
     BEGIN
       IF wanted IS NULL OR up_to IS NULL THEN RAISE 'the counter and up_to must not be NULL'; END IF;
-      SELECT table_name INTO unguarded FROM seqsvr_mark.tables WHERE feed = '{feed}' AND NOT EXISTS (
-        SELECT FROM pg_trigger
-        WHERE tgrelid = to_regclass(table_name) AND tgname = 'seqsvr_mark_{feed}' AND tgenabled IN ('O', 'A')
-      );
-      IF unguarded IS NOT NULL THEN RAISE 'table % has lost its trigger: protect or unprotect it', unguarded; END IF;
+      {require_triggers}
       -- A physical replica returns here once it has caught up. Until then, the INSERT fails with 25006.
       IF EXISTS (SELECT FROM seqsvr_mark.marks_{feed} WHERE counter = wanted AND mark >= up_to) THEN RETURN; END IF;
       PERFORM pg_advisory_xact_lock(hash_array_extended(ARRAY[wanted], hashtext('{feed}')));
       INSERT INTO seqsvr_mark.marks_{feed} AS stored VALUES (wanted, up_to)
         ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(stored.mark, up_to);
+    END $body$;
+  $template$);
+END $$;
+
+-- Creates the raise of a batch, which skips counters with an open writer. It takes 1 to 1,000 pairs of id and upTo,
+-- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
+-- A single entry can wait for writers, for 1 to 60,000 ms: [["ada","12",500]].
+CREATE OR REPLACE PROCEDURE seqsvr_mark._create_try_raise(names jsonb) LANGUAGE plpgsql AS $$
+BEGIN
+  CALL seqsvr_mark._run_for_readers(names, $template$
+    CREATE OR REPLACE PROCEDURE seqsvr_mark.try_raise_{feed}(INOUT marks text) LANGUAGE plpgsql AS $body$
+    BEGIN
+      {begin_raise}
+      marks := seqsvr_mark._try_raise_{feed}(marks::jsonb);
+      COMMIT;
+    END $body$;
+
+    -- A session plans each statement once, and uses the index even if there are no marks yet.
+    CREATE OR REPLACE FUNCTION seqsvr_mark._try_raise_{feed}(batch jsonb) RETURNS text SECURITY DEFINER
+    LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp
+    SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $body$
+    DECLARE
+      entry_count int := CASE jsonb_typeof(batch) WHEN 'array' THEN jsonb_array_length(batch) ELSE 0 END;
+      wait_ms text := batch->0->2;
+      ids {type}[]{collate};
+      up_tos bigint[];
+      due_ids {type}[]{collate};
+      due_up_tos bigint[];
+      invalid text;
+      raised_count int;
+    BEGIN
+      IF entry_count NOT BETWEEN 1 AND 1000 THEN
+        RAISE 'a batch must be an array of 1 to 1000 entries, got %', left(batch::text, 60);
+      ELSIF (CASE WHEN wait_ms !~ '^[1-9][0-9]{0,4}$' THEN TRUE ELSE wait_ms::int > 60000 END) THEN
+        RAISE 'a wait must be 1 to 60000 ms, got %', wait_ms;
+      END IF;
+      SELECT array_agg(id::{type}), array_agg(up_to::bigint), min(entry::text) FILTER (WHERE id || up_to IS NULL)
+        INTO ids, up_tos, invalid
+        FROM (
+          SELECT entry,
+            CASE
+              WHEN jsonb_typeof(entry->0) = 'string' THEN entry->>0
+              WHEN '{type}' = 'bytea' AND jsonb_typeof(entry->0->'hex') = 'string' THEN E'\\x' || (entry->0->>'hex')
+            END AS id,
+            CASE
+              WHEN entry->(CASE entry_count WHEN 1 THEN 3 ELSE 2 END) IS NOT NULL THEN NULL
+              WHEN jsonb_typeof(entry->1) = 'string' AND entry->>1 ~ '^[0-9]+$' THEN entry->>1
+            END AS up_to
+          FROM jsonb_array_elements(batch) AS entry
+          OFFSET 0 -- This keeps the planner from repeating the expressions for each use.
+        ) AS parsed;
+      IF invalid IS NOT NULL THEN
+        RAISE 'an entry must be an id of the column, a decimal string and, if alone, a wait, got %', invalid;
+      END IF;
+      {require_triggers}
+      -- The unprotect of release 0.7.0 leaves this function behind. With another type, it would take the wrong locks.
+      PERFORM FROM pg_attribute WHERE attrelid = 'seqsvr_mark.marks_{feed}'::regclass AND attnum = 1
+        AND atttypid = '{type}'::regtype AND attcollation = {collation}::regcollation;
+      IF NOT FOUND THEN RAISE 'feed {feed} has changed its type: run the newest file, and protect it again'; END IF;
+
+      SELECT array_agg(id), array_agg(up_to) INTO due_ids, due_up_tos
+        FROM (SELECT id, max(up_to) AS up_to FROM unnest(ids, up_tos) AS given (id, up_to) GROUP BY id) AS highest
+        WHERE up_to > coalesce((SELECT mark FROM seqsvr_mark.marks_{feed} WHERE counter = id), 0);
+      -- A physical replica returns here once it has caught up. Until then, the INSERT fails with 25006.
+      IF due_ids IS NULL THEN RETURN array_to_string(up_tos, ','); END IF;
+      BEGIN
+        IF wait_ms IS NOT NULL THEN
+          PERFORM set_config('lock_timeout', wait_ms, TRUE);
+          PERFORM pg_advisory_xact_lock(hash_array_extended(due_ids, hashtext('{feed}')));
+        END IF;
+        INSERT INTO seqsvr_mark.marks_{feed} AS stored
+          SELECT id, up_to FROM unnest(due_ids, due_up_tos) AS due (id, up_to)
+          WHERE pg_try_advisory_xact_lock(hash_array_extended(ARRAY[id], hashtext('{feed}')))
+          ON CONFLICT (counter) DO UPDATE SET mark = excluded.mark WHERE stored.mark < excluded.mark;
+        GET DIAGNOSTICS raised_count = ROW_COUNT;
+      EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+        raised_count := 0; -- The block has been rolled back, so all of its counters count as busy.
+      END;
+      IF raised_count = cardinality(due_ids) THEN RETURN array_to_string(up_tos, ','); END IF;
+      RETURN array_to_string(ARRAY(
+        SELECT LEAST(up_to, coalesce((SELECT mark FROM seqsvr_mark.marks_{feed} WHERE counter = id), 0))
+        FROM unnest(ids, up_tos) WITH ORDINALITY AS given (id, up_to, place) ORDER BY place
+      ), ',');
     END $body$;
   $template$);
 END $$;

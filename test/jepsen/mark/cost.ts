@@ -3,12 +3,12 @@ import { setMaxListeners } from 'node:events';
 import type { SeqClient } from '../../../src/client/client.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { markdownTable, showRounded } from '../../harness/markdown.js';
+import { Database, insert } from '../../harness/processes/mark-database.js';
 import type { Sql, SqlPool } from '../../harness/processes/sql-pool.js';
 import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
 import { pause, untilTrue } from '../../harness/until.js';
 import { connect } from '../readers/service.js';
 import { quantileOf } from '../readers/trail.js';
-import { Database, insert } from './database.js';
 import { Device } from './device.js';
 
 const WORKLOADS = { 'one busy counter': 1, '1,000 quiet inboxes': 1_000 };

@@ -1,7 +1,7 @@
 import type { Counter } from '../../../src/client/client.js';
+import { outcomeOf, raise } from '../../harness/processes/mark-database.js';
 import type { SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause } from '../../harness/until.js';
-import { outcomeOf, raise } from './database.js';
 
 /** The outcomes of a raise that the README says to retry. MySQL reports a deadlock as 40001. */
 const WRITER_IS_OPEN = ['55P03', '1205', '40001'];

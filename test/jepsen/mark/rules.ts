@@ -1,13 +1,13 @@
 import { expect } from 'chai';
+import { type Database, insert, outcomeOf, raise } from '../../harness/processes/mark-database.js';
 import { type Product, SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause, until } from '../../harness/until.js';
-import { type Database, insert, outcomeOf, raise } from './database.js';
 
 /** Longer than both products' timeouts of a raise. */
 const RAISE_LIMIT_MS = 4_000;
 const REPLAY_LIMIT_MS = 30_000;
 /** The WAL writer can flush a single asynchronous commit by chance. */
-const FLUSH_CHECK_COUNT = 20;
+export const FLUSH_CHECK_COUNT = 20;
 
 interface Scene {
   readonly database: Database;
@@ -263,7 +263,7 @@ async function besideOpenWriter(writer: SqlPool, inbox: string, statement: () =>
   return outcome;
 }
 
-async function valueOf(db: SqlPool, expression: string): Promise<string> {
+export async function valueOf(db: SqlPool, expression: string): Promise<string> {
   const [row] = await db.query(`SELECT ${expression} AS result`);
   return String(row!['result']);
 }

@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { blocksOf } from '../../harness/blocks.js';
 import { type Command, run } from '../../harness/processes/run.js';
 import type { Product, SqlValue } from '../../harness/processes/sql-pool.js';
-import { Database, FENCE_FOLDER, insert, outcomeOf, raise } from './database.js';
+import { Database, FENCE_FOLDER, insert, outcomeOf, raise } from '../../harness/processes/mark-database.js';
 
 const UUID = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11';
 const UUID_BYTES = Buffer.from(UUID.replaceAll('-', ''), 'hex');

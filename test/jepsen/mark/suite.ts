@@ -1,7 +1,7 @@
+import { Database } from '../../harness/processes/mark-database.js';
 import type { Product } from '../../harness/processes/sql-pool.js';
 import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
 import { skip } from '../../harness/skip.js';
-import { Database } from './database.js';
 
 /** Declares tests that share a server of one product. Each gets an empty database. */
 export function describeOn(product: Product, describeTests: (current: () => Database) => void): void {

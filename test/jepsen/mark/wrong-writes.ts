@@ -1,9 +1,9 @@
 import { randomInt } from 'node:crypto';
 import type { SeqClient } from '../../../src/client/client.js';
 import { stableAfterMsOf } from '../../../src/model/stable.js';
+import { insert } from '../../harness/processes/mark-database.js';
 import type { Sql, SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause } from '../../harness/until.js';
-import { insert } from './database.js';
 
 export const WRITE_TIMEOUT_MS = 1_000;
 const LATE_MS = stableAfterMsOf({ writeTimeoutMs: WRITE_TIMEOUT_MS }) + 500;

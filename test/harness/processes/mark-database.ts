@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { run } from '../../harness/processes/run.js';
-import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from '../../harness/processes/sql-pool.js';
-import type { SqlServer } from '../../harness/processes/sql-server.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { run } from './run.js';
+import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from './sql-pool.js';
+import type { SqlServer } from './sql-server.js';
+import { projectRoot } from '../project-root.js';
 
 export const FENCE_FOLDER = join(projectRoot, 'examples', 'fence');
 
@@ -43,9 +43,9 @@ export class Database {
       views int, UNIQUE (inbox, id)); CREATE INDEX ${name}_by_seq ON ${name} (inbox, seq)`);
   }
 
-  /** Runs the SQL file, which `edit` can change first. */
-  async install(edit = (sql: string) => sql): Promise<void> {
-    const file = join(FENCE_FOLDER, this.isPostgres ? 'mark-postgresql.sql' : 'mark-mysql.sql');
+  /** Runs the SQL file, which `edit` can change first. `folder` can be that of a release. */
+  async install(edit = (sql: string) => sql, folder = FENCE_FOLDER): Promise<void> {
+    const file = join(folder, this.isPostgres ? 'mark-postgresql.sql' : 'mark-mysql.sql');
     await this.runScript(edit(readFileSync(file, 'utf8')));
   }
 
@@ -90,6 +90,13 @@ export function raise(
   { inbox = 'ada', feed = 'inboxes' }: { inbox?: SqlValue; feed?: string } = {},
 ): Promise<unknown> {
   return db.query(`CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}raise_${feed}(?, ?)`, inbox, upTo);
+}
+
+/** Passes a JSON batch to the feed's `try_raise`, and returns its column `marks` as the driver does. */
+export async function tryRaise(db: SqlPool, batch: string, { feed = 'inboxes' } = {}): Promise<string> {
+  const rows = await db.query(`CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}try_raise_${feed}(?)`, batch);
+  // MySQL answers a CALL with a list of result sets.
+  return rows.flat()[0]!['marks'] as string;
 }
 
 export function insert(
