@@ -1,10 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { RolledBack, type SeqClient, type StableRange } from 'seqsvr/client';
+import { RolledBack, type SeqClient } from 'seqsvr/client';
 import type { Draft, Message, Store } from './store.js';
 
 const PAGE_SIZE = 100;
-/** A read ends after this many pages above the stable number. Later reads deliver the rest. */
-const EARLY_PAGES_MAX = 100;
 const LONG_POLL_MS = 20_000;
 const PLAIN_POLL_EVERY_MS = 5;
 
@@ -29,20 +27,12 @@ export interface Inboxes {
 
 /** Inboxes that miss nothing. */
 export function inboxesOf(client: SeqClient, store: Store): Inboxes {
-  /** Reads without an upper bound, because a message that is edited often may always be above `upTo`. */
-  async function* read(uid: bigint, { after, upTo }: StableRange): AsyncIterable<Page> {
-    await store.raiseMark?.(uid, upTo);
-    let position = after;
-    for (let earlyCount = 0; earlyCount < EARLY_PAGES_MAX; ) {
-      const messages = await store.read(uid, { after: position, limit: PAGE_SIZE });
-      // A full page may have left messages out, so its cursor stops at its last one. No cursor passes `upTo`.
-      const last = messages[PAGE_SIZE - 1]?.seq;
-      yield { messages, cursor: last !== undefined && last < upTo ? last : upTo };
-      if (last === undefined) return;
-      if (last > upTo) earlyCount++;
-      position = last;
-    }
-  }
+  const feed = client.feed({
+    read: (uid: bigint, after, limit) => store.read(uid, { after, limit }),
+    raiseMarks: store.raiseMarks,
+    counter: (uid) => client.uid(uid),
+    pageSize: PAGE_SIZE,
+  });
 
   return {
     send(uids, draft) {
@@ -50,18 +40,12 @@ export function inboxesOf(client: SeqClient, store: Store): Inboxes {
       return client.writeMany(counters, (seqs) => store.put(draft, { uids, seqs }));
     },
     async sync(uid, after, signal) {
-      // Ask BEFORE reading.
-      const upTo = await client.uid(uid).stable({ after, waitMs: LONG_POLL_MS, signal });
-      const messages: Message[] = [];
-      for await (const page of read(uid, { after, upTo })) {
-        if (page.cursor < upTo) return page;
-        // No cursor leads to the pages above `upTo`, so they go into the same response.
-        messages.push(...page.messages);
-      }
-      return { messages, cursor: upTo };
+      const { rows, cursor } = await feed.sync(uid, after, { waitMs: LONG_POLL_MS, signal });
+      return { messages: rows, cursor: BigInt(cursor) };
     },
-    async *push(uid, cursor, signal) {
-      for await (const range of client.uid(uid).follow(cursor, { early: true, signal })) yield* read(uid, range);
+    async *push(uid, after, signal) {
+      for await (const { rows, cursor } of feed.follow(uid, after, { signal }))
+        yield { messages: rows, cursor: BigInt(cursor) };
     },
   };
 }

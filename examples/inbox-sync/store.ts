@@ -1,6 +1,6 @@
 import type { PoolClient } from 'pg';
 import { RolledBack } from 'seqsvr/client';
-import { installMark, raiseMark } from './mark.js';
+import { installMark, raiseMarks } from './mark.js';
 
 export interface Draft {
   /** Chosen by the sender, and the same in every resend: letters, digits and hyphens. */
@@ -34,8 +34,8 @@ export interface Store {
    * nothing.
    */
   put(draft: Draft, to: Recipients): Promise<void>;
-  /** Makes the store reject all further changes at or below `upTo`. Only a store with the mark has it. */
-  raiseMark?(uid: bigint, upTo: bigint): Promise<void>;
+  /** Calls the procedure of the mark, if the store has one. */
+  readonly raiseMarks?: (batch: string) => Promise<string>;
   /** Returns the first `limit` messages above `after`, in the order of `seq`. */
   read(uid: bigint, page: { readonly after: bigint; readonly limit: number }): Promise<Message[]>;
   close(): Promise<void>;
@@ -80,7 +80,7 @@ export async function openPostgres(connectionString: string, { hasMark = false }
   await pool.query(SCHEMA);
   if (hasMark) await installMark(pool);
   return {
-    ...(hasMark && { raiseMark: (uid: bigint, upTo: bigint) => raiseMark(pool, { uid, upTo }) }),
+    ...(hasMark && { raiseMarks: (batch: string) => raiseMarks(pool, batch) }),
     async put(draft, to) {
       const db = await pool.connect();
       try {

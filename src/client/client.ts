@@ -8,6 +8,8 @@ import { ClientCore, type VisibilityCheck } from './core.js';
 import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.js';
 import { closedError } from './errors.js';
 import { type SeqClientEventName, type SeqClientEvents } from './events.js';
+import { type Feed, TableFeed } from './feed/feed.js';
+import type { FeedId, FeedOptions } from './feed/options.js';
 import { type SeqClientMetrics } from './metrics.js';
 import {
   type AdvanceOptions,
@@ -42,6 +44,9 @@ export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
 export type { Counter, Stability } from './counter.js';
 export { Expired, RolledBack } from './errors.js';
+export type { Feed, SyncOptions } from './feed/feed.js';
+export type { FeedId, FeedOptions, RowsRequest } from './feed/options.js';
+export type { Page } from './feed/paging.js';
 export { LateCommit } from './late-commit.js';
 export type { Scope } from './scope.js';
 export type { Begin, Work } from './transaction.js';
@@ -268,6 +273,17 @@ export class SeqClient {
   async reserveMany(counters: readonly Counter[], options: CallOptions = {}): Promise<Reservations> {
     parseCallOptions(options, this.#core.config);
     return this.#core.writer.reserveMany(targetsOf(counters), options);
+  }
+
+  /**
+   * Returns a feed, which sends devices the rows of your table in pages and misses none. Create one for each table and
+   * share it, because it limits the queries of all its devices. Throws INVALID_ARGUMENT for invalid options.
+   *
+   *   const inboxes = client.feed({ read: (inbox, after, limit) => selectMessages(inbox, after, limit) });
+   *   const { rows, cursor, more } = await inboxes.sync('ada', savedCursor);
+   */
+  feed<Row, Id extends FeedId = string>(options: FeedOptions<Row, Id>): Feed<Row, Id> {
+    return new TableFeed(this.#core, options);
   }
 
   /**

@@ -1,4 +1,4 @@
-import { Canceller } from '../base/cancellation.js';
+import { Canceller, type CancelSignal } from '../base/cancellation.js';
 import type { SeqError } from '../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import type { Operation, OperationOf, OperationType, Result, Results } from '../model/operation.js';
@@ -71,6 +71,10 @@ export class ClientCore implements CounterHost {
     this.subscriptions = new Subscriptions(this.sets, config);
     this.writer = this.newWriter();
     this.reader = this.#createReader();
+  }
+
+  get closing(): CancelSignal {
+    return this.#closing;
   }
 
   get isClosed(): boolean {

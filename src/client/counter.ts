@@ -46,7 +46,7 @@ export interface Stability {
  * The counter of one uid or key. It is a cheap handle without state, so there is no need to keep it. Its methods reject
  * with a SeqError, like those of SeqClient.
  *
- * If readers ask for "everything above my cursor", store records with write() and read with follow() or stable(). A
+ * If readers ask for "everything above my cursor", store records with write() and read with SeqClient.feed(). A
  * reader that saves the highest number it has seen misses record 101 whenever record 102 is committed first.
  */
 export interface Counter {

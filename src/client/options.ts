@@ -210,7 +210,7 @@ export const NEXT_MANY_UIDS_MAX = 1_000_000;
 
 /** A decimal string of at most 15 digits converts to a `number` exactly. */
 const SAFE_DIGITS = /^\d{1,15}$/;
-const TIMEOUT_MAX_MS = 600_000;
+export const TIMEOUT_MAX_MS = 600_000;
 const AUDITED_UIDS_DEFAULT = 256;
 export const AUDITED_UIDS_MAX = 65_536;
 const CLIENT_KEYS: ReadonlySet<string> = new Set([
@@ -407,14 +407,20 @@ export function checkStabilityQueries(queries: readonly object[], options: objec
 
 /** Throws INVALID_ARGUMENT unless the value is a SeqLike. */
 export function parseCursor(value: unknown): bigint {
+  const cursor = cursorOf(value);
+  if (cursor === undefined)
+    throw invalid(`after must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
+  return cursor;
+}
+
+/** Returns `undefined` unless the value is a SeqLike. */
+export function cursorOf(value: unknown): bigint | undefined {
   const isInteger =
     typeof value === 'bigint' ||
     (typeof value === 'number' && Number.isSafeInteger(value)) ||
     (typeof value === 'string' && /^\d{1,19}$/.test(value));
   const cursor = isInteger ? BigInt(value) : -1n;
-  if (cursor < 0n || cursor > SEQ_MAX)
-    throw invalid(`after must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
-  return cursor;
+  return cursor < 0n || cursor > SEQ_MAX ? undefined : cursor;
 }
 
 /** Throws INVALID_ARGUMENT unless the options of a follow are as documented. */
@@ -443,7 +449,7 @@ export function checkFunction(value: unknown, what: string): void {
     throw invalid(`${what} must do its work when it is called, got a generator function`);
 }
 
-function checkSignal(signal: unknown): void {
+export function checkSignal(signal: unknown): void {
   if (signal !== undefined && !(signal instanceof AbortSignal))
     throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
 }
@@ -524,12 +530,12 @@ function parseRetry(retry: RetryOptions): Required<RetryOptions> {
   };
 }
 
-function parseBoolean(value: unknown, what: string): boolean {
+export function parseBoolean(value: unknown, what: string): boolean {
   if (typeof value !== 'boolean') throw invalid(`${what} must be true or false, got ${show(value)}`);
   return value;
 }
 
-function parseInteger(
+export function parseInteger(
   value: unknown,
   rule: { readonly what: string; readonly min: number; readonly max: number },
 ): number {
@@ -540,7 +546,7 @@ function parseInteger(
 }
 
 /** Rejects unknown keys, so that a misspelt option is not silently ignored. */
-function checkObject(value: unknown, what: string, keys: ReadonlySet<string>): void {
+export function checkObject(value: unknown, what: string, keys: ReadonlySet<string>): void {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw invalid(`${what} must be an object, got ${show(value)}`);
   for (const key of Object.keys(value)) {

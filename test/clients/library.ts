@@ -7,6 +7,7 @@ import { Program } from './program.js';
 /** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
 export const PROMPT_MS = 6_000;
 
+type Verb = 'next' | 'write' | 'follow' | 'followEarly' | 'transaction' | 'feed' | 'sync';
 type Word = string | number | bigint;
 
 /**
@@ -26,7 +27,7 @@ export class Library extends Program {
     void this.#dispatch();
   }
 
-  begin(verb: 'next' | 'write' | 'follow' | 'followEarly' | 'transaction', ...args: readonly Word[]): LibraryCall {
+  begin(verb: Verb, ...args: readonly Word[]): LibraryCall {
     const id = String(this.#calls.size);
     const call = new LibraryCall(id, (line) => this.write(`${id} ${line}`));
     this.#calls.set(id, call);

@@ -219,6 +219,7 @@ const CLIENTS: Stage = {
   ],
   waiting: [
     ...['Python', 'Node', 'Java', 'Go'].map((name) => ({ ...clientsJob('identity', '--only', name), cores: 1 })),
+    ...['Python', 'Node', 'Java', 'Go'].map((name) => ({ ...clientsJob('feed', '--only', name), cores: 0.7 })),
     ...Object.entries({
       python: 0.5,
       java: 0.5,

@@ -31,6 +31,8 @@ export interface Language {
   readonly asyncLibrary?: Command;
   /** The commands of the drivers for transactions.suite.ts, by the name of their client. */
   readonly transactions?: Readonly<Record<string, Command>>;
+  /** The same for feed.suite.ts. */
+  readonly feeds?: Readonly<Record<string, Command>>;
   /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
   readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;
   readonly example?: Command;

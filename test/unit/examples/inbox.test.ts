@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import type { SeqClient } from 'seqsvr/client';
+import { SeqClient } from 'seqsvr/client';
+import { MemorySeqServer } from 'seqsvr/testing';
 import { findProblems } from '../../../examples/inbox-sync/check.js';
 import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.js';
 import { inboxesOf } from '../../../examples/inbox-sync/inbox.js';
@@ -65,14 +66,16 @@ describe('a device of examples/inbox-sync', () => {
 
 describe('a long poll of examples/inbox-sync', () => {
   const rows = Array.from({ length: 20_000 }, (_, at) => message(`m${at}`, BigInt(at + 1)));
-  const client = { uid: () => ({ stable: async () => 150n }) } as unknown as SeqClient;
 
   for (const [title, rowCount, start, expected] of [
     ['stops the cursor at the end of a full page', 350, 0n, [100, 100n]],
-    ['returns the rows above the stable number, but no cursor above it', 350, 100n, [250, 150n]],
-    ['returns at most 100 pages above the stable number', 20_000, 150n, [10_000, 150n]],
+    ['fills a page with rows above the stable number, but no cursor above it', 350, 100n, [100, 150n]],
+    ['returns at most one page above the stable number', 20_000, 149n, [100, 150n]],
   ] as const) {
     it(title, async () => {
+      await using server = await MemorySeqServer.start();
+      await using client = await SeqClient.connect({ endpoints: [server.address] });
+      await Promise.all(rows.slice(0, 150).map(() => client.uid(1).write(() => undefined)));
       const read: Store['read'] = async (_uid, { after, limit }) => rows.slice(Number(after), rowCount).slice(0, limit);
       const page = await inboxesOf(client, { read } as Store).sync(1n, start, new AbortController().signal);
       expect([page.messages.length, page.cursor], violation('paging skips rows')).to.deep.equal(expected);

@@ -1,0 +1,157 @@
+import { AsyncResource } from 'node:async_hooks';
+import { invalid, messageOf, show } from '../../base/errors.js';
+import { parseKey } from '../../model/keys.js';
+import type { ClientCore } from '../core.js';
+import { CounterHandle, targetOf } from '../counter.js';
+import { checkObject, checkSignal, parseCursor, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
+import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
+import { DeviceReader, type FeedParts } from './device-reader.js';
+import { Marks } from './marks.js';
+import { encodeId, type FeedOptions, parseFeedOptions, type RowsRequest } from './options.js';
+import type { Page } from './paging.js';
+
+/**
+ * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is that of the
+ * device's last page, and 0, `undefined` or `null` for a new device.
+ *
+ * Both methods fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
+ * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
+ * 10,000 rows share a number.
+ */
+export interface Feed<Row, Id = string> {
+  /**
+   * Returns the next page for a device that polls. Rejects like Counter.stable(), with a callback's own error, with
+   * RESOURCE_EXHAUSTED if a callback could not start within the feed's `timeoutMs`, and with TIMEOUT if it ran longer.
+   */
+  sync(id: Id, cursor?: SeqLike | null, options?: SyncOptions): Promise<Page<Row>>;
+  /**
+   * Yields a page whenever a connected device has new rows or a new cursor. It reads only when the next page is asked
+   * for. It outlasts outages of seqsvr and of the database, and ends with its signal, `break` or the client.
+   */
+  follow(id: Id, cursor?: SeqLike | null, options?: Pick<SyncOptions, 'signal'>): AsyncIterableIterator<Page<Row>>;
+}
+
+export interface SyncOptions {
+  /** How long to wait for news, in [0, 600000]. Early rows alone end the wait only after a second. Default 0. */
+  readonly waitMs?: number | undefined;
+  /** Ends a sync with ABORTED, and a follow without an error. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** One outage can fail thousands of readers, so a feed warns at most this often. */
+const WARN_EVERY_MS = 1_000;
+const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
+const SYNC_KEYS: ReadonlySet<string> = new Set(['waitMs', ...FOLLOW_KEYS]);
+const DONE = { done: true, value: undefined } as const;
+
+interface QueuedRead<Id> extends RowsRequest<Id> {
+  readonly key: string;
+  readonly context: AsyncResource;
+}
+
+export class TableFeed<Row, Id> implements Feed<Row, Id> {
+  readonly #core: ClientCore;
+  readonly #options: FeedOptions<Row, Id>;
+  readonly #parts: FeedParts<Row, Id>;
+  readonly #reads: CallbackQueue<QueuedRead<Id>, readonly Row[]>;
+  #warnedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(core: ClientCore, options: FeedOptions<Row, Id>) {
+    const { pageSize, early, concurrency, timeoutMs } = parseFeedOptions(options);
+    const { read, raiseMarks } = options;
+    const seqOf = options.seq ?? ((row: Row): unknown => (row as { seq?: unknown } | null)?.seq);
+    const { clock, random } = core.config;
+    const { closing } = core;
+    const report = (error: unknown, id: Id): void => void this.#report(error, id);
+    const marks = raiseMarks && new Marks({ clock, closing, timeoutMs, raiseMarks, report });
+    this.#core = core;
+    this.#options = { ...options };
+    this.#parts = { clock, random, closing, marks, report, pageSize, early, seqOf };
+    this.#reads = new CallbackQueue({
+      ...(read === undefined ? { name: 'readMany', batchMax: BATCH_MAX } : { name: 'read', batchMax: 1 }),
+      clock,
+      concurrency,
+      timeoutMs,
+      call: (reads) => this.#read(reads),
+    });
+  }
+
+  async sync(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): Promise<Page<Row>> {
+    checkObject(options, 'options of sync', SYNC_KEYS);
+    const waitMs = parseInteger(options.waitMs ?? 0, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
+    return this.#readerOf(id, cursor, options).sync(waitMs);
+  }
+
+  /** A generator could not return while it waits, and would keep its last page in memory. */
+  follow(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): AsyncIterableIterator<Page<Row>> {
+    checkObject(options, 'options of follow', FOLLOW_KEYS);
+    const reader = this.#readerOf(id, cursor, options);
+    let pending: Promise<Page<Row> | undefined> | undefined;
+    const iterator: AsyncIterableIterator<Page<Row>> = {
+      [Symbol.asyncIterator]: () => iterator,
+      next: async () => {
+        while (pending !== undefined) await pending;
+        try {
+          pending = reader.next();
+          const value = await pending;
+          return value === undefined ? DONE : { done: false, value };
+        } finally {
+          pending = undefined;
+        }
+      },
+      return: () => {
+        reader.end();
+        return Promise.resolve(DONE);
+      },
+    };
+    return iterator;
+  }
+
+  #readerOf(id: Id, cursor: unknown, { signal }: SyncOptions): DeviceReader<Row, Id> {
+    const { counter } = this.#options;
+    const key = encodeId(id);
+    checkSignal(signal);
+    if (counter === undefined && typeof id !== 'string')
+      throw invalid(`an id must be a string unless the feed has the option counter, got ${show(id)}`);
+    if (this.#core.writer.scopes.innermost?.isInTransaction)
+      throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
+    const context = new AsyncResource('seqsvr.read');
+    return new DeviceReader(this.#parts, {
+      id,
+      key,
+      signal,
+      counter: new CounterHandle(this.#core, counter === undefined ? parseKey(id) : targetOf(counter(id))),
+      cursor: parseCursor(cursor ?? 0n),
+      read: (after, limit, ended) => this.#reads.run({ id, key, after, limit, context }, ended),
+    });
+  }
+
+  async #read(reads: readonly QueuedRead<Id>[]): Promise<readonly (readonly Row[])[]> {
+    const { read, readMany } = this.#options;
+    const [only] = reads;
+    // A query builder starts its work only when it is awaited, so that must happen in the caller's context too.
+    if (read && only) return only.context.runInAsyncScope(async () => [await read(only.id, only.after, only.limit)]);
+    const answers = await readMany?.(reads.map(({ id, after, limit }) => ({ id, after, limit })));
+    if (Array.isArray(answers) && answers.length === reads.length) return answers;
+    const got = Array.isArray(answers) ? answers.length : show(answers);
+    throw invalid(`readMany must return an array for each of its ${reads.length} requests, got ${got}`);
+  }
+
+  async #report(error: unknown, id: Id): Promise<void> {
+    const { onError } = this.#options;
+    if (this.#core.isClosed) return;
+    if (onError === undefined) return this.#warn(`the feed of ${show(id)} is retrying after: ${messageOf(error)}`);
+    try {
+      await onError(error, id);
+    } catch (thrown) {
+      this.#warn(`the onError of a feed threw: ${messageOf(thrown)}`);
+    }
+  }
+
+  #warn(message: string): void {
+    const { clock, onWarning } = this.#core.config;
+    if (clock.nowMs() - this.#warnedAtMs < WARN_EVERY_MS) return;
+    this.#warnedAtMs = clock.nowMs();
+    onWarning?.(message);
+  }
+}

@@ -1,0 +1,174 @@
+import type { CancelSignal } from '../../base/cancellation.js';
+import { type Clock, sleep } from '../../base/clock.js';
+import { invalid, show } from '../../base/errors.js';
+import { higherOf } from '../stable-tracker.js';
+import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
+
+/** How often the busy counters are tried again. */
+const RETRY_EVERY_MS = 100;
+/** A busy counter gets a waiting raise once its mark has not moved for this long. */
+const WAIT_AFTER_MS = 200;
+/** The bounds of a waiting raise. New writers queue behind it, and must still commit within the write timeout. */
+const WAIT_MIN_MS = 500;
+export const WAIT_MAX_MS = 4_000;
+/** The pause after a waiting raise is this many times its length. */
+const PAUSE_FACTOR = 3;
+/** A busy counter is dropped once no device has wanted it for this long. */
+export const UNWANTED_MAX_MS = 30_000;
+/** How many raises that do not wait run at once. */
+const CONCURRENCY = 2;
+
+interface MarksOptions<Id> {
+  readonly clock: Clock;
+  readonly closing: CancelSignal;
+  readonly timeoutMs: number;
+  readonly raiseMarks: (batch: string) => string | PromiseLike<string>;
+  readonly report: (error: unknown, id: Id) => void;
+}
+
+interface Raise<Id> {
+  readonly id: Id;
+  /** The id as JSON. */
+  readonly key: string;
+  readonly upTo: bigint;
+}
+
+/** A counter whose raise has met an open writer. */
+interface Busy<Id> extends Raise<Id> {
+  upTo: bigint;
+  mark: bigint;
+  /** The earliest start of its next waiting raise. */
+  dueAtMs: number;
+  waitMs: number;
+  wantedAtMs: number;
+  readonly listeners: Set<() => void>;
+}
+
+/** Raises the marks of one feed. Callers never wait for a writer: busy counters are raised in the background. */
+export class Marks<Id> {
+  readonly #options: MarksOptions<Id>;
+  readonly #raises: CallbackQueue<Raise<Id>, bigint>;
+  readonly #waitingRaises: CallbackQueue<Busy<Id>, bigint>;
+  readonly #busy = new Map<string, Busy<Id>>();
+  #isRetrying = false;
+  #isWaiting = false;
+
+  constructor(options: MarksOptions<Id>) {
+    const { clock, timeoutMs } = options;
+    this.#options = options;
+    this.#raises = new CallbackQueue({
+      name: 'raiseMarks',
+      clock,
+      timeoutMs,
+      concurrency: CONCURRENCY,
+      batchMax: BATCH_MAX,
+      call: (raises) => this.#call(raises.map(({ key, upTo }) => `[${key},"${upTo}"]`)),
+    });
+    this.#waitingRaises = new CallbackQueue({
+      name: 'raiseMarks',
+      clock,
+      timeoutMs: timeoutMs + WAIT_MAX_MS,
+      concurrency: 1,
+      batchMax: 1,
+      call: (raises) => this.#call(raises.map(({ key, upTo, waitMs }) => `[${key},"${upTo}",${waitMs}]`)),
+    });
+  }
+
+  /**
+   * Returns how far a cursor may go, which is at most `upTo`. That must be a stable number, NEVER a device's cursor.
+   * If the result is lower, `onChange` is called once when it is worth asking again.
+   */
+  async raise(raise: Raise<Id>, signal: CancelSignal, onChange: () => void): Promise<bigint> {
+    const mark = await this.#raises.run(raise, signal);
+    const busy = this.#busy.get(raise.key) ?? (mark < raise.upTo ? this.#addBusy(raise) : undefined);
+    if (busy !== undefined) this.#observe(busy, mark);
+    if (busy === undefined || busy.mark >= raise.upTo) return raise.upTo;
+    busy.upTo = higherOf(busy.upTo, raise.upTo);
+    busy.wantedAtMs = this.#options.clock.nowMs();
+    if (!signal.aborted) busy.listeners.add(onChange);
+    return busy.mark;
+  }
+
+  removeListener(key: string, onChange: () => void): void {
+    this.#busy.get(key)?.listeners.delete(onChange);
+  }
+
+  async #call(entries: readonly string[]): Promise<bigint[]> {
+    const answer: unknown = await this.#options.raiseMarks(`[${entries.join()}]`);
+    const marks = typeof answer === 'string' && /^\d+(,\d+)*$/.test(answer) ? answer.split(',') : [];
+    if (marks.length !== entries.length)
+      throw invalid(`raiseMarks must return the text in the procedure's column marks, got ${show(answer)}`);
+    return marks.map(BigInt);
+  }
+
+  #addBusy(raise: Raise<Id>): Busy<Id> {
+    const nowMs = this.#options.clock.nowMs();
+    const times = { dueAtMs: nowMs + WAIT_AFTER_MS, waitMs: WAIT_MIN_MS, wantedAtMs: nowMs };
+    const busy: Busy<Id> = { ...raise, ...times, mark: 0n, listeners: new Set() };
+    this.#busy.set(raise.key, busy);
+    if (!this.#isRetrying) void this.#retryWhileBusy();
+    return busy;
+  }
+
+  #observe(busy: Busy<Id>, mark: bigint): void {
+    if (mark <= busy.mark) return;
+    busy.mark = mark;
+    busy.dueAtMs = Math.max(busy.dueAtMs, this.#options.clock.nowMs() + WAIT_AFTER_MS);
+    notify(busy);
+  }
+
+  async #retryWhileBusy(): Promise<void> {
+    const { clock, closing } = this.#options;
+    this.#isRetrying = true;
+    while (this.#busy.size > 0 && !closing.aborted) {
+      await sleep(clock, RETRY_EVERY_MS, closing);
+      await Promise.all(Array.from(this.#busy.values(), (busy) => this.#retry(busy)));
+      let first: Busy<Id> | undefined;
+      for (const busy of this.#busy.values())
+        if (busy.mark < busy.upTo && busy.dueAtMs <= (first?.dueAtMs ?? clock.nowMs())) first = busy;
+      if (first !== undefined && !this.#isWaiting) void this.#waitFor(first);
+    }
+    this.#isRetrying = false;
+  }
+
+  async #retry(busy: Busy<Id>): Promise<void> {
+    const { clock, closing } = this.#options;
+    if (busy.listeners.size > 0) busy.wantedAtMs = clock.nowMs();
+    if (clock.nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) busy.upTo = busy.mark;
+    if (busy.mark >= busy.upTo) {
+      // The entry outlasts its pause, which also applies if the counter becomes busy again.
+      if (clock.nowMs() >= busy.dueAtMs) this.#busy.delete(busy.key);
+      return;
+    }
+    try {
+      this.#observe(busy, await this.#raises.run(busy, closing));
+    } catch (error) {
+      // The retries end until a device, which has its own backoff, gets an answer again.
+      busy.upTo = busy.mark;
+      notify(busy);
+      this.#options.report(error, busy.id);
+    }
+  }
+
+  async #waitFor(busy: Busy<Id>): Promise<void> {
+    const { clock, closing } = this.#options;
+    const startedAtMs = clock.nowMs();
+    this.#isWaiting = true;
+    busy.dueAtMs = Number.POSITIVE_INFINITY;
+    try {
+      this.#observe(busy, await this.#waitingRaises.run(busy, closing));
+    } catch (error) {
+      this.#options.report(error, busy.id);
+    }
+    // A timeout thus doubles the next wait and its pause, and short transactions shrink them again.
+    const lengthMs = Math.min(Math.round(clock.nowMs() - startedAtMs), WAIT_MAX_MS);
+    busy.waitMs = Math.min(Math.max(2 * lengthMs, WAIT_MIN_MS), WAIT_MAX_MS);
+    busy.dueAtMs = clock.nowMs() + Math.max(PAUSE_FACTOR * lengthMs, WAIT_AFTER_MS);
+    this.#isWaiting = false;
+  }
+}
+
+function notify({ listeners }: Busy<unknown>): void {
+  for (const listener of listeners) listener();
+  listeners.clear();
+}

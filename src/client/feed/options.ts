@@ -1,0 +1,77 @@
+import { invalid, show } from '../../base/errors.js';
+import type { Counter } from '../counter.js';
+import { checkFunction, checkObject, parseBoolean, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
+import { ROWS_PER_NUMBER_MAX } from './paging.js';
+
+/** A value of the table's counter column: text, a safe integer or bigint, or bytes. */
+export type FeedId = string | number | bigint | Uint8Array;
+
+/** Asks for the first `limit` rows of `id` whose numbers are above `after`, ordered by number. */
+export interface RowsRequest<Id = string> {
+  readonly id: Id;
+  readonly after: bigint;
+  readonly limit: number;
+}
+
+type Awaitable<Value> = Value | PromiseLike<Value>;
+
+export interface FeedOptions<Row, Id = string> {
+  /**
+   * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number, from the primary
+   * database. Fewer rows mean the end, so NEVER cap `limit` or filter the result. It runs in the caller's context.
+   */
+  readonly read?: ((id: Id, after: bigint, limit: number) => Awaitable<readonly Row[]>) | undefined;
+  /**
+   * Replaces `read`, and answers 1 to 100 requests with an array for each. Ids may repeat, and each request has its
+   * own limit. It runs in no caller's context, so the result must not depend on who asks.
+   */
+  readonly readMany?: ((requests: RowsRequest<Id>[]) => Awaitable<readonly (readonly Row[])[]>) | undefined;
+  /** For a table with the mark: calls its `try_raise` procedure outside any transaction, and returns `marks`. */
+  readonly raiseMarks?: ((batch: string) => Awaitable<string>) | undefined;
+  /** Returns the counter that numbers the rows of `id`. Default: `client.key(id)`, which needs a string. */
+  readonly counter?: ((id: Id) => Counter) | undefined;
+  /** Returns the number of a row. Default: `row.seq`. */
+  readonly seq?: ((row: Row) => SeqLike) | undefined;
+  /** The rows in a page, in [1, 10000]. A page has more only if they all share one number. Default 500. */
+  readonly pageSize?: number | undefined;
+  /** If false, rows arrive once and in order, but wait for slower writers. Default true. */
+  readonly early?: boolean | undefined;
+  /** How many reads run at once, in [1, 1000]. One id gets half of them. Raises add up to 3 calls. Default 8. */
+  readonly concurrency?: number | undefined;
+  /** How long a callback may wait for its turn, and how long it may then run; in [1, 600000]. Default 10000. */
+  readonly timeoutMs?: number | undefined;
+  /** Receives each failure that the feed retries. Default: the client's `onWarning`, at most once a second. */
+  readonly onError?: ((error: unknown, id: Id) => unknown) | undefined;
+}
+
+export interface FeedSettings {
+  readonly pageSize: number;
+  readonly early: boolean;
+  readonly concurrency: number;
+  readonly timeoutMs: number;
+}
+
+const CALLBACKS = ['read', 'readMany', 'raiseMarks', 'counter', 'seq', 'onError'] as const;
+const FEED_KEYS: ReadonlySet<string> = new Set([...CALLBACKS, 'pageSize', 'early', 'concurrency', 'timeoutMs']);
+
+/** Validates the options and fills in defaults. Throws INVALID_ARGUMENT. */
+export function parseFeedOptions<Row, Id>(options: FeedOptions<Row, Id>): FeedSettings {
+  checkObject(options, 'options of feed', FEED_KEYS);
+  for (const name of CALLBACKS) if (options[name] !== undefined) checkFunction(options[name], name);
+  if ((options.read === undefined) === (options.readMany === undefined))
+    throw invalid(`a feed needs either read or readMany, got ${options.read === undefined ? 'neither' : 'both'}`);
+  return {
+    pageSize: parseInteger(options.pageSize ?? 500, { what: 'pageSize', min: 1, max: ROWS_PER_NUMBER_MAX }),
+    early: parseBoolean(options.early ?? true, 'early'),
+    concurrency: parseInteger(options.concurrency ?? 8, { what: 'concurrency', min: 1, max: 1_000 }),
+    timeoutMs: parseInteger(options.timeoutMs ?? 10_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
+  };
+}
+
+/** Returns an id as the JSON that the mark's procedure reads. Throws INVALID_ARGUMENT unless it is a FeedId. */
+export function encodeId(id: unknown): string {
+  if (typeof id === 'string' || typeof id === 'bigint' || Number.isSafeInteger(id)) return JSON.stringify(String(id));
+  if (ArrayBuffer.isView(id))
+    return `{"hex":"${Buffer.from(id.buffer, id.byteOffset, id.byteLength).toString('hex')}"}`;
+  throw invalid(`an id must be a string, a safe integer, a bigint or bytes, got ${show(id)}`);
+}

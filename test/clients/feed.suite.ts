@@ -1,0 +1,73 @@
+import { systemClock } from '../../src/base/clock.js';
+import { messageOf } from '../../src/base/errors.js';
+import { SeqClient } from '../../src/client/client.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { openNodeFeed } from '../harness/feed/node-feed.js';
+import { FEED_SCENARIOS } from '../harness/feed/scenarios.js';
+import { type Backend, Scene } from '../harness/feed/scene.js';
+import { skip } from '../harness/skip.js';
+import { DrivenFeed } from './feed/driver.js';
+import { LANGUAGES } from './languages.js';
+import { Library } from './library.js';
+
+const LIMIT_MS = 900_000;
+const SCENARIO_LIMIT_MS = 90_000;
+const ADVANCE_MAX = 2 ** 46;
+
+describe('feed', function () {
+  this.timeout(LIMIT_MS);
+  let cluster: TestCluster;
+  let client: SeqClient;
+
+  before(async () => {
+    const allocConfig = { limits: { advanceMax: ADVANCE_MAX } };
+    cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'], allocConfig });
+    client = await SeqClient.connect({ endpoints: cluster.endpoints });
+  });
+
+  after(async () => {
+    await client?.close();
+    await cluster?.dispose();
+  });
+
+  describe('in Node', () => {
+    let own: SeqClient;
+
+    beforeEach(() => void (own = SeqClient.lazy({ endpoints: cluster.endpoints })));
+    afterEach(() => own.close());
+    declareScenarios(async (table, settings) => openNodeFeed(own, table, settings));
+  });
+
+  for (const language of LANGUAGES)
+    for (const [name, command] of Object.entries(language.feeds ?? {}))
+      describe(`in ${name}`, () => {
+        let library: Library;
+        let feed: DrivenFeed | undefined;
+
+        before(async function () {
+          await language.fetch().catch((error: unknown) => skip(this, messageOf(error)));
+          await language.build?.();
+          library = new Library(command, `redis://${cluster.addressOf('gateway-1', 'redisListen')}`);
+        });
+
+        afterEach(() => feed?.close());
+        after(() => library?.kill());
+        declareScenarios(async (table, settings) => (feed = await DrivenFeed.open(library, table, settings)));
+      });
+
+  function declareScenarios(open: Backend['open']): void {
+    for (const [title, run] of Object.entries(FEED_SCENARIOS))
+      it(title, () => run(new Scene({ clock: systemClock, open, reserve }))).timeout(SCENARIO_LIMIT_MS);
+  }
+
+  async function reserve(key: string): ReturnType<Backend['reserve']> {
+    const counter = client.key(key);
+    if (key.startsWith('large/')) {
+      for (let { seq } = await counter.current(); seq < 2n ** 53n; )
+        seq = await counter.advance(seq + BigInt(ADVANCE_MAX));
+      await counter.stable({ after: 2n ** 53n - 1n, waitMs: 30_000 });
+    }
+    const { id, seq } = await counter.reserve();
+    return { seq, settle: () => counter.settle(id, { seq }) };
+  }
+});

@@ -1,0 +1,97 @@
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Server } from 'node:net';
+import { createInterface } from 'node:readline';
+import { expect } from 'chai';
+import type { Page } from '../../../src/client/client.js';
+import type { MemoryTable, RowText } from '../../harness/feed/memory-table.js';
+import type { Settings, SyncTerms, TestedFeed, TestedFollow } from '../../harness/feed/scene.js';
+import { until } from '../../harness/until.js';
+import type { Library, LibraryCall } from '../library.js';
+
+const LIMIT_MS = 60_000;
+
+/**
+ * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys.
+ *
+ * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK`, with `true` or `false`, creates a feed and prints
+ *   `ok`. It then prints the id of each failure that the feed reports. FEED is the id of this call.
+ * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`.
+ * - `follow FEED ID CURSOR CALLER` prints the same for each page, and waits for `reply ok`. `hangUp` ends it.
+ * - Both keep CALLER in their context. If they fail, they print `error CODE`, or `error database` for a callback.
+ *
+ * Each callback connects to PORT, and sends `read ID AFTER LIMIT CALLER` or `raise BATCH`. The answer is `ok ROW...`,
+ * `ok MARKS` or `fail`. A row is a word that begins with its number and a colon.
+ */
+export class DrivenFeed implements TestedFeed {
+  readonly #library: Library;
+  readonly #call: LibraryCall;
+  readonly #server: Server;
+  readonly #follows: TestedFollow[] = [];
+
+  private constructor(library: Library, call: LibraryCall, server: Server) {
+    this.#library = library;
+    this.#call = call;
+    this.#server = server;
+  }
+
+  static async open(library: Library, table: MemoryTable, settings: Settings): Promise<DrivenFeed> {
+    const { pageSize, concurrency, timeoutMs, early, hasMark } = settings;
+    const server = createServer((socket) => {
+      const drop = () => socket.destroy();
+      const lines = createInterface({ input: socket.on('error', drop) }).on('error', drop);
+      const reply = async (line: string) => socket.end(`${await answer(table, line).catch(() => 'fail')}\n`);
+      lines.once('line', (line) => void reply(line));
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const { port } = server.address() as AddressInfo;
+    const call = library.begin('feed', port, pageSize, concurrency, timeoutMs, String(early), String(hasMark));
+    await call.expect('ok', undefined, LIMIT_MS).catch(() => expect.fail(library.errorText));
+    return new DrivenFeed(library, call, server);
+  }
+
+  get reported(): readonly string[] {
+    return this.#call.events;
+  }
+
+  async sync(id: string, cursor: string, terms: SyncTerms = {}): Promise<Page<RowText>> {
+    const { caller = '-', waitMs = 0, isInTransaction = false } = terms;
+    const call = this.#library.begin('sync', this.#call.id, id, cursor, caller, waitMs, String(isInTransaction));
+    return pageOf(await call.take(LIMIT_MS));
+  }
+
+  follow(id: string, cursor: string, caller = '-'): TestedFollow {
+    const call = this.#library.begin('follow', this.#call.id, id, cursor, caller);
+    let [hasPage, hasLeft] = [false, false];
+    const follow = {
+      async next() {
+        if (hasPage && !hasLeft) call.reply('ok');
+        hasPage = true;
+        const line = await until('a page arrives', LIMIT_MS, () => (hasLeft ? '' : call.events.shift()));
+        return line === '' ? undefined : pageOf(line);
+      },
+      hangUp() {
+        if (!hasLeft) call.hangUp();
+        hasLeft = true;
+      },
+    };
+    this.#follows.push(follow);
+    return follow;
+  }
+
+  close(): void {
+    for (const follow of this.#follows) follow.hangUp();
+    this.#server.close();
+  }
+}
+
+async function answer(table: MemoryTable, line: string): Promise<string> {
+  const [verb, id = '', after = '', limit, caller = ''] = line.split(' ');
+  if (verb === 'raise') return `ok ${await table.raise(line.slice('raise '.length))}`;
+  return ['ok', ...(await table.read({ id, after: BigInt(after), limit: Number(limit), caller }))].join(' ');
+}
+
+function pageOf(line: string): Page<RowText> {
+  const [event, cursor = '', more, ...rows] = line.trimEnd().split(' ');
+  if (event !== 'page') throw new Error(line.replace(/^error /, ''));
+  return { rows, cursor, more: more === 'true' };
+}

@@ -1,0 +1,117 @@
+import { Canceller } from '../../../src/base/cancellation.js';
+import { type Clock, sleep } from '../../../src/base/clock.js';
+
+/** A row as `SEQ:NAME:BODY`, which every language can pass on unchanged. */
+export type RowText = string;
+
+export interface Read {
+  readonly id: string;
+  readonly after: bigint;
+  readonly limit: number;
+  /** Whose context the callback ran in. */
+  readonly caller: string;
+}
+
+export interface Raise {
+  readonly ids: readonly string[];
+  readonly waitMs: number | undefined;
+  readonly startMs: number;
+  endMs: number;
+}
+
+interface Inbox {
+  readonly rows: Map<string, { readonly seq: bigint; readonly body: string }>;
+  mark: bigint;
+  writerCount: number;
+  /** New writers queue behind a waiting raise. */
+  waiting?: { readonly ended: Promise<void>; readonly writersGone: Canceller } | undefined;
+}
+
+/** A table with the mark and its locks, which records what a feed asks of it. */
+export class MemoryTable {
+  readonly reads: Read[] = [];
+  readonly raises: Raise[] = [];
+  /** The highest number of reads that ran at once. */
+  readsAtOnce = 0;
+  /** Can delay, fail or falsify a read, whose rows are those of its start. */
+  onRead: (rows: RowText[], read: Read) => RowText[] | Promise<RowText[]> = (rows) => rows;
+  /** Runs before a raise. A string replaces the raise and its answer. */
+  onRaise: (raise: Raise) => unknown = () => undefined;
+  readonly #clock: Clock;
+  readonly #inboxes = new Map<string, Inbox>();
+  #runningCount = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  get waitingRaises(): Raise[] {
+    return this.raises.filter(({ waitMs }) => waitMs !== undefined);
+  }
+
+  markOf(id: string): bigint {
+    return this.#inbox(id).mark;
+  }
+
+  rowsOf(id: string, after = 0n): RowText[] {
+    return [...this.#inbox(id).rows]
+      .filter(([, { seq }]) => seq > after)
+      .sort(([, one], [, other]) => Number(one.seq - other.seq))
+      .map(([name, { seq, body }]) => `${seq}:${name}:${body}`);
+  }
+
+  /** Upserts rows, which keep their higher number. Returns the commit, or nothing if the mark rejects the number. */
+  async begin(id: string, seq: bigint, names: readonly string[], body = ''): Promise<(() => void) | undefined> {
+    const inbox = this.#inbox(id);
+    await inbox.waiting?.ended;
+    if (seq <= inbox.mark) return undefined;
+    inbox.writerCount += 1;
+    return () => {
+      for (const name of names) {
+        const old = inbox.rows.get(name)?.seq ?? 0n;
+        inbox.rows.set(name, { seq: old > seq ? old : seq, body });
+      }
+      if (--inbox.writerCount === 0) inbox.waiting?.writersGone.abort(undefined);
+    };
+  }
+
+  async read(read: Read): Promise<RowText[]> {
+    this.reads.push(read);
+    this.readsAtOnce = Math.max(this.readsAtOnce, ++this.#runningCount);
+    try {
+      return await this.onRead(this.rowsOf(read.id, read.after).slice(0, read.limit), read);
+    } finally {
+      this.#runningCount -= 1;
+    }
+  }
+
+  async raise(batch: string): Promise<string> {
+    const entries = JSON.parse(batch) as [id: string, upTo: string, waitMs?: number][];
+    const [ids, waitMs] = [entries.map(([id]) => id), entries.find((entry) => entry.length > 2)?.[2]];
+    const raise = { ids, waitMs, startMs: this.#clock.nowMs(), endMs: Number.POSITIVE_INFINITY };
+    this.raises.push(raise);
+    const replacement = await this.onRaise(raise);
+    if (typeof replacement === 'string') return replacement;
+    const first = this.#inbox(ids[0]!);
+    if (waitMs !== undefined && first.writerCount > 0) {
+      const writersGone = new Canceller();
+      first.waiting = { writersGone, ended: sleep(this.#clock, waitMs, writersGone) };
+      await first.waiting.ended;
+      first.waiting = undefined;
+    }
+    raise.endMs = this.#clock.nowMs();
+    return entries.map(([id, upTo]) => this.#tryRaise(id, BigInt(upTo))).join();
+  }
+
+  #tryRaise(id: string, upTo: bigint): bigint {
+    const inbox = this.#inbox(id);
+    if (inbox.mark >= upTo) return upTo;
+    if (inbox.writerCount === 0) inbox.mark = upTo;
+    return inbox.mark;
+  }
+
+  #inbox(id: string): Inbox {
+    if (!this.#inboxes.has(id)) this.#inboxes.set(id, { rows: new Map(), mark: 0n, writerCount: 0 });
+    return this.#inboxes.get(id)!;
+  }
+}

@@ -1,0 +1,73 @@
+import { expect } from 'chai';
+import { SeededRandom } from '../seeded-random.js';
+import { violation } from '../violation.js';
+import { Copy, failDatabase, type Scene, times } from './scene.js';
+
+const WRITER_COUNT = 4;
+const WRITES_EACH = 30;
+const DEVICES_PER_INBOX = 3;
+/** The rows that edits and deletes compete for. */
+const EDITED_COUNT = 5;
+const CATCH_UP_LIMIT_MS = 30_000;
+
+/**
+ * Runs random inserts, edits, deletes, slow writers, failing callbacks and reconnects with tiny pages, and checks that
+ * every device's copy ends equal to the table. With the mark, some writers also settle before they commit.
+ */
+export async function runRandomTraffic(scene: Scene, seed: number): Promise<void> {
+  const { table, pause } = scene;
+  const random = new SeededRandom(seed);
+  const [hasMark, early] = [seed % 2 === 0, seed % 4 < 2];
+  const feed = await scene.open({ hasMark, early, pageSize: 1 + random.below(3) });
+  const ids = [scene.a, scene.b];
+  const delay = () => pause(random.below(random.chance(0.03) ? 700 : 15));
+  /** The last number of each inbox, once the writers have ended. */
+  const lasts = new Map<string, string>();
+  const disturb = () => delay().then(() => lasts.size === 0 && random.chance(0.1) && failDatabase());
+  table.onRaise = disturb;
+  table.onRead = (rows) => disturb().then(() => rows);
+
+  async function writeAll(): Promise<void> {
+    for (let count = 0; count < WRITES_EACH; count++) {
+      const id = random.pick(ids);
+      const { seq, settle } = await scene.reserve(id);
+      const isCareless = hasMark && random.chance(0.3);
+      if (isCareless) await settle();
+      await delay();
+      const isInsert = random.chance(0.5);
+      const names = isInsert ? times(1 + random.below(5), (at) => `${seq}-${at}`) : [`${random.below(EDITED_COUNT)}`];
+      const commit = await table.begin(id, seq, names, isInsert || random.chance(0.7) ? `text-${seq}` : 'tombstone');
+      expect(commit !== undefined || isCareless, 'the mark accepts a timely writer').to.equal(true);
+      await delay();
+      commit?.();
+      if (!isCareless) await settle();
+      await delay();
+    }
+  }
+
+  async function connectOnce(id: string, copy: Copy): Promise<unknown> {
+    if (random.chance(0.7))
+      return feed.sync(id, copy.cursor, { waitMs: random.pick([0, 50, 1_200]) }).then(
+        (page) => random.chance(0.9) && copy.receive(page),
+        (error: Error) => expect(error.message).to.equal('database'),
+      );
+    const follow = feed.follow(id, copy.cursor);
+    return Promise.all([copy.follow(follow, delay), pause(random.below(800)).then(() => follow.hangUp())]);
+  }
+
+  let endMs = Number.POSITIVE_INFINITY;
+  async function runDevice(id: string): Promise<void> {
+    const copy = new Copy();
+    while (copy.cursor !== lasts.get(id)) {
+      expect(scene.nowMs(), 'the device catches up').to.be.below(endMs);
+      await connectOnce(id, copy);
+    }
+    const differs = violation(`with seed ${seed}, a copy differs from the table`);
+    expect([...copy.rows.values()].sort(), differs).to.deep.equal(table.rowsOf(id).sort());
+  }
+
+  const writing = Promise.all(times(WRITER_COUNT, writeAll))
+    .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id)))))
+    .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
+  await Promise.all([writing, ...ids.flatMap((id) => times(DEVICES_PER_INBOX, () => runDevice(id)))]);
+}

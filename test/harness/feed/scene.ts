@@ -1,0 +1,124 @@
+import { randomUUID } from 'node:crypto';
+import { expect } from 'chai';
+import { type Clock, sleep } from '../../../src/base/clock.js';
+import type { Page } from '../../../src/client/client.js';
+import { MemoryTable, type RowText } from './memory-table.js';
+
+const POLL_EVERY_MS = 10;
+const UNTIL_LIMIT_MS = 8_000;
+const DEFAULTS = { pageSize: 4, concurrency: 4, timeoutMs: 10_000, early: true, hasMark: true };
+
+export type Settings = typeof DEFAULTS;
+
+export interface SyncTerms {
+  readonly waitMs?: number;
+  /** Goes into the caller's context, where `read` must find it. */
+  readonly caller?: string;
+  readonly isInTransaction?: boolean;
+}
+
+/** A feed in any language. The message of an error is its code, or `database` if it came from a callback. */
+export interface TestedFeed {
+  /** The ids whose failures it has reported. */
+  readonly reported: readonly string[];
+  sync(id: string, cursor: string, terms?: SyncTerms): Promise<Page<RowText>>;
+  follow(id: string, cursor: string, caller?: string): TestedFollow;
+}
+
+export interface TestedFollow {
+  /** The device is busy with a page until it asks for the next. Resolves with `undefined` after hangUp(). */
+  next(): Promise<Page<RowText> | undefined>;
+  hangUp(): void;
+}
+
+export interface Backend {
+  readonly clock: Clock;
+  open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
+  reserve(id: string): Promise<{ readonly seq: bigint; readonly settle: () => Promise<unknown> }>;
+}
+
+/** What a scenario works with: a table, its writers, and two unused ids. */
+export class Scene {
+  readonly a = randomUUID();
+  readonly b = randomUUID();
+  readonly table: MemoryTable;
+  readonly #backend: Backend;
+
+  constructor(backend: Backend) {
+    this.#backend = backend;
+    this.table = new MemoryTable(backend.clock);
+  }
+
+  readonly nowMs = () => this.#backend.clock.nowMs();
+  readonly pause = (ms: number) => sleep(this.#backend.clock, ms);
+  readonly reserve = (id: string) => this.#backend.reserve(id);
+  readonly open = (settings: Partial<Settings> = {}) => this.#backend.open(this.table, { ...DEFAULTS, ...settings });
+
+  /** Begins a correct transaction that stores rows under one number. Returns its commit, which returns the number. */
+  readonly begin = async (id: string, ...names: string[]): Promise<() => Promise<string>> => {
+    const { seq, settle } = await this.reserve(id);
+    const commit = (await this.table.begin(id, seq, names)) ?? expect.fail('the mark has rejected a timely writer');
+    return async () => {
+      commit();
+      await settle();
+      return String(seq);
+    };
+  };
+
+  readonly write = async (id: string, ...names: string[]): Promise<string> => (await this.begin(id, ...names))();
+
+  readonly until = async (condition: () => boolean, limitMs = UNTIL_LIMIT_MS): Promise<void> => {
+    for (const endMs = this.nowMs() + limitMs; !condition(); await this.pause(POLL_EVERY_MS))
+      if (this.nowMs() > endMs) expect.fail(`not within ${limitMs} ms: ${condition.toString()}`);
+  };
+}
+
+/** A device's copy of one inbox. */
+export class Copy {
+  /** The name of every row that has arrived, with repeats. */
+  readonly arrivals: string[] = [];
+  readonly rows = new Map<string, RowText>();
+  cursor = '0';
+
+  static following(follow: TestedFollow): Copy {
+    const copy = new Copy();
+    void copy.follow(follow);
+    return copy;
+  }
+
+  receive(page: Page<RowText>): void {
+    const least = BigInt(this.cursor) + BigInt(page.more);
+    expect(BigInt(page.cursor) >= least, 'a cursor never goes back, and moves if there is more').to.equal(true);
+    const names = namesOf(page);
+    for (const [at, name] of names.entries()) this.rows.set(name, page.rows[at]!);
+    this.arrivals.push(...names);
+    this.cursor = page.cursor;
+  }
+
+  async follow(follow: TestedFollow, afterPage?: () => Promise<unknown>): Promise<void> {
+    for (let page = await follow.next(); page !== undefined; page = await follow.next()) {
+      this.receive(page);
+      await afterPage?.();
+    }
+  }
+}
+
+export function namesOf(page: Page<RowText> | undefined): string[] {
+  return page!.rows.map((row) => row.split(':')[1]!);
+}
+
+/** Returns `ok`, or the message of the call's error. */
+export function outcomeOf(call: Promise<unknown>): Promise<string> {
+  return call.then(
+    () => 'ok',
+    (error: Error) => error.message,
+  );
+}
+
+export function times<Item>(length: number, make: (at: number) => Item): Item[] {
+  return Array.from({ length }, (_, at) => make(at));
+}
+
+export function failDatabase(): never {
+  throw new Error('database');
+}

@@ -1,0 +1,153 @@
+import { expect } from 'chai';
+import type { FeedId, FeedOptions } from '../../../../src/client/client.js';
+import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.js';
+import { UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.js';
+import { runRandomTraffic } from '../../../harness/feed/random-traffic.js';
+import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.js';
+import { Copy, failDatabase, outcomeOf, type Scene, times } from '../../../harness/feed/scene.js';
+import { VirtualOwner } from './virtual-owner.js';
+
+const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? 64);
+
+describe('client/feed', () => {
+  let owner: VirtualOwner;
+  let warnings: string[];
+
+  beforeEach(() => {
+    warnings = [];
+    owner = new VirtualOwner({ onWarning: (message) => warnings.push(message) });
+  });
+
+  const scenario = (title: string, run: (scene: Scene) => Promise<void>, options = { isBatched: false }) =>
+    it(title, () => owner.run(run(owner.newScene(options))));
+  const feedOf = (options: FeedOptions<unknown, FeedId>) => owner.client.feed({ counter: owner.counterOf, ...options });
+  const read = () => [];
+
+  for (const [title, run] of Object.entries(FEED_SCENARIOS)) scenario(title, run);
+
+  it(`keeps all copies equal to the table with ${SEED_COUNT} seeds, half of them with readMany`, async () => {
+    for (let seed = 0; seed < SEED_COUNT; seed++) {
+      owner = new VirtualOwner();
+      await owner.run(runRandomTraffic(owner.newScene({ isBatched: seed % 8 >= 4 }), seed));
+    }
+  });
+
+  it('names the value and the rule of an invalid option', () => {
+    for (const [options, message] of [
+      [{}, 'either read or readMany, got neither'],
+      [{ read, readMany: read }, 'got both'],
+      [{ read, pageSize: 0 }, 'pageSize must be a whole number in [1, 10000], got 0'],
+      [{ read, raiseMark: read }, "unknown key 'raiseMark'"],
+      [{ read, raiseMarks: 'CALL' }, "raiseMarks must be a function, got 'CALL'"],
+    ] as const)
+      expect(() => owner.client.feed(options as never)).to.throw(message);
+    expect(() => owner.client.feed({ read }).follow(42 as never)).to.throw('the option counter, got 42');
+    expect(() => feedOf({ read }).follow({} as never)).to.throw('an id must be a string');
+  });
+
+  scenario('accepts integers as cursors, and no cursor from a new device', async ({ a, write }) => {
+    await write(a);
+    const afters: bigint[] = [];
+    const feed = feedOf({ read: (_id, after) => (afters.push(after), []) });
+    for (const cursor of [undefined, null, 1, 1n]) expect((await feed.sync(a, cursor)).cursor).to.equal('1');
+    expect(afters).to.deep.equal([0n, 0n, 1n, 1n]);
+  });
+
+  scenario('rejects a row whose number is missing or may have been rounded', async ({ a }) => {
+    for (const row of [{}, null, { seq: 2 ** 53 }])
+      expect(await outcomeOf(feedOf({ read: () => [row] }).sync(a))).to.include("a row's seq must be");
+  });
+
+  scenario('passes integers and bytes to the procedure', async ({ a, write }) => {
+    await write(a);
+    const batches: string[] = [];
+    const feed = feedOf({ read, counter: () => owner.counterOf(a), raiseMarks: (batch) => (batches.push(batch), '1') });
+    for (const id of [-7, 2n ** 64n - 1n, Buffer.from([0, 255])]) await feed.sync(id);
+    expect(batches).to.deep.equal(['[["-7","1"]]', '[["18446744073709551615","1"]]', '[[{"hex":"00ff"},"1"]]']);
+  });
+
+  scenario('batches reads under load, and delays no lone one', async ({ a, nowMs }) => {
+    const calls: number[][] = [];
+    const startMs = nowMs();
+    const feed = feedOf({ readMany: (asked) => (calls.push([asked.length, nowMs() - startMs]), asked.map(read)) });
+    for (const id of [a, a]) await feed.sync(id);
+    await Promise.all(times(BATCH_MAX + 5, (at) => feed.sync(String(at))));
+    expect(calls.join(' ')).to.equal(`1,0 1,0 ${BATCH_MAX},0 5,${BATCH_EVERY_MS}`);
+  });
+
+  scenario(
+    "runs readMany in no caller's context, and fails only its bad ids",
+    async ({ table, open }) => {
+      const isBad = (id: string) => ['0', '7', '19'].includes(id);
+      table.onRead = (rows, { id }) => (isBad(id) ? failDatabase() : rows);
+      const [feed, ids] = [await open(), times(40, (at) => String(at % 20))];
+      const outcomes = await Promise.all(ids.map((id) => outcomeOf(feed.sync(id, '0', { caller: 'ada' }))));
+      expect(outcomes).to.deep.equal(ids.map((id) => (isBad(id) ? 'database' : 'ok')));
+      expect(new Set(table.reads.map(({ caller }) => caller))).to.deep.equal(new Set(['nobody']));
+    },
+    { isBatched: true },
+  );
+
+  scenario('rejects a readMany that returns rows instead of arrays', async ({ a }) => {
+    expect(await outcomeOf(feedOf({ readMany: read }).sync(a))).to.include('for each of its 1 requests, got 0');
+    expect(await outcomeOf(feedOf({ readMany: () => [{ seq: 1 } as never] }).sync(a))).to.include('an array of rows');
+  });
+
+  scenario('times a hanging read out, and keeps its place until it ends', async ({ a, b, table, open, pause }) => {
+    table.onRead = (rows, { id }) => pause(id === a ? 2_500 : 0).then(() => rows);
+    const feed = await open({ concurrency: 1, timeoutMs: 1_000 });
+    const outcomes = [];
+    for (const id of [a, b, b]) outcomes.push(await outcomeOf(feed.sync(id, '0')));
+    expect(outcomes).to.deep.equal(['TIMEOUT', 'RESOURCE_EXHAUSTED', 'ok']);
+  });
+
+  scenario('ends waiting calls with their signal, with return() and with the client', async ({ a, pause }) => {
+    const [feed, stop] = [feedOf({ read }), new AbortController()];
+    const syncs = [stop.signal, undefined].map((signal) => outcomeOf(feed.sync(a, 0, { waitMs: 600_000, signal })));
+    const follows = [stop.signal, undefined, undefined].map((signal) => feed.follow(a, 0, { signal }));
+    const ends = follows.map(async (follow) => (await follow.next()).done);
+    await pause(100);
+    stop.abort();
+    await follows[1]!.return?.();
+    expect([await syncs[0], await ends[0], await ends[1]].join()).to.match(/aborted by its signal,true,true/);
+    await owner.client.close();
+    expect([await syncs[1], await ends[2]]).to.deep.equal(['the client was closed', true]);
+  });
+
+  scenario('answers overlapping calls of next() in order', async ({ a, open, write }) => {
+    for (const name of 'abc') await write(a, name);
+    const follow = (await open({ pageSize: 1 })).follow(a, '0');
+    expect((await Promise.all(times(3, () => follow.next()))).map((page) => page?.cursor)).to.deep.equal([
+      '1',
+      '2',
+      '3',
+    ]);
+  });
+
+  scenario('stops raising for a stuck writer once no device wants its counter', async (scene) => {
+    const { a, table, pause } = scene;
+    await scene.write(a, 'row').then(() => scene.begin(a));
+    const follow = (await scene.open()).follow(a, '0');
+    Copy.following(follow);
+    await pause(1.5 * UNWANTED_MAX_MS);
+    expect(table.waitingRaises.slice(-2).map(({ waitMs }) => waitMs)).to.deep.equal([WAIT_MAX_MS, WAIT_MAX_MS]);
+    follow.hangUp();
+    await pause(UNWANTED_MAX_MS + 200);
+    const raiseCount = table.raises.length;
+    await pause(UNWANTED_MAX_MS);
+    expect(table.raises).to.have.length(raiseCount);
+  });
+
+  scenario('warns once a second without onError, and survives an onError that throws', async ({ a, write, pause }) => {
+    await write(a);
+    for (const onError of [undefined, () => Promise.reject(new Error('handler'))]) {
+      const feed = feedOf({ read: failDatabase, onError });
+      times(10, () => void feed.follow(a).next());
+    }
+    await pause(900);
+    expect(warnings).to.have.members([
+      `the feed of '${a}' is retrying after: database`,
+      'the onError of a feed threw: handler',
+    ]);
+  });
+});

@@ -1,0 +1,78 @@
+import { every } from '../../../../src/base/clock.js';
+import type { Counter, SeqClientOptions } from '../../../../src/client/client.js';
+import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
+import type { WatchedCounter } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { openNodeFeed } from '../../../harness/feed/node-feed.js';
+import { Scene } from '../../../harness/feed/scene.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ScriptedCluster } from '../scripted-cluster.js';
+import { tableOf } from '../tables.js';
+
+const TELL_EVERY_MS = 25;
+const STEP_MS = 50;
+const RUN_LIMIT_MS = 120_000;
+
+/** The owner of a real client's counters in virtual time. Its reservations never expire. */
+export class VirtualOwner extends ScriptedCluster {
+  readonly #uids = new Map<unknown, number>();
+  readonly #counters: { latest: bigint; token: bigint; readonly open: Set<bigint> }[] = [];
+  readonly #toldTokens = new WeakMap<WatchedCounter, bigint>();
+  readonly #stopTelling = every(this.clock, TELL_EVERY_MS, () => this.#tell());
+
+  constructor(options?: Partial<SeqClientOptions>) {
+    super(options);
+    this.table = tableOf(1, Array<string>(10).fill('a:1'));
+    this.answer = ({ frame, at }) => {
+      const { latest, stable, token } = this.#stabilityOf(Number(frame.uids[at]));
+      return { kind: RESULT_KIND.stable, seq: latest, stable, token, durationMs: RUN_LIMIT_MS };
+    };
+  }
+
+  readonly counterOf = (id: unknown): Counter => this.client.uid(this.#uidOf(id));
+
+  newScene({ isBatched = false } = {}): Scene {
+    return new Scene({
+      clock: this.clock,
+      open: async (table, settings) =>
+        openNodeFeed(this.client, table, { ...settings, isBatched, counter: this.counterOf }),
+      reserve: async (id) => {
+        const counter = this.#counters[this.#uidOf(id)]!;
+        const seq = ++counter.latest;
+        counter.open.add(seq);
+        return { seq, settle: async () => counter.open.delete(seq) && counter.token++ };
+      },
+    });
+  }
+
+  /** Lets time pass until the work has ended. Then it closes the client, which must leave nothing behind. */
+  async run(work: Promise<unknown>): Promise<void> {
+    for (let ms = 0; (await this.after(work, STEP_MS)) === 'pending'; ms += STEP_MS)
+      if (ms > RUN_LIMIT_MS) throw new Error(`the work did not end within ${RUN_LIMIT_MS} ms`);
+    await work;
+    this.#stopTelling();
+    await expectIdle(() => this.client.close(), this.client, this.clock);
+  }
+
+  #uidOf(id: unknown): number {
+    const latest = String(id).startsWith('large/') ? 2n ** 53n : 0n;
+    if (!this.#uids.has(id)) this.#uids.set(id, this.#counters.push({ latest, token: 1n, open: new Set() }) - 1);
+    return this.#uids.get(id)!;
+  }
+
+  #stabilityOf(uid: number) {
+    const { latest, token, open } = this.#counters[uid]!;
+    const [firstOpen = latest + 1n] = open;
+    return { latest, token, stable: firstOpen - 1n, latestStableInMs: RUN_LIMIT_MS, epoch: 1n };
+  }
+
+  #tell(): void {
+    if (this.watches.length === 0 || this.watch.isCancelled) return;
+    const events = [...this.watch.watched].flatMap(([watchId, watched]) => {
+      const stability = this.#stabilityOf(Number(watched.counter?.value));
+      if (this.#toldTokens.get(watched) === stability.token) return [];
+      this.#toldTokens.set(watched, stability.token);
+      return [{ watchId, ...stability }];
+    });
+    this.watch.emit('data', { events });
+  }
+}
