@@ -56,7 +56,11 @@ BEGIN
     ELSEIF NOT ({same}) THEN", _seqsvr_mark_check_template(), ";
     END IF//
     UNLOCK TABLES//
-    INSERT IGNORE INTO seqsvr_mark_tables VALUES ('{feed}', {name})//", _seqsvr_mark_raise_template());
+    INSERT IGNORE INTO seqsvr_mark_tables VALUES ('{feed}', {name})//", _seqsvr_mark_raise_template(),
+    -- The unprotect of release 0.7.0 leaves this procedure behind, and the new feed may have another type.
+    IF(marked_type IS NULL, "\n    DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//", ""),
+    _seqsvr_mark_try_raise_template());
+  SET script = REPLACE(script, '{fetch_entry}', _seqsvr_mark_entry_template());
   SET script = REPLACE(script, '{argument_type}', IF(counter_type LIKE '%binary(%', 'blob', 'text CHARSET utf8mb4'));
   SET script = REPLACE(REPLACE(script, '{type}', counter_type), '{same}', same);
   SET script = REPLACE(REPLACE(script, '{counter}', counter_column), '{seq}', seq_column);
@@ -75,6 +79,7 @@ BEGIN
     DROP TRIGGER IF EXISTS {trigger}_insert//
     DROP TRIGGER IF EXISTS {trigger}_update//", IF(table_count > 1, "", "
     DROP PROCEDURE IF EXISTS seqsvr_mark_raise_{feed}//
+    DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//
     DROP TABLE IF EXISTS seqsvr_marks_{feed}//"), "
     DELETE FROM seqsvr_mark_tables WHERE feed = '{feed}' AND name = {name}//"));
 END//
@@ -97,7 +102,7 @@ CREATE FUNCTION _seqsvr_mark_check_template() RETURNS text CHARSET utf8mb4 DETER
       END IF;
     END"//
 
--- Returns the readers' side. An existing procedure is kept, because dropping it would revoke its grants.
+-- Returns the raise of one counter. An existing procedure is kept, because dropping it would revoke its grants.
 DROP FUNCTION IF EXISTS _seqsvr_mark_raise_template//
 CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
     CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_raise_{feed}(given {argument_type}, up_to bigint)
@@ -127,6 +132,112 @@ CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text CHARSET utf8mb4 DETER
         SET innodb_lock_wait_timeout = old_timeout;
       END;
     END//"//
+
+-- Returns the raise of a batch, which skips counters with an open writer. It takes 1 to 1,000 pairs of id and upTo,
+-- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
+-- A single entry can wait for writers, for 1 to 60,000 ms, which are rounded up to seconds: [["ada","12",500]].
+DROP FUNCTION IF EXISTS _seqsvr_mark_try_raise_template//
+CREATE FUNCTION _seqsvr_mark_try_raise_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+    CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_try_raise_{feed}(batch longtext CHARSET utf8mb4)
+    BEGIN
+      DECLARE entry_count int DEFAULT IF(JSON_VALID(batch) AND JSON_TYPE(batch) = 'ARRAY', JSON_LENGTH(batch), 0);
+      DECLARE wait_ms text CHARSET utf8mb4 DEFAULT JSON_EXTRACT(batch, '$[0][2]');
+      DECLARE wanted {type};
+      DECLARE up_to, passed bigint;
+      DECLARE marks, problem text CHARSET utf8mb4;
+      DECLARE attempt_count int DEFAULT 0;
+      DECLARE is_busy bool;
+      DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
+      DECLARE entries CURSOR FOR
+        SELECT pair FROM JSON_TABLE(batch, '$[*]' COLUMNS (place FOR ORDINALITY, pair json PATH '$')) AS listed
+        ORDER BY place;
+      IF entry_count NOT BETWEEN 1 AND 1000 THEN
+        SET problem = CONCAT_WS(' ', 'a batch must be an array of 1 to 1000 entries, got', LEFT(batch, 60));
+        SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = problem;
+      ELSEIF wait_ms NOT REGEXP '^[1-9][0-9]{0,4}$' OR wait_ms > 60000 THEN
+        SET problem = CONCAT('a wait must be 1 to 60000 ms, got ', LEFT(wait_ms, 60));
+        SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = problem;
+      ELSEIF CONCAT(@@read_only) NOT IN ('0', 'OFF') THEN
+        SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = 'raise the mark and read on the primary';
+      END IF;
+      /* Either statement fails in an open transaction. A dirty read finds a mark that an open writer has inserted. */
+      IF wait_ms IS NULL THEN SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
+      ELSE SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+      END IF;
+      START TRANSACTION;
+      BEGIN
+        DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; SET innodb_lock_wait_timeout = old_timeout; RESIGNAL; END;
+        SET innodb_lock_wait_timeout = (CAST(COALESCE(wait_ms, 1) AS UNSIGNED) + 999) DIV 1000;
+        /* An INSERT cannot skip a lock on its gap. If one fails, a second attempt raises only the existing marks. */
+        REPEAT
+          SET attempt_count = attempt_count + 1, is_busy = FALSE;
+          OPEN entries;
+          BEGIN
+            DECLARE EXIT HANDLER FOR NOT FOUND COMMIT;
+            /* These are a conflict with a snapshot, a lock timeout and a deadlock. */
+            DECLARE EXIT HANDLER FOR 1020, 1205, 1213 BEGIN ROLLBACK; SET is_busy = TRUE; END;
+            raising: LOOP
+              {fetch_entry};
+              SELECT MAX(mark) INTO passed FROM seqsvr_marks_{feed} WHERE counter = wanted;
+              IF COALESCE(passed, 0) >= up_to THEN ITERATE raising; END IF;
+              IF wait_ms IS NOT NULL THEN
+                INSERT INTO seqsvr_marks_{feed} VALUES (wanted, up_to)
+                  ON DUPLICATE KEY UPDATE mark = GREATEST(mark, up_to);
+              ELSEIF passed IS NOT NULL THEN
+                SELECT MAX(mark) INTO passed FROM seqsvr_marks_{feed} WHERE counter = wanted FOR UPDATE SKIP LOCKED;
+                IF passed < up_to THEN UPDATE seqsvr_marks_{feed} SET mark = up_to WHERE counter = wanted; END IF;
+              ELSEIF attempt_count = 1 THEN
+                /* Only MariaDB runs the next line. The shortest timeout of MySQL is one second. */
+                /*M! SET STATEMENT innodb_lock_wait_timeout = 0 FOR */
+                INSERT INTO seqsvr_marks_{feed} VALUES (wanted, up_to)
+                  ON DUPLICATE KEY UPDATE mark = GREATEST(mark, up_to);
+              END IF;
+            END LOOP;
+          END;
+          CLOSE entries;
+          SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+          START TRANSACTION;
+        UNTIL NOT is_busy OR wait_ms IS NOT NULL OR attempt_count = 2 END REPEAT;
+
+        /* The answer is read AFTER the commit or the rollback, so it has only committed marks. */
+        OPEN entries;
+        BEGIN
+          DECLARE EXIT HANDLER FOR NOT FOUND COMMIT;
+          LOOP
+            {fetch_entry};
+            SELECT MAX(mark) INTO passed FROM seqsvr_marks_{feed} WHERE counter = wanted;
+            SET marks = CONCAT_WS(',', marks, LEAST(up_to, COALESCE(passed, 0)));
+          END LOOP;
+        END;
+        SET innodb_lock_wait_timeout = old_timeout;
+      END;
+      SELECT marks;
+    END//"//
+
+-- Returns the block that reads the next entry of a batch into the variables wanted and up_to.
+DROP FUNCTION IF EXISTS _seqsvr_mark_entry_template//
+CREATE FUNCTION _seqsvr_mark_entry_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+    BEGIN
+      DECLARE entry, digits longtext CHARSET utf8mb4;
+      DECLARE given {argument_type};
+      FETCH entries INTO entry;
+      IF JSON_TYPE(JSON_EXTRACT(entry, '$[0]')) = 'STRING' THEN
+        SET given = JSON_UNQUOTE(JSON_EXTRACT(entry, '$[0]'));
+      ELSEIF '{argument_type}' = 'blob' AND JSON_TYPE(JSON_EXTRACT(entry, '$[0].hex')) = 'STRING' THEN
+        SET digits = JSON_UNQUOTE(JSON_EXTRACT(entry, '$[0].hex'));
+        SET given = IF(LENGTH(digits) MOD 2 = 0, UNHEX(digits), NULL);
+      END IF;
+      SET wanted = given, digits = JSON_UNQUOTE(JSON_EXTRACT(entry, '$[1]'));
+      /* Even strict mode rounds a fraction, which would raise the mark of another counter. */
+      IF (wanted IS NOT NULL AND ('{type}' <> 'decimal(20)' OR CAST(given AS decimal(50, 30)) MOD 1 = 0)
+          AND JSON_TYPE(JSON_EXTRACT(entry, '$[1]')) = 'STRING' AND digits <> '' AND digits NOT REGEXP '[^0-9]'
+          AND JSON_LENGTH(entry) <= IF(entry_count = 1, 3, 2)) IS NOT TRUE THEN
+        SET problem = CONCAT('an entry must be an id of the column, a decimal string and, if alone, a wait, got ',
+          LEFT(COALESCE(entry, 'null'), 40));
+        SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = problem;
+      END IF;
+      SET up_to = digits;
+    END"//
 
 -- Builds the condition that no synced column has changed. It compares text as bytes, to see a change of case.
 DROP PROCEDURE IF EXISTS _seqsvr_mark_same//

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { findProgram } from './find-program.js';
@@ -18,12 +18,15 @@ export interface SqlServer {
 }
 
 /** Starts a database for tests that run on several products. Returns undefined if it is not installed. */
-export async function startSqlServer(product: Product): Promise<SqlServer | undefined> {
+export async function startSqlServer(
+  product: Product,
+  mySqlFlags: readonly string[] = [],
+): Promise<SqlServer | undefined> {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-sql-'));
   const remove = (): void => rmSync(folder, { recursive: true, force: true });
   let server: SqlServer | undefined;
   try {
-    server = await (product === 'PostgreSQL' ? startPostgres(folder) : startInnoDb(product, folder));
+    server = await (product === 'PostgreSQL' ? startPostgres(folder) : startInnoDb(product, folder, mySqlFlags));
     if (server === undefined) return undefined;
     const { stop } = server;
     return { ...server, stop: () => stop().finally(remove) };
@@ -54,10 +57,16 @@ async function startPostgres(folder: string): Promise<SqlServer | undefined> {
   };
 }
 
-async function startInnoDb(product: 'MySQL' | 'MariaDB', folder: string): Promise<SqlServer | undefined> {
+async function startInnoDb(
+  product: 'MySQL' | 'MariaDB',
+  folder: string,
+  flags: readonly string[],
+): Promise<SqlServer | undefined> {
   const programs = findMySql(product);
   if (programs === undefined) return undefined;
-  const { port, connection, run, stop } = await startMySql(programs, folder);
+  const server = join(folder, product);
+  writeFileSync(server, `#!/bin/sh\nexec '${programs.server}' "$@" ${flags.join(' ')}\n`, { mode: 0o755 });
+  const { port, connection, run, stop } = await startMySql({ ...programs, server }, folder);
   await run('CREATE DATABASE chat');
   return { address: { product, port, user: 'root', database: 'chat' }, client: [programs.client, ...connection], stop };
 }

@@ -2,9 +2,9 @@ import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { blocksOf } from '../../harness/blocks.js';
+import { Database, FENCE_FOLDER, insert, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
 import { type Command, run } from '../../harness/processes/run.js';
 import type { Product, SqlValue } from '../../harness/processes/sql-pool.js';
-import { Database, FENCE_FOLDER, insert, outcomeOf, raise } from '../../harness/processes/mark-database.js';
 
 const UUID = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11';
 const UUID_BYTES = Buffer.from(UUID.replaceAll('-', ''), 'hex');
@@ -28,7 +28,7 @@ const INNODB_TYPES: readonly Spellings[] = [
   ['varbinary(64)', 'ada', 'ada', 'ada '],
   ['binary(16)', UUID_BYTES, UUID_BYTES, Buffer.alloc(16, 255), UUID],
 ];
-const TYPES: Readonly<Record<Product, readonly Spellings[]>> = {
+export const TYPES: Readonly<Record<Product, readonly Spellings[]>> = {
   PostgreSQL: [
     ...COMMON_TYPES,
     UUID_TYPE,
@@ -41,7 +41,7 @@ const TYPES: Readonly<Record<Product, readonly Spellings[]>> = {
   MySQL: [...INNODB_TYPES, ['varchar(64) COLLATE utf8mb4_0900_ai_ci', 'Ada', 'ADA', 'Ada ']],
   MariaDB: [...INNODB_TYPES, UUID_TYPE],
 };
-const POSTGRES_TYPES = `CREATE EXTENSION citext; CREATE DOMAIN citext_domain AS citext;
+export const POSTGRES_TYPES = `CREATE EXTENSION citext; CREATE DOMAIN citext_domain AS citext;
   CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)`;
 
 /** Tests how tables are protected and unprotected. */
@@ -73,11 +73,13 @@ export function describeSetup(product: Product, current: () => Database): void {
     await insert(sender, 101);
     expect(await outcomeOf(insert(sender, 100))).to.equal('40001');
     expect(await raise(sender, 200).catch(String)).to.include('denied');
+    expect(await tryRaise(sender, '[["ada","200"]]').catch(String)).to.include('denied');
 
     await database.install();
     await database.protect();
     expect(await outcomeOf(insert(sender, 100)), 'a second run keeps the marks').to.equal('40001');
     expect(await outcomeOf(raise(app, 101)), 'a second run keeps the grants').to.equal('ok');
+    expect(await tryRaise(app, '[["ada","102"]]')).to.equal('102');
   });
 
   describe('setup', () => {
@@ -126,6 +128,7 @@ export function describeSetup(product: Product, current: () => Database): void {
       await database.unprotect('receipts');
       expect(await tryAll(3)).to.deep.equal(['ok', 'ok', '40001']);
       expect(await raise(database.admin, 100).catch(String)).to.include('does not exist');
+      expect(await tryRaise(database.admin, '[["ada","1"]]').catch(String)).to.match(/try_raise.* does not exist/);
     });
 
     it('unprotects a table that has been dropped', async () => {
@@ -220,6 +223,7 @@ export function describeSetup(product: Product, current: () => Database): void {
         await using restored = await Database.create(database.server);
         await restored.runScript(sql);
         await raise(restored.admin, 50);
+        expect(await tryRaise(restored.admin, '[["bob","7"]]')).to.equal('7');
         expect(await outcomeOf(insert(restored.admin, 100))).to.equal('40001');
         expect(await outcomeOf(restored.admin.query("UPDATE messages SET body = 'late'"))).to.equal('40001');
       });
@@ -234,6 +238,7 @@ export function describeSetup(product: Product, current: () => Database): void {
       await database.protect({ ignored: 'views' });
       await raise(database.admin, 1);
       expect(await tryInsert(1)).to.equal('40001');
+      expect(await tryRaise(database.admin, '[["ada","2"]]')).to.equal('2');
       await database.unprotect('messages');
     });
 
