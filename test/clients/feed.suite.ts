@@ -20,7 +20,7 @@ describe('feed', function () {
   let client: SeqClient;
 
   before(async () => {
-    const allocConfig = { limits: { advanceMax: ADVANCE_MAX } };
+    const allocConfig = { limits: { advanceMax: ADVANCE_MAX, uidLiftPerSecond: 0, sectionLiftPerSecond: 0 } };
     cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'], allocConfig });
     client = await SeqClient.connect({ endpoints: cluster.endpoints });
   });

@@ -94,6 +94,7 @@ const LIVE: Stage = {
     'workers',
     'planned-stop',
     'forgotten-connections',
+    'mark-delays',
     // These keep most of two cores busy.
     'primary',
     'gateway-restart',
@@ -303,14 +304,9 @@ const RELEASE: readonly Stage[] = [
     name: 'readers',
     program: 'test/jepsen/readers/main.ts',
     reads: JEPSEN_FILES,
-    serial: [
-      'table --load light',
-      'table --load full',
-      'load,control',
-      'trail,sends,cost',
-      'mark --seconds 3',
-      'chat',
-    ].map((parts) => script(`readers --only ${parts}`)),
+    serial: ['table --load light', 'table --load full', 'load,control', 'trail,cost', 'sends --seconds 3', 'chat'].map(
+      (parts) => script(`readers --only ${parts}`),
+    ),
   },
   {
     name: 'scale',

@@ -62,10 +62,10 @@ export class DeviceReader<Row, Id> {
   }
 
   async sync(waitMs: number): Promise<Page<Row>> {
-    const { clock } = this.#feed;
+    const { clock, closing } = this.#feed;
     const { counter, cursor, signal } = this.#device;
     const startedAtMs = clock.nowMs();
-    this.#attach();
+    this.#attach(() => this.end(closing.aborted ? closedError() : abortedError(signal).with({ definite: true })));
     try {
       this.#upTo = await counter.stable({ after: cursor, waitMs: 0, ...optional('signal', signal) });
       for (;;) {
@@ -90,7 +90,7 @@ export class DeviceReader<Row, Id> {
   /** Returns the next page of a follow, or `undefined` once that has ended. Calls must not overlap. */
   async next(): Promise<Page<Row> | undefined> {
     const { clock, random, report } = this.#feed;
-    if (this.#detach === undefined && !this.#ended.aborted) this.#attach();
+    if (this.#detach === undefined && !this.#ended.aborted) this.#attach(() => this.end());
     if (this.#ranges === undefined && !this.#ended.aborted) void this.#listen();
     for (let attempt = 0; !this.#ended.aborted; ) {
       try {
@@ -129,10 +129,9 @@ export class DeviceReader<Row, Id> {
     return this.#hasHint && this.#paging.acceptsEarlyRows;
   }
 
-  #attach(): void {
+  #attach(stop: () => void): void {
     const { closing } = this.#feed;
     const { signal } = this.#device;
-    const stop = (): void => this.end(closing.aborted ? closedError() : abortedError(signal).with({ definite: true }));
     this.#detach = onAbort([closing, signal], stop);
     if (closing.aborted || signal?.aborted) stop();
   }

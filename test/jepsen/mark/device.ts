@@ -1,11 +1,13 @@
-import type { Counter } from '../../../src/client/client.js';
+import { type Counter, type Feed, type Page, SeqError } from '../../../src/client/client.js';
 import { outcomeOf, raise } from '../../harness/processes/mark-database.js';
 import type { SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause } from '../../harness/until.js';
+import type { Message } from './table-feed.js';
 
-/** The outcomes of a raise that the README says to retry. MySQL reports a deadlock as 40001. */
-const WRITER_IS_OPEN = ['55P03', '1205', '40001'];
+/** The outcomes of a raise that the manual says to retry. MySQL reports a deadlock as 40001. */
+export const WRITER_IS_OPEN = ['55P03', '1205', '40001'];
 const RETRY_AFTER_MS = 1_000;
+const LONG_POLL_MS = 20_000;
 
 /** The copy of one inbox, and its cursor. */
 export class Device {
@@ -20,21 +22,37 @@ export class Device {
     this.inbox = inbox;
   }
 
-  /** Reads as the README says, until the signal aborts. */
+  /** Reads with a loop of its own and the raise of one counter, until the signal aborts. */
   async follow(counter: Counter, { hasMark, signal }: { hasMark: boolean; signal: AbortSignal }): Promise<void> {
     for await (const { upTo } of counter.follow(this.cursor, { signal })) {
       if (hasMark && !(await this.#raise(upTo, signal))) return;
-      await this.read();
+      await this.#read();
       this.cursor = upTo;
     }
   }
 
-  /** Reads everything above the cursor, and returns the highest number. */
-  async read(): Promise<bigint> {
-    const sql = 'SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq';
-    const rows = await this.#pool.query(sql, this.inbox, this.cursor);
+  async followFeed(feed: Feed<Message>, signal: AbortSignal): Promise<void> {
+    for await (const page of feed.follow(this.inbox, this.cursor, { signal })) this.#receive(page);
+  }
+
+  async poll(feed: Feed<Message>, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      try {
+        this.#receive(await feed.sync(this.inbox, this.cursor, { waitMs: LONG_POLL_MS, signal }));
+      } catch (error) {
+        if (!signal.aborted && !(SeqError.is(error) && error.retryable)) throw error;
+      }
+    }
+  }
+
+  #receive({ rows, cursor }: Page<Message>): void {
     for (const { id, body } of rows) this.messages.set(id, body);
-    return BigInt((rows.at(-1)?.['seq'] as string | undefined) ?? this.cursor);
+    this.cursor = BigInt(cursor);
+  }
+
+  async #read(): Promise<void> {
+    const sql = 'SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq';
+    for (const { id, body } of await this.#pool.query(sql, this.inbox, this.cursor)) this.messages.set(id, body);
   }
 
   async #raise(upTo: bigint, signal: AbortSignal): Promise<boolean> {

@@ -8,12 +8,15 @@ import { pause, untilTrue } from '../../harness/until.js';
 import { violation } from '../../harness/violation.js';
 import { connect, writeTimeoutConfig } from '../readers/service.js';
 import { Device } from './device.js';
+import { openFeed } from './table-feed.js';
 import type { WriterSettings } from './writer.js';
 import { inboxesOf, WRITE_TIMEOUT_MS, WRONG_WRITES } from './wrong-writes.js';
 
 const ROW_COUNT = Number(process.env['SEQSVR_MARK_ROWS'] ?? 20_000);
 const WRITER_COUNT = 2;
 const READ_CONNECTION_COUNT = 24;
+const FEED_CONNECTION_COUNT = 10;
+const PAGE_SIZE = 5;
 /** A crash holds readers back, which hides mistakes, so most of a run must lie between crashes. */
 const ROUND_MS = 7_000;
 const ROUNDS_PER_FAILOVER = 3;
@@ -51,7 +54,13 @@ async function countRows(database: Database, { hasMark }: { hasMark: boolean }):
   await database.createTable();
   if (hasMark) await database.install().then(() => database.protect());
   const pool = database.connect({ size: READ_CONNECTION_COUNT });
-  const devices = MISTAKES.flatMap(inboxesOf).map((inbox) => new Device(pool, inbox));
+  // Some inboxes lack one kind of reader, whose raises would otherwise hide a fault of the others.
+  const devicesOf = (names: RegExp) =>
+    MISTAKES.flatMap(inboxesOf)
+      .filter((inbox) => names.test(inbox))
+      .map((inbox) => new Device(pool, inbox));
+  const [looping, following, polling] = [devicesOf(/[0345]$/), devicesOf(/[135]$/), devicesOf(/[245]$/)];
+  const devices = [...looping, ...following, ...polling];
   const geometry = { firstUid: 0, lastUid: 99, uidsPerSection: 100 };
   const storeConfig = { geometry, ...writeTimeoutConfig(WRITE_TIMEOUT_MS) };
   const cluster = await TestCluster.start({ stores: 1, allocs: 1, storeConfig });
@@ -59,7 +68,14 @@ async function countRows(database: Database, { hasMark }: { hasMark: boolean }):
   setMaxListeners(0, stop.signal);
   try {
     await using client = await connect(cluster.endpoints);
-    const reading = devices.map((device) => device.follow(client.key(device.inbox), { hasMark, signal: stop.signal }));
+    const feedOf = (isBatched: boolean) =>
+      openFeed(client, database.connect({ size: FEED_CONNECTION_COUNT }), { hasMark, isBatched, pageSize: PAGE_SIZE });
+    const [pushed, polled] = [feedOf(true), feedOf(false)];
+    const reading = [
+      ...looping.map((device) => device.follow(client.key(device.inbox), { hasMark, signal: stop.signal })),
+      ...following.map((device) => device.followFeed(pushed, stop.signal)),
+      ...polling.map((device) => device.poll(polled, stop.signal)),
+    ];
     const writing = writeThroughCrashes(database, cluster).then(() => catchUp(client, devices));
     await Promise.all([...reading, writing.finally(() => stop.abort())]);
   } finally {
@@ -102,13 +118,14 @@ async function catchUp(client: SeqClient, devices: readonly Device[]): Promise<v
   await untilTrue(() => devices.every(({ cursor }, at) => cursor >= lasts[at]!));
 }
 
-/** Counts the stored rows that their device lacks, or holds with another body. */
+/** Counts the stored rows that one of their devices lacks, or holds with another body. */
 async function compare(database: Database, devices: readonly Device[]): Promise<RowCounts[]> {
-  const copies = new Map<unknown, Device>(devices.map((device) => [device.inbox, device]));
   const counts: RowCounts[] = [];
   for (const mistake of MISTAKES) {
     const rows = await database.admin.query('SELECT inbox, id, body FROM messages WHERE inbox LIKE ?', `${mistake}/%`);
-    const missed = rows.filter(({ inbox, id, body }) => copies.get(inbox)!.messages.get(id) !== body);
+    const missed = rows.filter(({ inbox, id, body }) =>
+      devices.some((device) => device.inbox === inbox && device.messages.get(id) !== body),
+    );
     console.log(`        ${mistake}: ${missed.length} of ${rows.length} rows missed`);
     counts.push({ mistake, stored: rows.length, missed: missed.length });
   }

@@ -5,7 +5,6 @@ import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
 import { checkNoneMissed } from '../../harness/violation.js';
 import { printFinding } from '../../harness/counts.js';
-import { compareMarks } from '../mark/cost.js';
 import { compareChats } from './chat.js';
 import { FULL_LOAD, LIGHT_LOAD } from './inboxes.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
@@ -23,8 +22,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
       table               the time from commit to the reader. Its rows: ${Object.keys(STALLS).join(', ')}
       load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
 drains and pauses; the same with plain next
-      sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
-      mark                delivered messages with and without the mark, and with a counter row, on PostgreSQL and MySQL
+      sends (or mark)     whole sends with feeds and the mark beside a counter row, on PostgreSQL and MySQL
       chat                examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
@@ -38,6 +36,7 @@ ${FULL_LOAD.writesPerSecond}
 const CONTROL_RECORD_COUNT = 10_000;
 const RESERVATION_COUNT = 50_000;
 const RATE_UID_COUNT = 10_000;
+const ALIASES: Readonly<Record<string, string[]>> = { table: Object.keys(STALLS), mark: ['sends'] };
 
 interface Settings {
   readonly recordCount: number;
@@ -80,7 +79,6 @@ const PARTS: Readonly<Record<string, Part>> = {
     return checkNoneMissed(missedCount);
   }),
   sends: compareSends,
-  mark: compareMarks,
   chat: compareChats,
   cost: measureCost,
 };
@@ -159,7 +157,7 @@ async function main(): Promise<void> {
     measureMs: 1000 * whole('seconds'),
     seed: whole('seed'),
   };
-  const names = values.only.split(',').flatMap((name) => (name === 'table' ? Object.keys(STALLS) : name));
+  const names = [...new Set(values.only.split(',').flatMap((name) => ALIASES[name] ?? name))];
   const rows = Object.keys(STALLS).filter((name) => names.includes(name));
   const parts = names
     .filter((name) => !rows.includes(name))

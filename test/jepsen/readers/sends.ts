@@ -1,24 +1,16 @@
-import { randomUUID } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import pg from 'pg';
-import { SeqClient } from '../../../src/client/client.js';
-import { findProgram } from '../../harness/processes/find-program.js';
-import { startPostgresServer } from '../../harness/processes/postgres.js';
+import { randomInt, randomUUID } from 'node:crypto';
 import { TestCluster } from '../../harness/cluster/cluster.js';
-import { pause, until } from '../../harness/until.js';
-import { writeTimeoutConfig } from './service.js';
+import { markdownTable, showRounded } from '../../harness/markdown.js';
+import { Database } from '../../harness/processes/mark-database.js';
+import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
+import { untilTrue } from '../../harness/until.js';
+import { type Method, type Run, SEND_METHODS, WORK_MS } from './send-methods.js';
+import { connect, writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';
 
+const ROUND_COUNT = 3;
 const WARM_UP_MS = 1_000;
-const DELIVERY_LIMIT_MS = 60_000;
-const BODY = 'x'.repeat(100);
-/** How many inboxes one query reads, and one notification names. A notification has at most 8,000 bytes. */
-const BATCH_MAX = 1_000;
-const SEQ_MAX = 2n ** 63n - 1n;
-/** Spreads the inboxes over the default range of uids, and so over all AllocSvrs. */
-const UID_STEP = 400_000;
+const READ_CONNECTION_COUNT = 10;
 
 interface Workload {
   readonly name: string;
@@ -28,55 +20,16 @@ interface Workload {
   readonly writerCount: number;
 }
 
-const WORKLOADS: readonly Workload[] = [
-  { name: '10,000 quiet inboxes, 64 writers', inboxCount: 10_000, groupSize: 1, writerCount: 64 },
-  { name: 'One conversation, 64 writers', inboxCount: 1, groupSize: 1, writerCount: 64 },
-  { name: 'Groups of 200 among 2,000 inboxes, 16 writers', inboxCount: 2_000, groupSize: 200, writerCount: 16 },
-];
+const QUIET: Workload = { name: '10,000 inboxes', inboxCount: 10_000, groupSize: 1, writerCount: 32 };
+const BUSY: Workload = { name: 'one conversation', inboxCount: 1, groupSize: 1, writerCount: 32 };
+const GROUPS: Workload = { name: 'groups of 200 among 2,000', inboxCount: 2_000, groupSize: 200, writerCount: 16 };
+const WORKLOADS = { PostgreSQL: [QUIET, BUSY, GROUPS], MySQL: [QUIET, BUSY] } as const;
 
-// Both sides use this table, prepared statements, one round trip to PostgreSQL for a send, and one query for a batch of
-// inboxes.
-const SCHEMA = `DROP TABLE IF EXISTS counters, messages;
-  CREATE TABLE counters (inbox int PRIMARY KEY, seq bigint NOT NULL) WITH (fillfactor = 50);
-  CREATE TABLE messages (inbox int, seq bigint, id uuid NOT NULL, body text NOT NULL,
-    PRIMARY KEY (inbox, seq), UNIQUE (id, inbox))`;
-/** OFFSET 0 keeps the planner at one index scan for each inbox, although the table has no statistics yet. */
-const READ = `SELECT wanted.inbox, found.* FROM unnest($1::int[], $2::bigint[], $3::bigint[]) AS wanted (inbox,
-  after, up_to),
-  LATERAL (SELECT seq, id, body FROM messages WHERE inbox = wanted.inbox AND seq > after AND seq <= up_to
-    ORDER BY seq OFFSET 0) AS found`;
-const UPSERT = 'ON CONFLICT (id, inbox) DO UPDATE SET seq = excluded.seq WHERE messages.seq < excluded.seq';
-const INSERT_ONE = `INSERT INTO messages VALUES ($1, $2, $3, $4) ${UPSERT}`;
-const INSERT_MANY =
-  'INSERT INTO messages SELECT inbox, seq, $3, $4 FROM unnest($1::int[], ' +
-  `$2::bigint[]) AS taken (inbox, seq) ${UPSERT}`;
-const TAKE_ONE = 'taken AS (UPDATE counters SET seq = seq + 1 WHERE inbox = $1 RETURNING inbox, seq)';
-/** It locks the rows in order, because overlapping groups would deadlock otherwise. */
-const TAKE_MANY = `locked AS (SELECT inbox FROM counters WHERE inbox = ANY ($1::int[])
-  ORDER BY inbox FOR NO KEY UPDATE),
-  taken AS (UPDATE counters SET seq = seq + 1 WHERE inbox = ANY (ARRAY(SELECT inbox FROM locked))
-    RETURNING inbox, seq)`;
-const INSERT_TAKEN = 'INSERT INTO messages SELECT inbox, seq, $2, $3 FROM taken ON CONFLICT (id, inbox) DO NOTHING';
-
-interface Range {
-  readonly inbox: number;
-  readonly after: bigint;
-  readonly upTo: bigint;
-}
-
-/** One way to send and deliver. */
-interface Side {
-  /** Resolves once the message is committed to all its inboxes. */
-  send(db: pg.Client, inboxes: readonly number[], id: string): Promise<unknown>;
-  close(): Promise<void>;
-}
-
-interface Run {
+interface Setup {
+  readonly endpoints: readonly string[];
+  readonly server: SqlServer;
   readonly workload: Workload;
-  /** Opens a connection that is closed after the run. */
-  readonly connect: () => Promise<pg.Client>;
-  /** Reads the ranges and delivers their messages. */
-  readonly deliver: (ranges: readonly Range[]) => Promise<readonly { readonly inbox: number; readonly seq: string }[]>;
+  readonly measureMs: number;
 }
 
 interface Result {
@@ -85,104 +38,87 @@ interface Result {
   readonly p99Ms: number;
 }
 
-/**
- * Prints how fast messages are sent and delivered with seqsvr, and with a counter row. Throws if either side loses one.
- */
+/** Prints how fast messages are sent and delivered with seqsvr, and with a counter row. Throws if one is lost. */
 export async function compareSends(settings: {
   readonly measureMs: number;
   readonly writeTimeoutMs: number;
 }): Promise<boolean> {
-  const program = findProgram('postgres');
-  if (program === undefined) {
-    console.log('skipped: the sends need PostgreSQL');
-    return true;
-  }
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-sends-'));
-  const { port, user, stop } = await startPostgresServer(program, folder);
-  const measureOn = (workload: Workload, open: (run: Run) => Promise<Side>): Promise<Result> =>
-    measure({
-      workload,
-      open,
-      measureMs: settings.measureMs,
-      database: { host: '127.0.0.1', port, user, database: 'postgres' },
-    });
+  const storeConfig = writeTimeoutConfig(settings.writeTimeoutMs);
+  const cluster = await TestCluster.start({ stores: 1, allocs: 1, storeConfig });
+  console.log(`${WORK_MS} ms of work in each transaction, medians of ${ROUND_COUNT} rounds`);
+  console.log(markdownTable(['sends a second (p99 until delivered, ms)', ...Object.keys(SEND_METHODS)], []));
   try {
-    console.log(
-      '| sends a second (p99 until delivered) | seqsvr | row, NOTIFY in the transaction | row, NOTIFY afterwards |',
-    );
-    console.log('|---|---|---|---|');
-    for (const workload of WORKLOADS) {
-      const inside = await measureOn(workload, (run) => openRow(run, 'inside'));
-      const afterwards = await measureOn(workload, (run) => openRow(run, 'afterwards'));
-      const ours = await measureOn(workload, (run) => openSeqsvr(run, settings.writeTimeoutMs));
-      const show = ({ rate, p99Ms }: Result): string =>
-        `${Math.round(rate).toLocaleString('en')} (${p99Ms.toFixed(0)} ms)`;
-      const beside = (row: Result): string => `${show(row)}: ${(ours.rate / row.rate).toFixed(2)} x`;
-      console.log(`| ${workload.name} | ${show(ours)} | ${beside(inside)} | ${beside(afterwards)} |`);
+    for (const product of ['PostgreSQL', 'MySQL'] as const) {
+      const server = await startSqlServer(product);
+      try {
+        if (server === undefined) console.log(`skipped: ${product} is not installed`);
+        else
+          for (const workload of WORKLOADS[product])
+            await printRow({ ...settings, endpoints: cluster.endpoints, server, workload });
+      } finally {
+        await server?.stop();
+      }
     }
-    return true;
   } finally {
-    await stop();
-    rmSync(folder, { recursive: true, force: true });
+    await cluster.dispose();
   }
+  return true;
 }
 
-interface MeasureOptions {
-  readonly workload: Workload;
-  readonly open: (run: Run) => Promise<Side>;
-  readonly measureMs: number;
-  readonly database: pg.ClientConfig;
+async function printRow(setup: Setup): Promise<void> {
+  const columns = Object.values(SEND_METHODS).map((method) => ({ method, results: [] as (Result | undefined)[] }));
+  for (let round = 0; round < ROUND_COUNT; round++)
+    for (const { method, results } of columns) results.push(await measure(setup, method));
+  const cells = columns.map(({ results }) => {
+    const median = (name: keyof Result) =>
+      showRounded(
+        Math.round(
+          quantileOf(
+            results.map((it) => it![name]),
+            0.5,
+          ),
+        ),
+      );
+    return results.includes(undefined) ? '-' : `${median('rate')} (${median('p99Ms')})`;
+  });
+  console.log(`| ${setup.server.address.product}, ${setup.workload.name} | ${cells.join(' | ')} |`);
 }
 
-async function measure({ workload, open, measureMs, database }: MeasureOptions): Promise<Result> {
-  const connections: pg.Client[] = [];
-  const connect = async (): Promise<pg.Client> => {
-    const db = new pg.Client({
-      ...database,
-      options: '-c jit=off -c enable_seqscan=off -c plan_cache_mode=force_generic_plan',
-    });
-    connections.push(db);
-    await db.connect();
-    return db;
-  };
-  const reading = await connect();
-  await reading.query(
-    `${SCHEMA}; INSERT INTO counters SELECT generate_series(0, ` +
-      `${workload.inboxCount - 1}), 0; ANALYZE counters; CHECKPOINT`,
-  );
-  const undelivered = new Map<string, { readonly startMs: number; leftCount: number }>();
+async function measure({ endpoints, server, workload, measureMs }: Setup, method: Method): Promise<Result | undefined> {
+  const { inboxCount, groupSize, writerCount } = workload;
+  await using database = await Database.create(server);
+  await using client = await connect(endpoints);
+  await database.admin.query(`CREATE TABLE messages (inbox varchar(64), id varchar(64), seq bigint, body text,
+    PRIMARY KEY (inbox, seq), UNIQUE (id, inbox))`);
+  const inboxes = Array.from({ length: inboxCount }, () => randomUUID()).sort();
+  const undelivered = new Map<unknown, { readonly startMs: number; readonly members: Set<string> }>();
   const timesMs: number[] = [];
-  const deliver: Run['deliver'] = async (ranges) => {
-    const values = [ranges.map(({ inbox }) => inbox), ranges.map(({ after }) => after), ranges.map(({ upTo }) => upTo)];
-    const { rows } = await reading.query<{ inbox: number; seq: string; id: string }>({
-      name: 'read',
-      text: READ,
-      values,
-    });
+  const deliver: Run['deliver'] = (inbox, rows) => {
     for (const { id } of rows) {
       const message = undelivered.get(id);
-      if (message === undefined || --message.leftCount > 0) continue;
+      if (!message?.members.delete(inbox) || message.members.size > 0) continue;
       undelivered.delete(id);
       timesMs.push(performance.now() - message.startMs);
     }
-    return rows;
   };
-  const writers = await Promise.all(Array.from({ length: workload.writerCount }, connect));
-  const side = await open({ workload, connect, deliver });
-  const nextGroup = groupsOf(workload);
+  const [writes, reads] = [database.connect({ size: writerCount }), database.connect({ size: READ_CONNECTION_COUNT })];
+  const side = await method({ client, database, writes, reads, inboxes, deliver });
+  if (side === undefined) return undefined;
+  const stride = inboxCount / groupSize;
   /** Returns the rate. The time runs until the last message is delivered, so a reader that falls behind lowers it. */
   const sendFor = async (forMs: number): Promise<number> => {
     const startMs = performance.now();
     timesMs.length = 0;
-    const sendInTurn = async (db: pg.Client): Promise<void> => {
+    const sendInTurn = async (): Promise<void> => {
       while (performance.now() < startMs + forMs) {
         const id = randomUUID();
-        undelivered.set(id, { startMs: performance.now(), leftCount: workload.groupSize });
-        await side.send(db, nextGroup(), id);
+        const members = Array.from({ length: groupSize }, (_, at) => inboxes[at * stride + randomInt(stride)]!);
+        undelivered.set(id, { startMs: performance.now(), members: new Set(members) });
+        await side.send(id, members);
       }
     };
-    await Promise.all(writers.map(sendInTurn));
-    await until('every message is delivered', DELIVERY_LIMIT_MS, () => undelivered.size === 0 || undefined);
+    await Promise.all(Array.from({ length: writerCount }, sendInTurn));
+    await untilTrue(() => undelivered.size === 0);
     return (1000 * timesMs.length) / (performance.now() - startMs);
   };
   try {
@@ -190,104 +126,5 @@ async function measure({ workload, open, measureMs, database }: MeasureOptions):
     return { rate: await sendFor(measureMs), p99Ms: quantileOf(timesMs, 0.99) };
   } finally {
     await side.close();
-    await Promise.all(connections.map((db) => db.end()));
-  }
-}
-
-/** Returns a function that draws distinct inboxes, in ascending order. */
-function groupsOf({ inboxCount, groupSize }: Workload): () => number[] {
-  const stride = inboxCount / groupSize;
-  return () => Array.from({ length: groupSize }, (_, at) => at * stride + Math.floor(Math.random() * stride));
-}
-
-async function openSeqsvr({ workload, deliver }: Run, writeTimeoutMs: number): Promise<Side> {
-  const cluster = await TestCluster.start({ allocs: 2, storeConfig: writeTimeoutConfig(writeTimeoutMs) });
-  const client = await SeqClient.connect({ endpoints: cluster.endpoints });
-  const counters = Array.from({ length: workload.inboxCount }, (_, inbox) => client.uid(inbox * UID_STEP));
-  const watch = client.watch(counters.map((counter) => ({ counter, after: 0n })));
-  const following = (async () => {
-    for await (const ranges of watch.batches(BATCH_MAX))
-      await deliver(ranges.map(({ counter, after, upTo }) => ({ inbox: Number(counter.uid) / UID_STEP, after, upTo })));
-  })();
-  // The nodes have only just started, and finish their first work.
-  await pause(WARM_UP_MS);
-  return {
-    send(db, inboxes, id) {
-      const [inbox = 0] = inboxes;
-      if (inboxes.length === 1)
-        return counters[inbox]!.write((seq) =>
-          db.query({ name: 'one', text: INSERT_ONE, values: [inbox, seq, id, BODY] }),
-        );
-      const members = inboxes.map((member) => counters[member]!);
-      return client.writeMany(members, (seqs) =>
-        db.query({ name: 'many', text: INSERT_MANY, values: [inboxes, seqs, id, BODY] }),
-      );
-    },
-    async close() {
-      await client.close();
-      await following;
-      await cluster.dispose();
-    },
-  };
-}
-
-/**
- * NOTIFY inside the transaction is reliable, but takes a global lock through the commit. Afterwards and in batches it
- * is faster, but a sender that dies in between leaves its message unannounced, so a real service would also have to
- * poll.
- */
-async function openRow({ workload, connect, deliver }: Run, notify: 'inside' | 'afterwards'): Promise<Side> {
-  const [listening, notifying] = [await connect(), await connect()];
-  const cursors = Array.from({ length: workload.inboxCount }, () => 0n);
-  const reads = new Batches(async (inboxes) => {
-    const rows = await deliver(inboxes.map((inbox) => ({ inbox, after: cursors[inbox]!, upTo: SEQ_MAX })));
-    for (const { inbox, seq } of rows) cursors[inbox] = BigInt(seq);
-  });
-  const notifications = new Batches((inboxes) =>
-    notifying.query({ name: 'notify', text: "SELECT pg_notify('news', $1)", values: [inboxes.join()] }),
-  );
-  listening.on('notification', ({ payload = '' }) => reads.add(payload.split(',').map(Number)));
-  await listening.query('LISTEN news');
-  const take = workload.groupSize === 1 ? TAKE_ONE : TAKE_MANY;
-  const text =
-    notify === 'inside'
-      ? `WITH ${take}, stored AS (${INSERT_TAKEN}) SELECT pg_notify('news', $4)`
-      : `WITH ${take} ${INSERT_TAKEN}`;
-  return {
-    async send(db, inboxes, id) {
-      const values = [inboxes.length === 1 ? inboxes[0] : inboxes, id, BODY];
-      await db.query({ name: 'send', text, values: notify === 'inside' ? [...values, inboxes.join()] : values });
-      if (notify === 'afterwards') notifications.add(inboxes);
-    },
-    async close() {
-      await notifications.idle;
-      listening.removeAllListeners('notification');
-      await reads.idle;
-    },
-  };
-}
-
-/** Handles one batch of inboxes at a time. Those that are added meanwhile form the next ones. */
-class Batches {
-  idle: Promise<void> | undefined;
-  readonly #waiting = new Set<number>();
-  readonly #handle: (inboxes: readonly number[]) => Promise<unknown>;
-
-  constructor(handle: (inboxes: readonly number[]) => Promise<unknown>) {
-    this.#handle = handle;
-  }
-
-  add(inboxes: readonly number[]): void {
-    for (const inbox of inboxes) this.#waiting.add(inbox);
-    this.idle ??= this.#run();
-  }
-
-  async #run(): Promise<void> {
-    while (this.#waiting.size > 0) {
-      const batch = [...this.#waiting].slice(0, BATCH_MAX);
-      for (const inbox of batch) this.#waiting.delete(inbox);
-      await this.#handle(batch);
-    }
-    this.idle = undefined;
   }
 }

@@ -1,0 +1,16 @@
+export interface BusyWorkload {
+  readonly inboxCount: number;
+  readonly groupSize: number;
+  readonly sendCount: number;
+  /** The time between the starts of two sends. */
+  readonly everyMs: number;
+  /** How long a transaction works after its insert. The sends take these in turn. */
+  readonly workMs: readonly number[];
+}
+
+/** Correct writers that keep the locks of the mark busy. */
+export const BUSY_WORKLOADS: Readonly<Record<string, BusyWorkload>> = {
+  'ten transactions of 400 ms a second': { inboxCount: 1, groupSize: 1, sendCount: 100, everyMs: 100, workMs: [400] },
+  '30 group messages a second': { inboxCount: 40, groupSize: 20, sendCount: 300, everyMs: 1_000 / 30, workMs: [30] },
+  'one writer of 600 ms': { inboxCount: 1, groupSize: 1, sendCount: 2, everyMs: 100, workMs: [200, 600] },
+};

@@ -1,0 +1,62 @@
+import type { Feed, RowsRequest, SeqClient } from '../../../src/client/client.js';
+import { tryRaise } from '../../harness/processes/mark-database.js';
+import type { SqlPool } from '../../harness/processes/sql-pool.js';
+
+export type Message = Record<string, unknown>;
+
+const SELECT = 'id, seq, body FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq LIMIT ?';
+const SELECT_MANY = `SELECT place - 1 AS place, found.*
+  FROM unnest(?::text[], ?::bigint[], ?::int[]) WITH ORDINALITY AS wanted (inbox, after, most, place),
+  LATERAL (SELECT id, seq, body FROM messages WHERE inbox = wanted.inbox AND seq > after ORDER BY seq LIMIT most) found
+  ORDER BY seq`;
+
+/** Opens the feed of the table `messages`, with default settings. A failed callback fails the process. */
+export function openFeed(
+  client: SeqClient,
+  pool: SqlPool,
+  { hasMark = true, isBatched = false, pageSize }: { hasMark?: boolean; isBatched?: boolean; pageSize?: number } = {},
+): Feed<Message> {
+  return client.feed({
+    read: isBatched ? undefined : (id, after, limit) => read(pool, { id, after, limit }),
+    readMany: isBatched ? (requests) => readMany(pool, requests) : undefined,
+    raiseMarks: hasMark ? (batch) => tryRaise(pool, batch) : undefined,
+    pageSize,
+    onError: (error) => void Promise.reject(error),
+  });
+}
+
+export function read(pool: SqlPool, { id, after, limit }: RowsRequest): Promise<Message[]> {
+  return pool.query(`SELECT ${SELECT}`, id, after, String(limit));
+}
+
+export async function readMany(pool: SqlPool, requests: readonly RowsRequest[]): Promise<Message[][]> {
+  const column = (name: keyof RowsRequest) => `{${requests.map((request) => `"${request[name]}"`).join()}}`;
+  const rows = await (pool.product === 'PostgreSQL'
+    ? pool.query(SELECT_MANY, column('id'), column('after'), column('limit'))
+    : pool.query(
+        `${requests.map((_, at) => `(SELECT ${at} AS place, ${SELECT})`).join(' UNION ALL ')} ORDER BY seq`,
+        ...requests.flatMap(({ id, after, limit }) => [id, after, String(limit)]),
+      ));
+  const answers = requests.map((): Message[] => []);
+  for (const row of rows) answers[Number(row['place'])]!.push(row);
+  return answers;
+}
+
+/** Stores a message for each inbox in a correct transaction, which ends with `work`. */
+export function send(
+  client: SeqClient,
+  pool: SqlPool,
+  { id, inboxes, work }: { id: string; inboxes: readonly string[]; work: () => Promise<unknown> },
+): Promise<void> {
+  const sql = `INSERT INTO messages (inbox, id, seq, body) VALUES ${inboxes.map(() => "(?, ?, ?, 'hello')").join()}`;
+  const counters = inboxes.map((inbox) => client.key(inbox));
+  return client.transaction(
+    (run) => pool.transaction(run),
+    async (db: Pick<SqlPool, 'query'>) => {
+      await client.writeMany(counters, (seqs) =>
+        db.query(sql, ...inboxes.flatMap((inbox, at) => [inbox, id, seqs[at]!])),
+      );
+      await work();
+    },
+  );
+}
