@@ -1,10 +1,14 @@
+import { AsyncResource } from 'node:async_hooks';
+import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
-import type { SeqClient, StableRange } from '../../src/client/client.js';
+import type { Feed, Page, RowsRequest, SeqClient } from '../../src/client/client.js';
 import { MemorySeqServer } from '../../src/client/testing.js';
 import { blocksOf } from '../harness/blocks.js';
 import { runProgram } from '../harness/cluster/cluster.js';
@@ -17,17 +21,14 @@ import { skip } from '../harness/skip.js';
 import { eventually, untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 
-const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs', 'readers.md'), 'utf8'));
+const BLOCKS = ['readers.md', 'reader-protocol.md', 'client-reference.md'].flatMap((page) =>
+  blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),
+);
 /** No reservation expires during a test, so only a recipe can release readers. */
 const WRITE_TIMEOUT_MS = 3_600_000;
 
 type Database = Pick<Pool, 'query'>;
 type Write = (db: Database, inbox: string, id: string, body: string | null) => Promise<bigint>;
-
-interface Page {
-  readonly rows: readonly object[];
-  readonly cursor: bigint;
-}
 
 /** What the page's blocks export. */
 interface Recipes {
@@ -39,9 +40,17 @@ interface Recipes {
   readonly insert: Write;
   readonly edit: Write;
   transaction<Result>(work: (db: PoolClient) => Promise<Result>): Promise<Result>;
-  applyOnDevice(messages: Map<string, string>, rows: Page['rows']): void;
-  pages(db: Database, inbox: string, range: StableRange): AsyncIterable<Page>;
-  sync(inbox: string, after: bigint, send: (page: Page) => void): Promise<void>;
+  readonly SELECT: string;
+  readonly inboxes: Feed<object>;
+  readonly readMany: (requests: RowsRequest[]) => Promise<object[][]>;
+  applyOnDevice(messages: Map<string, string>, rows: readonly object[]): void;
+  sync(inbox: string, cursor: string, response: ServerResponse): Promise<void>;
+  readRanges(
+    inbox: string,
+    cursor: bigint,
+    deliver: (after: bigint, upTo: bigint) => unknown,
+    signal: AbortSignal,
+  ): Promise<void>;
 }
 
 describe('the recipes of docs/readers.md on PostgreSQL', function () {
@@ -67,12 +76,17 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       return database;
     };
     primary = await startDatabase();
-    await asAdmin(primary, 'CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app');
+    await asAdmin(
+      primary,
+      'CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app; GRANT CREATE ON DATABASE postgres TO app',
+    );
     replica = await startDatabase(primary);
     server = await MemorySeqServer.start({ writeTimeoutMs: WRITE_TIMEOUT_MS });
     cleanUps.push(() => server.close());
     recipes = await connect({ primary, replica });
     await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
+    await recipes.primary.query(readFileSync(join(projectRoot, 'examples/fence/mark-postgresql.sql'), 'utf8'));
+    await recipes.primary.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
   });
 
   async function connect(to: Record<'primary' | 'replica', PostgresServer>): Promise<Recipes> {
@@ -98,14 +112,20 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   const stable = () => recipes.client.key(inbox).stable({ after: 0n, waitMs: 0 });
   const errorOf = (call: Promise<unknown>) => call.catch((error: unknown) => error);
 
-  function receive({ rows, cursor }: Page): void {
+  function receive({ rows, cursor }: Page<object>): void {
     recipes.applyOnDevice(messages, rows);
-    cursors.push(cursor);
+    cursors.push(BigInt(cursor));
   }
 
-  async function read(db: Database = recipes.primary): Promise<void> {
-    for await (const page of recipes.pages(db, inbox, { after: cursors.at(-1) ?? 0n, upTo: await stable() }))
+  /** With `db`, it reads there, and without the mark. */
+  async function read(db?: Database): Promise<void> {
+    const select = async (...values: unknown[]) => (await db!.query<object>(recipes.SELECT, values)).rows;
+    const feed = db === undefined ? recipes.inboxes : recipes.client.feed({ read: select });
+    for (let more = true; more; ) {
+      const page = await feed.sync(inbox, cursors.at(-1));
       receive(page);
+      more = page.more;
+    }
   }
 
   function expectMessages(expected: Record<string, string>): void {
@@ -173,10 +193,11 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
 
   it('delivers an edit that commits after one with a higher number, and keeps the higher number', async () => {
     await insert('a');
+    const readOutside = AsyncResource.bind(() => read());
     await recipes.transaction((db) => {
       const query = async (sql: string, values: unknown[]) => {
         await edit('a', 'higher');
-        await read();
+        await readOutside();
         expectMessages({ a: 'higher' });
         return db.query(sql, values);
       };
@@ -206,7 +227,10 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     await recipes.client.key(inbox).reserve();
     await fill('b');
     await edit('a509', 'moved');
-    await read();
+    for await (const page of recipes.inboxes.follow(inbox)) {
+      receive(page);
+      if (cursors.length === 3) break;
+    }
     expect([messages.size, messages.get('a509'), cursors], violation('paging skips rows')).to.deep.equal([
       1_020,
       'moved',
@@ -214,13 +238,41 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     ]);
   });
 
-  it('delivers a record that commits while a sync under REPEATABLE READ is waiting', async () => {
-    const synced = recipes.sync(inbox, 0n, receive);
+  it('answers a long poll without holding a connection, raises the mark, and rejects bad cursors', async () => {
+    await using http = createServer(({ url }, response) => void recipes.sync(inbox, url!.slice(1), response));
+    await once(http.listen(0, '127.0.0.1'), 'listening');
+    const get = (cursor: string) => fetch(`http://127.0.0.1:${(http.address() as AddressInfo).port}/${cursor}`);
+    const synced = get('0');
     await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
     expect(recipes.primary.idleCount, 'no transaction is open').to.equal(recipes.primary.totalCount);
     await insert('a');
-    await synced;
-    expectMessages({ a: 'first' });
+    const rows = [{ id: 'a', seq: '1', body: 'first' }];
+    expect(await (await synced).json()).to.deep.equal({ rows, cursor: '1', more: false });
+    const unnumbered = recipes.primary.query("UPDATE messages SET body = '' WHERE inbox = $1", [inbox]);
+    expect(await errorOf(unnumbered)).to.include({ code: '40001' });
+    expect([(await get('x')).status, (await get('99')).status]).to.deep.equal([400, 410]);
+  });
+
+  it('gives each request of readMany its own rows and limit', async () => {
+    for (const id of 'abc') await insert(id);
+    const requests = [0n, 3n, 1n].map((after) => ({ id: inbox, after, limit: 2 }));
+    const singles = requests.map(async (one) => (await recipes.primary.query(recipes.SELECT, Object.values(one))).rows);
+    const answers = await recipes.readMany(requests);
+    expect(answers).to.deep.equal(await Promise.all(singles));
+    expect(answers.map(({ length }) => length)).to.deep.equal([2, 0, 2]);
+  });
+
+  it('keeps the loop without a feed running beside a writer of 600 ms', async () => {
+    const stop = new AbortController();
+    let reading: Promise<void> | undefined;
+    await insert('a');
+    await recipes.transaction(async (db) => {
+      await recipes.insert(db, inbox, 'b', 'first');
+      reading = recipes.readRanges(inbox, 0n, (_after, upTo) => cursors.push(upTo) === 2 && stop.abort(), stop.signal);
+      await db.query('SELECT pg_sleep(0.6)');
+    });
+    await reading;
+    expect(cursors).to.deep.equal([1n, 2n]);
   });
 
   describe('with a replica that is behind', () => {

@@ -42,15 +42,17 @@ export class Inbox {
   }
 
   receive(reader: Reader, { upTo, messages }: Page): void {
-    let last = this.#cursors[reader];
+    const cursor = this.#cursors[reader];
+    let last = cursor;
     for (const { id, seq, body } of messages) {
       if (BigInt(seq) <= last) this.#violate(`the ${reader} reader got ${seq} after ${last}`);
       if (body.includes('spam')) throw new Error(`the ${reader} reader got ${id}, which was to be rolled back`);
       last = BigInt(seq);
       this.#claim(last, id);
-      this.#delivered[reader].add(id);
+      // An early record must come again when the cursor passes it.
+      if (last <= BigInt(upTo)) this.#delivered[reader].add(id);
     }
-    if (BigInt(upTo) < last) this.#violate(`the ${reader} reader got the cursor ${upTo} after ${last}`);
+    if (BigInt(upTo) < cursor) this.#violate(`the ${reader} reader got the cursor ${upTo} after ${cursor}`);
     this.#cursors[reader] = BigInt(upTo);
   }
 

@@ -1,14 +1,15 @@
 // Serves a recipe to applications.suite.ts. The transaction begins before the write, and goes on after it.
 import { json } from 'node:stream/consumers';
-import type { StableRange } from '../../../src/client/client.js';
+import type { Page } from '../../../src/client/client.js';
 import { loadStack, type Message } from './stack.js';
 
-const { client, transaction, renumberIfLate, save, read, express } = await loadStack(process.argv[2]!);
+const { client, transaction, renumberIfLate, save, read, pool, express } = await loadStack(process.argv[2]!);
 const application = express();
 const SEQ_MAX = 2n ** 63n - 1n;
+const SELECT = 'SELECT * FROM messages WHERE inbox = $1 AND seq > $2 ORDER BY seq LIMIT $3';
 
-const pageOf = async (inbox: string, range: StableRange): Promise<string> =>
-  JSON.stringify({ upTo: String(range.upTo), messages: await read(inbox, range) });
+const feed = client.feed({ read: async (...values) => (await pool.query<Message>(SELECT, values)).rows });
+const toJson = ({ rows, cursor, more }: Page<Message>) => JSON.stringify({ upTo: cursor, more, messages: rows });
 
 // oxlint-disable-next-line no-async-endpoint-handlers -- Express 5 handles rejected promises.
 application.post('/inboxes/:user/messages', async (request, response) => {
@@ -24,15 +25,14 @@ application.post('/inboxes/:user/messages', async (request, response) => {
 });
 
 application.get('/inboxes/:user/messages', async ({ params, query }, response) => {
-  const [inbox, after] = [`inbox/${params['user']}`, BigInt(query['after']!)];
-  response.end(await pageOf(inbox, { after, upTo: await client.key(inbox).stable({ after }) }));
+  response.end(toJson(await feed.sync(`inbox/${params['user']}`, query['after'])));
 });
 
 application.get('/inboxes/:user/stream', async ({ params, query }, response) => {
   const [inbox, closed] = [`inbox/${params['user']}`, new AbortController()];
   response.writeHead(200, { 'content-type': 'text/event-stream' }).on('close', () => closed.abort());
-  for await (const range of client.key(inbox).follow(query['after']!, { signal: closed.signal }))
-    response.write(`data: ${await pageOf(inbox, range)}\n\n`);
+  for await (const page of feed.follow(inbox, query['after'], { signal: closed.signal }))
+    response.write(`data: ${toJson(page)}\n\n`);
 });
 
 application.listen(Number(process.env['PORT']), '127.0.0.1');

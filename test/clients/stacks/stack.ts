@@ -36,6 +36,7 @@ export interface Stack {
   /** The recipe's write with an upsert. Only Drizzle and NestJS have one. */
   readonly save: (tx: unknown, message: Message) => Promise<bigint>;
   readonly read: (inbox: string, range: StableRange) => Promise<Message[]>;
+  readonly pool: Pool;
   readonly express: () => Express;
 }
 
@@ -57,5 +58,5 @@ export async function loadStack(folder: string): Promise<Stack> {
   const own = await import(join(folder, 'stack.mjs'));
   // The manual's upserts have the id as their key. The other recipes also store group messages.
   if ('save' in own) await pool?.query('CREATE UNIQUE INDEX ON messages (id)');
-  return { client, renumberIfLate, read, express, ...own };
+  return { client, renumberIfLate, read, pool, express, ...own };
 }

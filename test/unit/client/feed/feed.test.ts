@@ -124,6 +124,25 @@ describe('client/feed', () => {
     ]);
   });
 
+  scenario("resets only the devices that lack a purged tombstone, by the manual's rule", async ({ a, write }) => {
+    let [rows, purged] = [[1, 2, 3, 4].map((seq) => ({ seq })), 5n];
+    for (let seq = 1; seq <= purged; seq++) await write(a);
+    const feed = feedOf({
+      pageSize: 1,
+      read: (_id, after, limit) => rows.filter(({ seq }) => seq > after).slice(0, limit),
+    });
+    const newDevice = () => ({ start: purged, cursor: 0n, rows: [] as unknown[] });
+    let [device, resetCount] = [newDevice(), 0];
+    for (let pageCount = 0; pageCount < 6; pageCount++) {
+      // The device already has the row that is deleted and purged here.
+      if (pageCount === 2) [rows, purged] = [rows.slice(1), BigInt(await write(a))];
+      const page = await feed.sync(a, device.cursor);
+      if (purged > device.start && purged > device.cursor) [device, resetCount] = [newDevice(), resetCount + 1];
+      else device = { ...device, cursor: BigInt(page.cursor), rows: [...device.rows, ...page.rows] };
+    }
+    expect([device.rows, device.cursor, resetCount]).to.deep.equal([rows, 6n, 1]);
+  });
+
   scenario('stops raising for a stuck writer once no device wants its counter', async (scene) => {
     const { a, table, pause } = scene;
     await scene.write(a, 'row').then(() => scene.begin(a));
