@@ -14,13 +14,21 @@ const CONDITION_LIMIT_MS = 30_000;
 const SLOW_WRITER_MS = 2_200;
 
 const INVALID_BATCHES = [
-  ...['', '[["ada","200"]', 'null', '{"ada":"200"}', '[]', '["ada"]', '[null]', '[["ada"]]', '[["ada","200",1,1]]'],
+  '',
+  '[["ada","200"]',
+  'null',
+  '{"ada":"200"}',
+  '[]',
+  '["ada"]',
+  '[null]',
+  '[["ada"]]',
+  '[["ada","200",1,1]]',
   ...['null', '7', '["ada"]', '{}', '{"hex":"61"}'].map((id) => `[["ada","200"],[${id},"1"]]`),
   ...['null', '7', '""', '"-1"', '"1.5"', '"1e3"', '"1\\n"', `"${SEQ_MAX + 1n}"`].map((upTo) => `[["ada",${upTo}]]`),
   ...['null', '0', '-1', '1.5', '"5"', WAIT_MAX_MS + 1].map((waitMs) => `[["ada","200",${waitMs}]]`),
   '[["ada","200",5],["bob","1"]]',
   '[["ada","200"],["bob","1",5]]',
-  JSON.stringify(Array(ENTRY_COUNT_MAX + 1).fill(['ada', '200'])),
+  JSON.stringify(Array.from({ length: ENTRY_COUNT_MAX + 1 }, () => ['ada', '200'])),
 ];
 
 /** Tests the procedure that raises a batch of marks. Each test begins with the marks of ada and bob at 100. */
