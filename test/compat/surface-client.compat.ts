@@ -29,10 +29,13 @@ const PROGRAMS = [
   { name: 'user-program-keys', since: '0.2.0' },
   { name: 'user-program-callbacks', since: '0.4.0', brokenIn: '0.5.0' },
   { name: 'user-program-scopes', since: '0.6.0' },
+  { name: 'user-program-transactions', since: '0.7.0' },
   { name: 'user-program-batches', since: '0.3.0' },
 ];
 /** The last of them, with the client from the package `seqsvr-client`. */
 const LIGHT_PROGRAM = 'light';
+/** Arguments for the exported types that cannot be named without any. */
+const TYPE_ARGUMENTS: Readonly<Record<string, string>> = { Begin: '<object>', Work: '<object, string>' };
 
 /** Ways to break programs, each by a change of the released declarations that the comparison must notice. */
 const BREAKS: readonly (Edit & { readonly what: string })[] = [
@@ -147,7 +150,10 @@ describeEachRelease('a program for the released client', function (release) {
         `import * as now${at} from './${name}/${entriesOf(now)[at]}.js';`,
         `export const all${at}: typeof before${at} = now${at};`,
         // An optional property that is gone does not show above, and a type that no value has neither.
-        ...types.map((type) => `export type ${type}${at} = Has<KeyOf<now${at}.${type}>, KeyOf<before${at}.${type}>>;`),
+        ...types.map((type) => {
+          const applied = type + (TYPE_ARGUMENTS[type] ?? '');
+          return `export type ${type}${at} = Has<KeyOf<now${at}.${applied}>, KeyOf<before${at}.${applied}>>;`;
+        }),
       ];
     });
     const help = [

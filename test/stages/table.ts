@@ -189,7 +189,7 @@ const PLATFORMS: Stage = {
 const COMPAT: Stage = {
   name: 'compat',
   program: 'test/compat/main.ts',
-  reads: ['test/compat/', 'deploy/', 'tools/'],
+  reads: ['test/compat/', 'deploy/', 'examples/fence/', 'tools/'],
   serial: RELEASES.toReversed().flatMap((release) => [
     { ...compatJob(release, 'surface-client,surface-nodes'), readsSource: true },
     compatJob(release, 'data,dev,keys'),
@@ -203,7 +203,7 @@ const COMPAT: Stage = {
     })),
     ...RELEASES.toReversed().flatMap((release) => [
       { ...compatJob(release, 'surface-chart,surface-commands,surface-config'), cores: 1 },
-      { ...compatJob(release, 'across,backup,hosts'), cores: 1.1 },
+      { ...compatJob(release, 'across,backup,hosts,mark'), cores: 1.1 },
     ]),
   ],
 };

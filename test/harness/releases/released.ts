@@ -89,6 +89,14 @@ export const RELEASES: readonly Release[] = [
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
+  {
+    version: '0.7.0',
+    commit: '9b74658456496c8a8057dffa54ca442f4be2ce47',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
+  },
 ];
 
 /** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
