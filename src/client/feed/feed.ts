@@ -90,7 +90,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     const iterator: AsyncIterableIterator<Page<Row>> = {
       [Symbol.asyncIterator]: () => iterator,
       next: async () => {
-        while (pending !== undefined) await pending;
+        if (pending !== undefined) return pending.then(() => iterator.next());
         try {
           pending = reader.next();
           const value = await pending;
