@@ -27,12 +27,12 @@ const (
 
 var errInvalid = errors.New("invalid request")
 
-// inboxes numbers the messages of each user, and tells devices how far they may read.
+// inboxes numbers the messages of each user, and delivers them to devices.
 type inboxes interface {
 	// send stores the message for all the users or for none. After an error, send it again with the same id.
 	send(ctx context.Context, users []int64, message draft) error
-	// follow calls read until ctx ends. The device gets the messages in (after, showUpTo], and upTo as its cursor.
-	follow(ctx context.Context, user, cursor int64, read func(after, upTo, showUpTo int64) error) error
+	// follow delivers the messages above the cursor until ctx ends.
+	follow(ctx context.Context, user, cursor int64, deliver func(page) error) error
 }
 
 type server struct {
@@ -104,18 +104,8 @@ func (s server) follow(w http.ResponseWriter, r *http.Request) error {
 	if err := flush(); err != nil {
 		return nil
 	}
-	err := s.inboxes.follow(ctx, user, int64(cursor), func(after, upTo, showUpTo int64) error {
-		for after < showUpTo {
-			messages, reached, err := readPage(ctx, s.db, user, after, showUpTo)
-			if err != nil {
-				return err
-			}
-			after = reached
-			if err := errors.Join(pages.Encode(page{messages, min(reached, upTo)}), flush()); err != nil {
-				return err
-			}
-		}
-		return nil
+	err := s.inboxes.follow(ctx, user, int64(cursor), func(next page) error {
+		return errors.Join(pages.Encode(next), flush())
 	})
 	if ctx.Err() != nil {
 		return nil

@@ -53,7 +53,7 @@ type message struct {
 // page is saved as a whole: the messages together with the cursor.
 type page struct {
 	Messages []message `json:"messages"`
-	Cursor   int64     `json:"cursor,string"`
+	Cursor   string    `json:"cursor"`
 }
 
 func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
@@ -83,13 +83,9 @@ func recipientsOf(ctx context.Context, db *pgxpool.Pool, it draft) ([]int64, err
 	return users, err
 }
 
-// readPage returns the first messages in (after, upTo], and the number up to which it has left none out.
-func readPage(ctx context.Context, db *pgxpool.Pool, user, after, upTo int64) ([]message, int64, error) {
+// readMessages returns the user's first messages above after.
+func readMessages(ctx context.Context, db *pgxpool.Pool, user, after int64, limit int) ([]message, error) {
 	rows, _ := db.Query(ctx, `SELECT id, sender, recipient, chat_group, body, seq, place, sent_at FROM messages
-		WHERE user_id = $1 AND seq > $2 AND seq <= $3 ORDER BY seq LIMIT $4`, user, after, upTo, pageSize)
-	messages, err := pgx.CollectRows(rows, pgx.RowToStructByPos[message])
-	if len(messages) == pageSize {
-		upTo = messages[pageSize-1].Seq
-	}
-	return messages, upTo, err
+		WHERE user_id = $1 AND seq > $2 ORDER BY seq LIMIT $3`, user, after, limit)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[message])
 }

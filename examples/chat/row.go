@@ -45,7 +45,7 @@ func (r *rowInboxes) send(ctx context.Context, users []int64, message draft) err
 	return err
 }
 
-func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, read func(after, upTo, show int64) error) error {
+func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
 	news := make(chan int64, 1)
 	news <- unknown
 	r.lock.Lock()
@@ -72,10 +72,18 @@ func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, read func(a
 					return err
 				}
 			}
-			if err := read(cursor, upTo, upTo); err != nil {
-				return err
+			for cursor < upTo {
+				messages, err := readMessages(ctx, r.db, user, cursor, pageSize)
+				if err != nil {
+					return err
+				}
+				if cursor = upTo; len(messages) > 0 {
+					cursor = messages[len(messages)-1].Seq
+				}
+				if err := deliver(page{messages, fmt.Sprint(cursor)}); err != nil {
+					return err
+				}
 			}
-			cursor = max(cursor, upTo)
 		}
 	}
 }

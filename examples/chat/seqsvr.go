@@ -20,6 +20,7 @@ const storeUnderSeqs = `WITH taken (user_id, seq) AS (
 type seqsvrInboxes struct {
 	client *seqsvr.Client
 	db     *pgxpool.Pool
+	feed   *seqsvr.Feed[int64, message]
 }
 
 // newSeqsvrInboxes takes the comma-separated URLs of the nodes. The first one's token and TLS mode apply to all.
@@ -34,7 +35,18 @@ func newSeqsvrInboxes(urls string, db *pgxpool.Pool) (inboxes, error) {
 		first, addresses = cmp.Or(first, options), append(addresses, options.Addr)
 	}
 	client, err := seqsvr.NewFailover(first, addresses...)
-	return seqsvrInboxes{client, db}, err
+	if err != nil {
+		return nil, err
+	}
+	feed, err := seqsvr.NewFeed(client, seqsvr.FeedOptions[int64, message]{
+		Read: func(ctx context.Context, user, after int64, limit int) ([]message, error) {
+			return readMessages(ctx, db, user, after, limit)
+		},
+		Seq:      func(it message) int64 { return it.Seq },
+		Counter:  inboxOf,
+		PageSize: pageSize,
+	})
+	return seqsvrInboxes{client, db, feed}, err
 }
 
 func (s seqsvrInboxes) send(ctx context.Context, users []int64, message draft) error {
@@ -54,9 +66,9 @@ func (s seqsvrInboxes) send(ctx context.Context, users []int64, message draft) e
 	return err
 }
 
-func (s seqsvrInboxes) follow(ctx context.Context, user, cursor int64, read func(after, upTo, show int64) error) error {
-	return s.client.FollowEarly(ctx, inboxOf(user), cursor, func(next seqsvr.Range) error {
-		return read(next.After, next.UpTo, next.ShowUpTo)
+func (s seqsvrInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
+	return s.feed.Follow(ctx, user, cursor, func(next seqsvr.Page[message]) error {
+		return deliver(page{next.Rows, next.Cursor})
 	})
 }
 

@@ -13,6 +13,7 @@ export function go(): Language {
     driver: join(HERE, 'go'),
     library: join(HERE, 'go/library'),
     transactions: join(HERE, 'go/transactions'),
+    feed: join(HERE, 'go/feed'),
     example: join(EXAMPLES, 'go'),
   };
   const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat')];
@@ -41,6 +42,7 @@ export function go(): Language {
     drivers: { 'go-redis': [binary('driver')] },
     library: [binary('library')],
     transactions: { Go: [binary('transactions')] },
+    feeds: { Go: [binary('feed')] },
     example: [binary('example')],
     applications: ['pgx', 'GORM'].map((name) => ({
       name,

@@ -4,15 +4,18 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"net/http"
 	"slices"
+	"time"
 
 	"gorm.io/gorm"
 	"seqsvr"
 )
 
 type service struct {
-	client *seqsvr.Client
-	db     *gorm.DB
+	client  *seqsvr.Client
+	db      *gorm.DB
+	inboxes *seqsvr.Feed[string, message]
 }
 
 // go.suite.ts checks that the README of clients/go shows these functions unchanged.
@@ -69,10 +72,20 @@ func configFor(isDevelopment bool, checks *sql.DB) (config seqsvr.Config) {
 	return config
 }
 
-func (s service) sync(ctx context.Context, inbox string, after int64) (changes []message, upTo int64, err error) {
-	if upTo, err = s.client.Stable(ctx, seqsvr.Key(inbox), after); err != nil {
-		return nil, after, err
+func inboxOptions(db *gorm.DB) seqsvr.FeedOptions[string, message] {
+	return seqsvr.FeedOptions[string, message]{
+		Read: func(ctx context.Context, inbox string, after int64, limit int) (rows []message, err error) {
+			err = db.WithContext(ctx).Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Limit(limit).Find(&rows).Error
+			return rows, err
+		},
+		Seq: func(m message) int64 { return m.Seq },
+		RaiseMarks: func(ctx context.Context, batch string) (marks string, err error) { // Only with the mark.
+			err = db.WithContext(ctx).Raw("CALL seqsvr_mark.try_raise_inboxes(?)", batch).Scan(&marks).Error
+			return marks, err
+		},
 	}
-	err = s.db.WithContext(ctx).Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Find(&changes).Error
-	return changes, upTo, err
+}
+
+func (s service) sync(r *http.Request) (seqsvr.Page[message], error) {
+	return s.inboxes.Sync(r.Context(), r.PathValue("inbox"), r.FormValue("cursor"), 20*time.Second)
 }

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -39,8 +38,9 @@ type message struct {
 }
 
 type page struct {
-	UpTo     int64     `json:"upTo,string"`
-	Messages []message `json:"messages"`
+	Rows   []message `json:"messages"`
+	Cursor string    `json:"upTo"`
+	More   bool      `json:"more"`
 }
 
 func main() {
@@ -58,9 +58,10 @@ func main() {
 		return m, err
 	}))
 	http.Handle("GET /inboxes/{user}/messages", handler(func(r *http.Request) (any, error) {
-		return s.sync(r.Context(), r.PathValue("user"), cursorOf(r))
+		found, err := withGorm.inboxes.Sync(r.Context(), r.PathValue("user"), r.FormValue("after"), 0)
+		return page(found), err
 	}))
-	http.HandleFunc("GET /inboxes/{user}/stream", s.stream)
+	http.HandleFunc("GET /inboxes/{user}/stream", withGorm.stream)
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }
 
@@ -72,7 +73,10 @@ func connect(config seqsvr.Config) (server, service) {
 		CREATE TABLE messages (
 			inbox text, id text, seq bigint, body text, deleted boolean DEFAULT false, PRIMARY KEY (inbox, id));
 		CREATE INDEX ON messages (inbox, seq)`))
-	return server{client, pool}, service{client, openGorm()}
+	db := openGorm()
+	options := inboxOptions(db)
+	options.RaiseMarks = nil // The mark would hide an early settle from the suite.
+	return server{client, pool}, service{client, db, must(seqsvr.NewFeed(client, options))}
 }
 
 func openRedis() *redis.Client {
@@ -120,23 +124,11 @@ func (s server) post(ctx context.Context, m message) (int64, error) {
 	return s.sendAndCommit(ctx, tx, m)
 }
 
-func (s server) sync(ctx context.Context, inbox string, after int64) (page, error) {
-	upTo, err := s.client.Stable(ctx, seqsvr.Key(inbox), after)
-	if err != nil {
-		return page{}, err
-	}
-	return s.read(ctx, inbox, after, upTo) // WHERE seq > after AND seq <= upTo
-}
-
-func (s server) stream(w http.ResponseWriter, r *http.Request) {
+func (s service) stream(w http.ResponseWriter, r *http.Request) {
 	ctx, inbox := r.Context(), r.PathValue("user")
 	w.Header().Set("Content-Type", "text/event-stream")
-	log.Print(s.client.Follow(ctx, seqsvr.Key(inbox), cursorOf(r), func(next seqsvr.Range) error {
-		found, err := s.read(ctx, inbox, next.After, next.UpTo)
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(w, "data: %s\n\n", must(json.Marshal(found)))
+	log.Print(s.inboxes.Follow(ctx, inbox, r.FormValue("after"), func(found seqsvr.Page[message]) error {
+		fmt.Fprintf(w, "data: %s\n\n", must(json.Marshal(page(found))))
 		return http.NewResponseController(w).Flush()
 	}))
 }
@@ -148,13 +140,6 @@ func upsert(ctx context.Context, tx pgx.Tx, m message, seq int64) error {
 		return errSpam
 	}
 	return err
-}
-
-func (s server) read(ctx context.Context, inbox string, after, upTo int64) (page, error) {
-	const query = `SELECT * FROM messages WHERE inbox = $1 AND seq > $2 AND seq <= $3 ORDER BY seq`
-	rows, _ := s.db.Query(ctx, query, inbox, after, upTo)
-	messages, err := pgx.CollectRows(rows, pgx.RowToStructByPos[message])
-	return page{upTo, messages}, err
 }
 
 type handler func(*http.Request) (any, error)
@@ -169,8 +154,6 @@ func (handle handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Write(must(json.Marshal(result)))
 	}
 }
-
-func cursorOf(r *http.Request) int64 { return must(strconv.ParseInt(r.FormValue("after"), 10, 64)) }
 
 func must[Value any](value Value, err error) Value {
 	if err != nil {

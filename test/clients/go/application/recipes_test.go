@@ -6,6 +6,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/http/httptest"
+	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -186,6 +189,21 @@ func TestTheServerAcceptsTheSettlesOfAFullScope(t *testing.T) {
 	}
 }
 
+func TestTheSyncEndpointRaisesTheMark(t *testing.T) {
+	ctx, s, m := t.Context(), withGorm, newMessage()
+	must(withPgx.db.Exec(ctx, string(must(os.ReadFile("../../../../examples/fence/mark-postgresql.sql")))))
+	must(withPgx.db.Exec(ctx, `CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')`))
+	defer withPgx.db.Exec(ctx, `CALL seqsvr_mark.unprotect('inboxes', 'messages')`)
+	s.inboxes = must(seqsvr.NewFeed(s.client, inboxOptions(s.db)))
+	m.Seq = must(s.post(ctx, m))
+	request := httptest.NewRequest("GET", "/", nil)
+	request.SetPathValue("inbox", m.Inbox)
+	page := must(s.sync(request))
+	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d false}", m, m.Seq))
+	err := s.db.Model(&m).Update("body", "unnumbered").Error
+	expect(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "40001"), true)
+}
+
 func newMessage() message { return message{Inbox: rand.Text(), ID: "one", Body: "hello"} }
 
 // countRejected makes 200 writes to one inbox, eight at a time.
@@ -211,8 +229,8 @@ func countRejected(t *testing.T, write func(message) error) int64 {
 // receive checks that a sync returns just this message. go.suite.ts reports its failure as a violation.
 func receive(t *testing.T, want message, after int64) (message, int64) {
 	t.Helper()
-	changes, upTo, err := withGorm.sync(t.Context(), want.Inbox, after)
-	expect(t, "sync", err, nil)
+	page := must(withGorm.inboxes.Sync(t.Context(), want.Inbox, after, 0))
+	changes, upTo := page.Rows, must(strconv.ParseInt(page.Cursor, 10, 64))
 	if len(changes) != 1 || changes[0].Body != want.Body || changes[0].Deleted != want.Deleted {
 		t.Fatalf("the device missed %v, and got %v", want, changes)
 	}

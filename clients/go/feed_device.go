@@ -1,0 +1,140 @@
+package seqsvr
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	// holdBack is how long a waiting sync keeps an unmoved cursor, because the device would ask again immediately.
+	holdBack   = time.Second
+	backoffMin = 200 * time.Millisecond
+	backoffMax = 5 * time.Second
+)
+
+// device serves one call of Sync or Follow. It learns the stable number, THEN raises the mark, and THEN reads.
+type device[ID FeedID, Row any] struct {
+	paging[Row]
+	feed    *Feed[ID, Row]
+	id      ID
+	key     string
+	counter Counter
+	ctx     context.Context
+	end     context.CancelCauseFunc
+	// upTo is the stable number, and safe how far the mark lets the cursor go. Both begin at the first cursor.
+	upTo, safe int64
+	// hasHint is true if a row may have been committed since the last read began.
+	hasHint bool
+	// news has only the newest stable number, so a slow device costs no memory.
+	news chan int64
+	// markChanged is nil unless the counter is busy.
+	markChanged <-chan struct{}
+}
+
+func (d *device[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
+	startedAt := time.Now()
+	d.upTo, err = d.feed.client.Stable(d.ctx, d.counter, d.cursor)
+	for err == nil {
+		if err = d.raise(); err != nil {
+			break
+		}
+		waited := time.Since(startedAt)
+		isOver := d.safe > d.cursor || waited >= wait
+		if isOver || (waited >= holdBack && d.expectsEarlyRows()) {
+			if page, err = d.read(); err != nil || isOver || len(page.Rows) > 0 {
+				break
+			}
+		}
+		until := wait
+		if d.expectsEarlyRows() {
+			until = min(wait, holdBack)
+		}
+		err = d.await(time.After(until - time.Since(startedAt)))
+	}
+	return page, err
+}
+
+func (d *device[ID, Row]) follow(deliver func(Page[Row]) error) error {
+	for {
+		if !d.hasRest {
+			if err := d.await(nil); err != nil {
+				return err
+			}
+		}
+		after := d.cursor
+		page, err := d.nextPage()
+		if err == nil && (len(page.Rows) > 0 || d.cursor > after) {
+			err = deliver(page)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// nextPage retries failed callbacks. Its page is empty if there is nothing to read.
+func (d *device[ID, Row]) nextPage() (page Page[Row], err error) {
+	for backoff := backoffMin; d.ctx.Err() == nil; backoff = min(2*backoff, backoffMax) {
+		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest) {
+			page, err = d.read()
+		}
+		if err == nil || Code(err) == "INVALID_ARGUMENT" {
+			return page, err
+		}
+		if d.ctx.Err() == nil {
+			d.feed.report(d.id, err)
+		}
+		sleep(d.ctx, rand.N(backoff))
+	}
+	return page, context.Cause(d.ctx)
+}
+
+func (d *device[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.acceptsEarlyRows() }
+
+// await returns when the counter or its mark has changed, or at the deadline.
+func (d *device[ID, Row]) await(deadline <-chan time.Time) error {
+	if d.news == nil {
+		d.news = make(chan int64, 1)
+		go d.listen(d.cursor)
+	}
+	select {
+	case upTo := <-d.news:
+		d.upTo, d.hasHint = max(d.upTo, upTo), true
+	case <-d.markChanged:
+	case <-deadline:
+	case <-d.ctx.Done():
+	}
+	return context.Cause(d.ctx)
+}
+
+func (d *device[ID, Row]) listen(cursor int64) {
+	d.end(d.feed.client.follow(d.ctx, d.counter, cursor, d.isEarly, func(next Range) error {
+		select {
+		case <-d.news:
+		default:
+		}
+		d.news <- next.UpTo
+		return nil
+	}))
+}
+
+// raise never passes on the device's own cursor, which could lock timely writers out.
+func (d *device[ID, Row]) raise() error {
+	if d.feed.marks == nil || d.upTo <= d.safe {
+		d.safe = d.upTo
+		return nil
+	}
+	mark, changed, err := d.feed.marks.raise(d.ctx, d.key, d.upTo, func(err error) { d.feed.report(d.id, err) })
+	d.safe, d.markChanged = max(d.safe, mark), changed
+	return err
+}
+
+func (d *device[ID, Row]) read() (page Page[Row], err error) {
+	err = d.feed.turns.run(d.ctx, d.key, func(ctx context.Context) error {
+		page, err = d.page(d.safe, func(limit int) ([]Row, error) { return d.feed.options.Read(ctx, d.id, d.cursor, limit) })
+		return err
+	})
+	d.hasHint = err != nil
+	return page, err
+}

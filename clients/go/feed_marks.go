@@ -1,0 +1,150 @@
+package seqsvr
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+const (
+	retryBusyEvery = 100 * time.Millisecond
+	// A busy counter gets a waiting raise once its mark has not moved for raiseWaitAfter.
+	raiseWaitAfter = 200 * time.Millisecond
+	// New writers queue behind a waiting raise, and must still commit within the write timeout.
+	raiseWaitMin = 500 * time.Millisecond
+	raiseWaitMax = 4 * time.Second
+	// The pause after a waiting raise is pauseFactor times its length.
+	pauseFactor = 3
+	// The retries of a counter end after unwantedMax without a caller. Devices that still wait then ask again.
+	unwantedMax = 30 * time.Second
+)
+
+// marks raises the marks of one feed. Callers never wait for a writer: busy counters are raised in the background.
+type marks struct {
+	raises *raises
+
+	lock sync.Mutex
+	// busy is empty unless retryWhileBusy runs, which alone deletes from it.
+	busy map[string]*busyCounter
+	// waiting is the counter of the one waiting raise, or nil.
+	waiting *busyCounter
+}
+
+type busyCounter struct {
+	key        string
+	upTo, mark int64
+	// Its next waiting raise lasts up to wait, and starts no sooner than dueAt.
+	wait            time.Duration
+	dueAt, wantedAt time.Time
+	changed         chan struct{}
+	report          func(error)
+}
+
+func newMarks(raises *raises) *marks { return &marks{raises: raises, busy: map[string]*busyCounter{}} }
+
+// raise returns how far a cursor may go. If that is below upTo, the channel closes when it is worth asking again.
+func (m *marks) raise(ctx context.Context, key string, upTo int64, report func(error)) (int64, <-chan struct{}, error) {
+	mark, err := m.raises.await(ctx, m.raises.add(map[string]int64{key: upTo})[0])
+	m.lock.Lock()
+	defer m.lock.Unlock()
+	busy := m.busy[key]
+	if err != nil || (busy == nil && mark >= upTo) {
+		return min(mark, upTo), nil, err
+	}
+	if busy == nil {
+		dueAt := time.Now().Add(raiseWaitAfter)
+		busy = &busyCounter{key: key, wait: raiseWaitMin, dueAt: dueAt, changed: make(chan struct{}), report: report}
+		if m.busy[key] = busy; len(m.busy) == 1 {
+			go m.retryWhileBusy()
+		}
+	}
+	if busy.observe(mark); busy.mark >= upTo {
+		return upTo, nil, nil
+	}
+	busy.upTo, busy.wantedAt = max(busy.upTo, upTo), time.Now()
+	return busy.mark, busy.changed, nil
+}
+
+func (m *marks) retryWhileBusy() {
+	for sleep(m.raises.ctx, retryBusyEvery) {
+		upTos, isBusy := m.plan()
+		if !isBusy {
+			return
+		}
+		for _, added := range m.raises.add(upTos) {
+			mark, err := m.raises.await(m.raises.ctx, added)
+			m.lock.Lock()
+			busy := m.busy[added.key]
+			if busy.observe(mark); err != nil {
+				busy.giveUp() // Its devices report the error, and have their own backoff.
+			}
+			m.lock.Unlock()
+		}
+	}
+}
+
+// plan starts the waiting raise that has been due the longest, and returns the counters to retry.
+func (m *marks) plan() (upTos map[string]int64, isBusy bool) {
+	m.lock.Lock()
+	defer m.lock.Unlock()
+	upTos = map[string]int64{}
+	var first *busyCounter
+	for key, busy := range m.busy {
+		isDue := time.Now().After(busy.dueAt)
+		switch {
+		case busy.mark >= busy.upTo:
+			// The entry outlasts its pause, which also applies if the counter becomes busy again.
+			if isDue && busy != m.waiting {
+				delete(m.busy, key)
+			}
+		case time.Since(busy.wantedAt) > unwantedMax:
+			busy.giveUp()
+		default:
+			upTos[key] = busy.upTo
+			if isDue && (first == nil || busy.dueAt.Before(first.dueAt)) {
+				first = busy
+			}
+		}
+	}
+	if first != nil && m.waiting == nil {
+		m.waiting = first
+		go m.waitFor(first, fmt.Sprintf(`[%s,"%d",%d]`, first.key, first.upTo, first.wait.Milliseconds()))
+	}
+	return upTos, len(m.busy) > 0
+}
+
+func (m *marks) waitFor(busy *busyCounter, entry string) {
+	startedAt := time.Now()
+	marks, err := m.raises.call(m.raises.timeout+raiseWaitMax, entry)
+	length := min(time.Since(startedAt), raiseWaitMax)
+	if err != nil && m.raises.ctx.Err() == nil {
+		busy.report(err)
+	}
+	m.lock.Lock()
+	defer m.lock.Unlock()
+	if err == nil {
+		busy.observe(marks[0])
+	}
+	// A timeout thus doubles the next wait and its pause, and short transactions shrink them again.
+	busy.wait = min(max(2*length, raiseWaitMin), raiseWaitMax)
+	busy.dueAt = time.Now().Add(max(pauseFactor*length, raiseWaitAfter))
+	m.waiting = nil
+}
+
+func (b *busyCounter) observe(mark int64) {
+	if mark > b.mark {
+		b.mark, b.dueAt = mark, time.Now().Add(max(time.Until(b.dueAt), raiseWaitAfter))
+		b.notify()
+	}
+}
+
+func (b *busyCounter) giveUp() {
+	b.upTo = b.mark
+	b.notify()
+}
+
+func (b *busyCounter) notify() {
+	close(b.changed)
+	b.changed = make(chan struct{})
+}

@@ -1,0 +1,177 @@
+package seqsvr
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// batchMax limits the counters of one call. Each takes an entry in PostgreSQL's lock table.
+	batchMax         = 100
+	batchesAtOnceMax = 2
+)
+
+// raises calls the mark's procedure. Counters that arrive during a call form the next batch.
+type raises struct {
+	ctx        context.Context
+	raiseMarks func(context.Context, string) (string, error)
+	timeout    time.Duration
+
+	lock        sync.Mutex
+	queue       []*raise
+	queued      map[string]*raise
+	running     map[string]bool
+	workerCount int
+}
+
+// raise serves all callers of a counter that arrive before it starts. mark and err are valid once done is closed.
+type raise struct {
+	key        string
+	upTo, mark int64
+	err        error
+	done       chan struct{}
+}
+
+func newRaises(ctx context.Context, call func(context.Context, string) (string, error), timeout time.Duration) *raises {
+	return &raises{ctx: ctx, raiseMarks: call, timeout: timeout, queued: map[string]*raise{}, running: map[string]bool{}}
+}
+
+// add queues counters together, each with the number to raise it to.
+func (r *raises) add(upTos map[string]int64) (added []*raise) {
+	r.lock.Lock()
+	defer r.lock.Unlock()
+	for key, upTo := range upTos {
+		next := r.queued[key]
+		if next == nil {
+			next = &raise{key: key, done: make(chan struct{})}
+			if len(r.queue) < feedRequestsMax {
+				r.queue, r.queued[key] = append(r.queue, next), next
+			} else {
+				next.finish(0, exhausted("%d requests already wait for RaiseMarks", feedRequestsMax))
+			}
+		}
+		next.upTo = max(next.upTo, upTo)
+		added = append(added, next)
+	}
+	if r.workerCount < batchesAtOnceMax {
+		r.workerCount++
+		go r.work()
+	}
+	return added
+}
+
+func (r *raises) await(ctx context.Context, added *raise) (int64, error) {
+	select {
+	case <-added.done:
+		return added.mark, added.err
+	case <-time.After(r.timeout):
+		return 0, exhausted("RaiseMarks did not answer within %v", r.timeout)
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	}
+}
+
+func (r *raises) work() {
+	for batch := r.exchange(nil); len(batch) > 0; batch = r.exchange(batch) {
+		if err := r.attempt(batch); err != nil && len(batch) > 1 {
+			r.isolate(slices.Clone(batch), err)
+		}
+	}
+}
+
+// exchange ends a worker's batch, and returns its next one. A counter whose call hangs occupies only one worker.
+func (r *raises) exchange(ended []*raise) (batch []*raise) {
+	r.lock.Lock()
+	defer r.lock.Unlock()
+	for _, old := range ended {
+		delete(r.running, old.key)
+	}
+	r.queue = slices.DeleteFunc(r.queue, func(next *raise) bool {
+		if len(batch) == batchMax || r.running[next.key] {
+			return false
+		}
+		delete(r.queued, next.key)
+		batch, r.running[next.key] = append(batch, next), true
+		return true
+	})
+	if len(batch) == 0 {
+		r.workerCount--
+	}
+	return batch
+}
+
+// attempt answers a batch, or returns its error. A counter that fails alone gets that error.
+func (r *raises) attempt(batch []*raise) error {
+	entries := make([]string, len(batch))
+	for at, next := range batch {
+		entries[at] = fmt.Sprintf(`[%s,"%d"]`, next.key, next.upTo)
+	}
+	marks, err := r.call(r.timeout, entries...)
+	for at, mark := range marks {
+		batch[at].finish(mark, nil)
+	}
+	if err != nil && len(batch) == 1 {
+		batch[0].finish(0, err)
+	}
+	return err
+}
+
+// isolate finds the counters that failed a batch. If three samples all fail alone, it is an outage.
+func (r *raises) isolate(rest []*raise, err error) {
+	for halves := 0; halves <= 2 && len(rest) > 0; halves++ {
+		at := halves * (len(rest) - 1) / 2
+		isWorking := r.attempt(rest[at:at+1]) == nil
+		if rest = slices.Delete(rest, at, at+1); isWorking {
+			r.bisect(rest)
+			return
+		}
+	}
+	for _, failed := range rest {
+		failed.finish(0, err)
+	}
+}
+
+func (r *raises) bisect(batch []*raise) {
+	for _, half := range [][]*raise{batch[:len(batch)/2], batch[len(batch)/2:]} {
+		if len(half) > 0 && r.attempt(half) != nil && len(half) > 1 {
+			r.bisect(half)
+		}
+	}
+}
+
+func (r *raises) call(timeout time.Duration, entries ...string) (marks []int64, err error) {
+	// No caller could recover in this goroutine, so a panic would end the process.
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("seqsvr: RaiseMarks panicked: %v", cause)
+		}
+	}()
+	if r.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, timeout)
+	defer cancel()
+	answer, err := r.raiseMarks(ctx, "["+strings.Join(entries, ",")+"]")
+	if err != nil {
+		return nil, err
+	}
+	texts := strings.Split(answer, ",")
+	for _, text := range texts {
+		mark, err := strconv.ParseUint(text, 10, 63)
+		if err != nil || len(texts) != len(entries) {
+			return nil, invalid("RaiseMarks must return the text in the procedure's column marks, got %.80q", answer)
+		}
+		marks = append(marks, int64(mark))
+	}
+	return marks, nil
+}
+
+func (r *raise) finish(mark int64, err error) {
+	r.mark, r.err = mark, err
+	close(r.done)
+}

@@ -1,0 +1,72 @@
+package seqsvr
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// feedRequestsMax limits the reads, and the raises, that wait in one feed.
+const feedRequestsMax = 100_000
+
+// turns limits the reads of a feed. A caller first needs a place in the share of its key, so that a key with many
+// devices or hanging reads leaves room for the others.
+type turns struct {
+	places  chan struct{}
+	timeout time.Duration
+
+	lock        sync.Mutex
+	shares      map[string]*share
+	callerCount int
+}
+
+type share struct {
+	places      chan struct{}
+	callerCount int
+}
+
+func newTurns(concurrency int, timeout time.Duration) *turns {
+	return &turns{places: make(chan struct{}, concurrency), timeout: timeout, shares: map[string]*share{}}
+}
+
+func (t *turns) run(ctx context.Context, key string, read func(context.Context) error) error {
+	own, callerCount := t.count(key, 1)
+	defer t.count(key, -1)
+	if callerCount > feedRequestsMax {
+		return exhausted("%d requests already wait for Read", feedRequestsMax)
+	}
+	deadline := time.After(t.timeout)
+	for _, places := range []chan struct{}{own.places, t.places} {
+		select {
+		case places <- struct{}{}:
+			defer func() { <-places }()
+		case <-deadline:
+			return exhausted("Read could not start within %v", t.timeout)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	defer cancel()
+	return read(ctx)
+}
+
+// count adds or removes a caller, and returns the key's share and the callers of all keys.
+func (t *turns) count(key string, change int) (*share, int) {
+	t.lock.Lock()
+	defer t.lock.Unlock()
+	if t.shares[key] == nil {
+		t.shares[key] = &share{places: make(chan struct{}, (cap(t.places)+1)/2)}
+	}
+	own := t.shares[key]
+	if own.callerCount += change; own.callerCount == 0 {
+		delete(t.shares, key)
+	}
+	t.callerCount += change
+	return own, t.callerCount
+}
+
+func exhausted(format string, args ...any) error {
+	return withCode("RESOURCE_EXHAUSTED", fmt.Errorf("seqsvr: "+format, args...))
+}
