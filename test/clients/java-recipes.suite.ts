@@ -36,7 +36,9 @@ describe("the Java library's recipes on PostgreSQL", function () {
     writeFileSync(source, programOfReadme());
     const redis = `redis://${cluster.addressOf('alloc-1', 'redisListen')}`;
     const database = `jdbc:postgresql://127.0.0.1:${postgres.port}/postgres?user=${postgres.user}`;
-    lines = (await run(javaCommand(source, redis, database))).split('\n');
+    lines = (
+      await run(javaCommand(source, redis, database, join(projectRoot, 'examples/fence/mark-postgresql.sql')))
+    ).split('\n');
   });
 
   after(async () => {
@@ -60,8 +62,9 @@ describe("the Java library's recipes on PostgreSQL", function () {
     expect(lines).to.include('ignored error: 25P02');
   });
 
-  it('deliver an edit that is committed during a sync request', () => {
+  it('deliver an edit that keeps the number of an early row, and raise the mark', () => {
     expect(lines, violation('a device missed an edit')).to.include('missed by sync: 0');
+    expect(lines).to.include('mark: 2');
   });
 
   for (const name of RIGHT_WRITES) {
@@ -84,7 +87,8 @@ function programOfReadme(): string {
   const block = (text: string): string =>
     blocks.find((code) => code.includes(text)) ?? expect.fail(`the README has no block with ${text}`);
   return `import java.sql.*;
-    import java.util.Map;
+    import java.time.Duration;
+    import org.springframework.jdbc.core.DataClassRowMapper;
     import java.util.concurrent.Callable;
     import java.util.function.Consumer;
     import org.springframework.transaction.support.TransactionTemplate;
@@ -94,7 +98,12 @@ function programOfReadme(): string {
       protected void enableCheck() { ${block('withVisibilityCheck')} }
       ${block('T inTransaction(')}
       ${block('void begin(')}
-      ${block('long sync(')}
+      ${block('inboxes.sync(')}
+      Feed<String, Message> inboxes;
+      protected Feed.Page<?> syncWithNewFeed(String inbox, String cursor) throws Exception {
+        inboxes = inboxes();
+        return sync(inbox, cursor);
+      }
       public static void main(String[] args) {
         try { new Readme().run(args); System.exit(0); }
         catch (Throwable error) { error.printStackTrace(); System.exit(1); }

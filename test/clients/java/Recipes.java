@@ -1,12 +1,12 @@
 import com.zaxxer.hikari.HikariDataSource;
 import io.lettuce.core.RedisClient;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
-import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
@@ -22,6 +22,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import seqsvr.Counter;
+import seqsvr.Feed;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
 
@@ -40,7 +41,6 @@ public abstract class Recipes {
   protected JdbcTemplate checkJdbc;
   protected PlatformTransactionManager manager;
   private final ExecutorService writers = Executors.newFixedThreadPool(8);
-  private Runnable afterSnapshot;
 
   protected abstract void firstExample(Connection connection) throws Exception;
 
@@ -52,7 +52,7 @@ public abstract class Recipes {
 
   protected abstract void save(Counter inbox, String id, long seq, String body);
 
-  protected abstract long sync(Counter inbox, long after, Consumer<Map<String, Object>> send);
+  protected abstract Feed.Page<?> syncWithNewFeed(String inbox, String cursor) throws Exception;
 
   protected void upsert(Connection connection, String id, long seq) throws Exception {
     try (var insert =
@@ -63,12 +63,7 @@ public abstract class Recipes {
     }
   }
 
-  protected void checkAccess(Counter inbox) {
-    jdbc.queryForList("SELECT 1 FROM messages LIMIT 1");
-    CompletableFuture.runAsync(afterSnapshot).join();
-  }
-
-  /** Takes the URLs of the Redis port and of the database. */
+  /** Takes the URLs of the Redis port and of the database, and the file of the mark. */
   protected void run(String[] args) throws Exception {
     client = new SeqClient(RedisClient.create(args[0]));
     jdbc = connect(args[1]);
@@ -87,7 +82,7 @@ public abstract class Recipes {
     insertTwice();
     failAfterTheWrite();
     ignoreAnError();
-    syncDuringAWrite();
+    syncDuringAWrite(Path.of(args[2]));
     followRightWrites();
     makeWrongWrites();
   }
@@ -151,22 +146,20 @@ public abstract class Recipes {
     }
   }
 
-  private void syncDuringAWrite() throws Exception {
+  private void syncDuringAWrite(Path markFile) throws Exception {
+    jdbc.execute(Files.readString(markFile));
+    jdbc.execute("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
     Counter inbox = Counter.key("sync");
-    Set<Object> bodies = new HashSet<>();
-    afterSnapshot =
-        () -> {
-          var older = client.reserve(inbox);
-          var newer = client.reserve(inbox);
-          save(inbox, "id", newer.seq(), "first");
-          newer.settle();
-          save(inbox, "id", older.seq(), "edited");
-          older.settle();
-        };
-    long cursor = sync(inbox, 0, row -> bodies.add(row.get("body")));
-    afterSnapshot = () -> {};
-    sync(inbox, cursor, row -> bodies.add(row.get("body")));
-    System.out.println("missed by sync: " + (bodies.contains("edited") ? 0 : 1));
+    var older = client.reserve(inbox);
+    client.write(inbox, seq -> save(inbox, "id", seq, "first"));
+    String cursor = syncWithNewFeed("sync", null).cursor();
+    save(inbox, "id", older.seq(), "edited");
+    older.settle();
+    String rows = syncWithNewFeed("sync", cursor).rows().toString();
+    System.out.println("missed by sync: " + (rows.contains("edited") ? 0 : 1));
+    System.out.println(
+        "mark: " + jdbc.queryForObject("SELECT mark FROM seqsvr_mark.marks_inboxes", Long.class));
+    jdbc.execute("CALL seqsvr_mark.unprotect('inboxes', 'messages')");
   }
 
   private void followRightWrites() throws Exception {

@@ -91,6 +91,7 @@ export function java(): Language {
     },
     library: javaCommand('LibraryDriver'),
     transactions: { Java: javaCommand('TransactionDriver') },
+    feeds: { Java: javaCommand('FeedDriver') },
     example: javaCommand('Inbox'),
     documentedExample: async () => {
       await installLibrary();

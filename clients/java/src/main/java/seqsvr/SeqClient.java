@@ -14,6 +14,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.ToLongFunction;
 import seqsvr.Connection.Command;
 
 /**
@@ -299,6 +300,11 @@ public final class SeqClient implements AutoCloseable {
         () -> askStable(counter, after, deadline, NANOSECONDS.toMillis(waitEnd.leftNs())));
   }
 
+  /** Returns the feed of one table. {@code seqOf} returns the number of a row. */
+  public <Id, Row> Feed<Id, Row> feed(Feed.Read<Id, Row> read, ToLongFunction<Row> seqOf) {
+    return new Feed<>(this, read, seqOf);
+  }
+
   /** Does {@link #writeMany} for one counter. */
   public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> store)
       throws Failure, InterruptedException {
@@ -445,7 +451,7 @@ public final class SeqClient implements AutoCloseable {
     return List.copyOf(counters);
   }
 
-  private static long toMs(String name, Duration value, Duration min, Duration max) {
+  static long toMs(String name, Duration value, Duration min, Duration max) {
     if (value == null || value.compareTo(min) < 0 || value.compareTo(max) > 0)
       throw Errors.invalid(
           "%s must be %d to %d ms, got %s".formatted(name, min.toMillis(), max.toMillis(), value));

@@ -35,6 +35,16 @@ final class Spring {
     return isActualTransactionActive() || (!isSynchronizationActive() && databaseCount() > 0);
   }
 
+  /** Returns whether a test runs in a transaction that Spring will roll back. */
+  static boolean isInTestTransaction() {
+    try {
+      Class<?> test = Class.forName("org.springframework.test.context.transaction.TestTransaction");
+      return (boolean) test.getMethod("isActive").invoke(null);
+    } catch (ReflectiveOperationException absent) {
+      return false;
+    }
+  }
+
   /** An outer transaction of another manager keeps its connection bound, and is counted too. */
   static long databaseCount() {
     return getResourceMap().keySet().stream().filter(DataSource.class::isInstance).count();

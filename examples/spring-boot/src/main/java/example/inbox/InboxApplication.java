@@ -7,9 +7,8 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
-import org.springframework.core.task.TaskExecutor;
 import org.springframework.jdbc.core.simple.JdbcClient;
-import seqsvr.Follower;
+import seqsvr.Feed;
 import seqsvr.SeqClient;
 
 @SpringBootApplication
@@ -38,7 +37,9 @@ public class InboxApplication {
   }
 
   @Bean
-  Follower follower(SeqClient client, TaskExecutor applicationTaskExecutor) {
-    return new Follower(client, applicationTaskExecutor);
+  Feed<String, InboxService.Message> feed(SeqClient client, InboxService inboxes) {
+    return client
+        .feed(inboxes::read, message -> Long.parseLong(message.seq()))
+        .counter(InboxService::inboxOf);
   }
 }

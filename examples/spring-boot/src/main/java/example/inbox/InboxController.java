@@ -1,7 +1,9 @@
 package example.inbox;
 
+import example.inbox.InboxService.Message;
 import io.lettuce.core.RedisException;
 import java.io.IOException;
+import java.util.List;
 import org.springframework.http.HttpStatus;
 import org.springframework.http.ProblemDetail;
 import org.springframework.web.bind.annotation.ExceptionHandler;
@@ -14,6 +16,7 @@ import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.servlet.mvc.method.annotation.SseEmitter;
+import seqsvr.Feed;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
 import seqsvr.SeqError;
@@ -27,12 +30,18 @@ class InboxController {
 
   record Receipt(String seq) {}
 
-  private final InboxService inboxes;
-  private final Follower follower;
+  record Page(String upTo, boolean more, List<Message> messages) {
+    Page(Feed.Page<Message> page) {
+      this(page.cursor(), page.more(), page.rows());
+    }
+  }
 
-  InboxController(InboxService inboxes, Follower follower) {
+  private final InboxService inboxes;
+  private final Feed<String, Message> feed;
+
+  InboxController(InboxService inboxes, Feed<String, Message> feed) {
     this.inboxes = inboxes;
-    this.follower = follower;
+    this.feed = feed;
   }
 
   @PostMapping("/messages")
@@ -44,8 +53,9 @@ class InboxController {
   }
 
   @GetMapping("/messages")
-  InboxService.Page sync(@PathVariable String user, @RequestParam(defaultValue = "0") long after) {
-    return inboxes.sync(user, after);
+  Page sync(@PathVariable String user, @RequestParam(defaultValue = "0") long after)
+      throws InterruptedException {
+    return new Page(feed.sync(user, after));
   }
 
   @GetMapping("/stream")
@@ -53,13 +63,9 @@ class InboxController {
       throws IOException {
     var emitter = new SseEmitter(NO_TIMEOUT);
     emitter.send(SseEmitter.event().comment("connected"));
-    Follower.Reader reader =
-        follower.add(
-            InboxService.inboxOf(user),
-            after,
-            range -> emitter.send(inboxes.read(user, range.after(), range.upTo())),
-            emitter::completeWithError);
-    emitter.onCompletion(reader::close);
+    var subscription =
+        feed.follow(user, after, page -> emitter.send(new Page(page)), emitter::completeWithError);
+    emitter.onCompletion(subscription::close);
     return emitter;
   }
 

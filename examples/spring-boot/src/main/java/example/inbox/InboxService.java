@@ -14,8 +14,6 @@ public class InboxService {
   /** Numbers are strings in JSON, because JavaScript rounds integers above 2^53. */
   public record Message(String id, String seq, String body) {}
 
-  public record Page(String upTo, List<Message> messages) {}
-
   private static final String KEY_PREFIX = "inbox/";
 
   // Keep the higher number, or a delayed attempt would move the message behind a cursor.
@@ -24,9 +22,8 @@ public class InboxService {
       INSERT INTO messages (inbox, id, seq, body) VALUES (?, ?, ?, ?)
       ON CONFLICT (inbox, id) DO UPDATE SET seq = GREATEST(messages.seq, EXCLUDED.seq)
       """;
-  // Messages are never edited. Rows that move with each edit are read without the upper bound.
   private static final String SELECT =
-      "SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? AND seq <= ? ORDER BY seq";
+      "SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq LIMIT ?";
 
   private final SeqClient client;
   private final JdbcClient jdbc;
@@ -63,13 +60,7 @@ public class InboxService {
     return written;
   }
 
-  /** It must not be transactional, because the snapshot has to begin AFTER stable returns. */
-  public Page sync(String user, long after) {
-    return read(user, after, client.stable(inboxOf(user), after));
-  }
-
-  public Page read(String user, long after, long upTo) {
-    var messages = jdbc.sql(SELECT).params(user, after, upTo).query(Message.class).list();
-    return new Page(Long.toString(upTo), messages);
+  public List<Message> read(String user, long after, int limit) {
+    return jdbc.sql(SELECT).params(user, after, limit).query(Message.class).list();
   }
 }

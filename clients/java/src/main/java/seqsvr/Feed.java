@@ -1,0 +1,233 @@
+package seqsvr;
+
+import static java.lang.System.Logger.Level.WARNING;
+import static seqsvr.SeqClient.LOG;
+
+import java.math.BigInteger;
+import java.time.Duration;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Objects;
+import java.util.UUID;
+import java.util.function.BiConsumer;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.function.ToLongFunction;
+import java.util.function.UnaryOperator;
+
+/**
+ * Sends devices the rows of a table in pages, and misses none. Configure it before its first use,
+ * and then share it, because it limits the queries of all its devices.
+ *
+ * <p>An id is a value of the counter column: a String, Integer, Long, BigInteger, UUID or byte[]. A
+ * cursor is that of the device's last page, as a decimal String or an integer. A new device has 0
+ * or null.
+ *
+ * <p>A cursor above its counter gives {@link Follower.CursorAheadException}.
+ * IllegalArgumentException reports an invalid id, cursor or setting, a callback's result that
+ * breaks its rules, or over 10,000 rows with one number.
+ */
+public final class Feed<Id, Row> implements AutoCloseable {
+  private static final Duration WAIT_MAX = Duration.ofMinutes(10);
+  private static final int CONCURRENCY_MAX = 1_000;
+  private static final long WARN_EVERY_MS = 1_000;
+
+  /**
+   * A device replaces its rows by id, saves them together with the cursor, and asks again
+   * immediately if there is more. Rows above the cursor are early, and come again when it passes
+   * them.
+   */
+  public record Page<Row>(List<Row> rows, String cursor, boolean more) {}
+
+  /**
+   * Returns the first {@code limit} rows above {@code after}, ordered by number, from the primary
+   * database. Fewer rows mean the end, so NEVER cap the limit or filter the result.
+   */
+  @FunctionalInterface
+  public interface Read<Id, Row> {
+    List<Row> read(Id id, long after, int limit) throws Exception;
+  }
+
+  /** Calls the mark's try_raise procedure outside any transaction, and returns its result. */
+  @FunctionalInterface
+  public interface RaiseMarks {
+    String raise(String batch) throws Exception;
+  }
+
+  /** Sends a page to a device. It may block. An exception ends the subscription. */
+  @FunctionalInterface
+  public interface Deliver<Row> {
+    void deliver(Page<Row> page) throws Exception;
+  }
+
+  /** One device's call of {@link #follow}. */
+  public interface Subscription extends AutoCloseable {
+    /** Ends it without an error. A callback that is running still finishes. */
+    @Override
+    void close();
+  }
+
+  final SeqClient client;
+  final Read<Id, Row> read;
+  private final ToLongFunction<Row> seqOf;
+  private RaiseMarks raiseMarks;
+  private Function<Id, Counter> counter = Feed::keyOf;
+  private int pageSize = 500;
+  private boolean isEarly = true;
+  private int concurrency = 8;
+  private long timeoutMs = 10_000;
+  private UnaryOperator<Runnable> context = UnaryOperator.identity();
+  private BiConsumer<Id, Throwable> onError = this::warn;
+  private Deadline nextWarning = Deadline.inMs(0);
+  private FeedRuntime runtime;
+
+  Feed(SeqClient client, Read<Id, Row> read, ToLongFunction<Row> seqOf) {
+    this.client = client;
+    this.read = Objects.requireNonNull(read, "read must not be null");
+    this.seqOf = Objects.requireNonNull(seqOf, "seqOf must not be null");
+  }
+
+  /** Adds the mark. Callers share the call, so it runs on a thread of the feed. */
+  public Feed<Id, Row> raiseMarks(RaiseMarks call) {
+    return configure(() -> raiseMarks = Objects.requireNonNull(call));
+  }
+
+  /** Maps an id to the counter that numbers its rows. The default is the key of a String. */
+  public Feed<Id, Row> counter(Function<Id, Counter> map) {
+    return configure(() -> counter = Objects.requireNonNull(map));
+  }
+
+  /** Sets the rows in a page: 1 to 10,000, by default 500. Only those of one number exceed it. */
+  public Feed<Id, Row> pageSize(int size) {
+    return configure(() -> pageSize = atMost("pageSize", size, Paging.ROWS_PER_NUMBER_MAX));
+  }
+
+  /** With false, rows arrive once and in order, but wait for slower writers. */
+  public Feed<Id, Row> early(boolean isOn) {
+    return configure(() -> isEarly = isOn);
+  }
+
+  /** Sets how many reads run at once: 1 to 1,000, by default 8. One id gets half of them. */
+  public Feed<Id, Row> concurrency(int count) {
+    return configure(() -> concurrency = atMost("concurrency", count, CONCURRENCY_MAX));
+  }
+
+  /** Sets how long a callback may wait for its turn: 1 ms to 10 minutes, by default 10 s. */
+  public Feed<Id, Row> timeout(Duration limit) {
+    return configure(
+        () -> timeoutMs = SeqClient.toMs("timeout", limit, Duration.ofMillis(1), WAIT_MAX));
+  }
+
+  /**
+   * Carries thread-local values to the reads of {@link #follow}, which otherwise have none. The
+   * decorator, such as Spring's TaskDecorator, is applied once on the caller's thread.
+   */
+  public Feed<Id, Row> context(UnaryOperator<Runnable> decorator) {
+    return configure(() -> context = Objects.requireNonNull(decorator));
+  }
+
+  /** Receives each failure that the feed retries, and must not block. The default logs it. */
+  public Feed<Id, Row> onError(BiConsumer<Id, Throwable> handler) {
+    return configure(() -> onError = Objects.requireNonNull(handler));
+  }
+
+  /** Does {@link #sync(Object, Object, Duration)} without waiting. */
+  public Page<Row> sync(Id id, Object cursor) throws InterruptedException {
+    return sync(id, cursor, Duration.ZERO);
+  }
+
+  /**
+   * Returns the next page for a device that polls, and reads on this thread. It waits 0 to 10
+   * minutes for news, but early rows alone end the wait only after a second. It throws a callback's
+   * unchecked exception, UNAVAILABLE around a checked one, or RESOURCE_EXHAUSTED after the timeout.
+   *
+   * @throws IllegalArgumentException inside a transaction, except that of a Spring test
+   */
+  public Page<Row> sync(Id id, Object cursor, Duration wait) throws InterruptedException {
+    long waitMs = SeqClient.toMs("wait", wait, Duration.ZERO, WAIT_MAX);
+    if (Scope.CURRENT.get() != null || (Spring.isInTransaction() && !Spring.isInTestTransaction()))
+      throw Errors.invalid("sync must not run in a transaction, whose snapshot can hide rows");
+    try (var device = deviceOf(id, cursor)) {
+      return device.sync(waitMs);
+    }
+  }
+
+  /**
+   * Delivers a page whenever a connected device has new rows or a new cursor, and outlasts outages
+   * of the database. {@code onEnd} gets the error that ends it: one of {@code deliver}, one that
+   * this class names, or one of {@link Follower#add}.
+   */
+  public Subscription follow(
+      Id id, Object cursor, Deliver<Row> deliver, Consumer<RuntimeException> onEnd) {
+    var device = deviceOf(id, cursor);
+    device.follow(context, Objects.requireNonNull(deliver), Objects.requireNonNull(onEnd));
+    return device;
+  }
+
+  /** Ends all subscriptions and waits with the code CLOSED, and leaves the client open. */
+  @Override
+  public void close() {
+    runtime().close();
+  }
+
+  synchronized FeedRuntime runtime() {
+    if (runtime == null) runtime = new FeedRuntime(client, raiseMarks, concurrency, timeoutMs);
+    return runtime;
+  }
+
+  void report(Id id, Throwable error) {
+    try {
+      onError.accept(id, error);
+    } catch (RuntimeException thrown) {
+      warn(id, thrown);
+    }
+  }
+
+  private synchronized Feed<Id, Row> configure(Runnable change) {
+    if (runtime != null) throw Errors.invalid("a feed must be configured before its first use");
+    change.run();
+    return this;
+  }
+
+  private FeedDevice<Id, Row> deviceOf(Id id, Object cursor) {
+    var paging = new Paging<>(parseCursor(cursor), pageSize, isEarly, seqOf);
+    return new FeedDevice<>(this, id, toJson(id), counter.apply(id), paging);
+  }
+
+  /** Limits the log, because one outage may fail thousands of devices. */
+  private synchronized void warn(Id id, Throwable error) {
+    if (!nextWarning.hasPassed()) return;
+    nextWarning = Deadline.inMs(WARN_EVERY_MS);
+    LOG.log(WARNING, "the feed of " + id + " is retrying", error);
+  }
+
+  private static Counter keyOf(Object id) {
+    if (id instanceof String key) return Counter.key(key);
+    throw Errors.invalid("an id must be a String unless the feed has a counter, got " + id);
+  }
+
+  private static int atMost(String name, int value, int max) {
+    if (value >= 1 && value <= max) return value;
+    throw Errors.invalid("%s must be 1 to %d, got %d".formatted(name, max, value));
+  }
+
+  private static long parseCursor(Object cursor) {
+    String text = Objects.toString(cursor, "0");
+    if (text.matches("\\d{1,19}") && Long.parseUnsignedLong(text) >= 0) return Long.parseLong(text);
+    throw Errors.invalid("a cursor must be an integer from 0 to 2^63-1, got %.40s".formatted(text));
+  }
+
+  /** Returns an id as the mark's procedure reads it. */
+  private static String toJson(Object id) {
+    if (id instanceof byte[] bytes) return "{\"hex\":\"" + HexFormat.of().formatHex(bytes) + "\"}";
+    boolean isInteger = id instanceof Integer || id instanceof Long || id instanceof BigInteger;
+    if (!isInteger && !(id instanceof String) && !(id instanceof UUID))
+      throw Errors.invalid("an id must be a String, an integer, a UUID or bytes, got " + id);
+    var json = new StringBuilder("\"");
+    for (char unit : id.toString().toCharArray()) {
+      if (unit >= ' ' && unit != '"' && unit != '\\') json.append(unit);
+      else json.append("\\u").append(HexFormat.of().toHexDigits(unit));
+    }
+    return json.append('"').toString();
+  }
+}

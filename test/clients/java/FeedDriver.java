@@ -1,0 +1,125 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.lettuce.core.RedisClient;
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.net.Socket;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.Semaphore;
+import seqsvr.Feed;
+import seqsvr.SeqClient;
+import seqsvr.SeqError;
+
+/** Runs the requests of feed/driver.ts with the library in clients/java. */
+public final class FeedDriver {
+  private static final SeqClient CLIENT =
+      new SeqClient(RedisClient.create(System.getenv("SEQSVR_URL")));
+  private static final ThreadLocal<String> CALLER = new ThreadLocal<>();
+
+  private final String id;
+  private final Semaphore replies = new Semaphore(0);
+  private Feed.Subscription subscription = () -> {};
+
+  private FeedDriver(String id) {
+    this.id = id;
+  }
+
+  public static void main(String[] arguments) throws Exception {
+    Map<String, Feed<String, String>> feeds = new HashMap<>();
+    Map<String, FeedDriver> calls = new HashMap<>();
+    var lines = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    for (String line; (line = lines.readLine()) != null; ) {
+      String[] words = line.split(" ");
+      FeedDriver call = calls.computeIfAbsent(words[0], FeedDriver::new);
+      var feed = words.length > 2 ? feeds.get(words[2]) : null;
+      switch (words[1]) {
+        case "feed" -> feeds.put(call.id, call.open(words));
+        case "sync" -> new Thread(() -> call.sync(feed, words)).start();
+        case "follow" -> call.follow(feed, words);
+        default -> {
+          if (words[1].equals("hangUp")) call.subscription.close();
+          call.replies.release();
+        }
+      }
+    }
+    System.exit(0);
+  }
+
+  private Feed<String, String> open(String[] words) {
+    Feed.Read<String, String> read =
+        (key, after, limit) ->
+            ask(words[2], "read %s %d %d %s".formatted(key, after, limit, CALLER.get()));
+    var feed =
+        CLIENT
+            .feed(read, row -> Long.parseLong(row.split(":")[0]))
+            .pageSize(Integer.parseInt(words[3]))
+            .concurrency(Integer.parseInt(words[4]))
+            .timeout(Duration.ofMillis(Long.parseLong(words[5])))
+            .early(words[6].equals("true"))
+            .context(FeedDriver::withCaller)
+            .onError((key, error) -> say(key));
+    if (words[7].equals("true"))
+      feed.raiseMarks(batch -> String.join("", ask(words[2], "raise " + batch)));
+    say("ok");
+    return feed;
+  }
+
+  private void sync(Feed<String, String> feed, String[] words) {
+    CALLER.set(words[5]);
+    try {
+      if (words[7].equals("true"))
+        print(CLIENT.transaction(run -> run.accept(""), tx -> feed.sync(words[3], words[4])));
+      else print(feed.sync(words[3], words[4], Duration.ofMillis(Long.parseLong(words[6]))));
+    } catch (InterruptedException | RuntimeException error) {
+      fail(error);
+    }
+  }
+
+  private void follow(Feed<String, String> feed, String[] words) {
+    CALLER.set(words[5]);
+    Feed.Deliver<String> deliver =
+        page -> {
+          print(page);
+          replies.acquire();
+        };
+    try {
+      subscription = feed.follow(words[3], words[4], deliver, this::fail);
+    } catch (RuntimeException error) {
+      fail(error);
+    }
+  }
+
+  private void print(Feed.Page<String> page) {
+    say("page " + page.cursor() + " " + page.more() + " " + String.join(" ", page.rows()));
+  }
+
+  private void fail(Throwable error) {
+    say("error " + Objects.toString(SeqError.codeOf(error), error.getMessage()));
+  }
+
+  private void say(String event) {
+    System.out.println(id + " " + event);
+  }
+
+  private static Runnable withCaller(Runnable task) {
+    String caller = CALLER.get();
+    return () -> {
+      CALLER.set(caller);
+      task.run();
+    };
+  }
+
+  private static List<String> ask(String port, String request) throws Exception {
+    try (var socket = new Socket("127.0.0.1", Integer.parseInt(port))) {
+      socket.getOutputStream().write((request + "\n").getBytes(UTF_8));
+      var words =
+          List.of(new String(socket.getInputStream().readAllBytes(), UTF_8).trim().split(" "));
+      if (!words.get(0).equals("ok")) throw new IllegalStateException("database");
+      return words.subList(1, words.size());
+    }
+  }
+}
