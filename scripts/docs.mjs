@@ -23,6 +23,10 @@ const PAGES = [
     source: 'src/gateway/http/endpoints.ts',
     text: () => `${JSON.stringify(OPENAPI, null, 2)}\n`,
   },
+  ...['postgresql', 'mysql'].map((product) => {
+    const source = `examples/fence/mark-${product}.sql`;
+    return { page: source.replace(/sql$/, 'json'), source, text: () => statementsOf(source) };
+  }),
 ];
 
 const isCheck = process.argv.includes('--check');
@@ -35,6 +39,23 @@ for (const { page, source, text } of PAGES) {
     console.error(`${page} is out of date with ${source}; run npm run docs`);
     process.exitCode = 1;
   }
+}
+
+/** Splits a file of the mark as its command-line client would, except that only the end of a line ends a statement. */
+function statementsOf(source) {
+  const statements = [];
+  const quote = source.includes('mysql') ? '"' : '$$';
+  let [delimiter, open] = [';', ''];
+  for (const line of readFileSync(new URL(`../${source}`, import.meta.url), 'utf8').split('\n')) {
+    if (line.startsWith('DELIMITER ')) delimiter = line.slice('DELIMITER '.length);
+    else if (open !== '' || !/^(--|$)/.test(line)) open += `${line}\n`;
+    const isInQuotes = open.split(quote).length % 2 === 0;
+    if (isInQuotes || !open.endsWith(`${delimiter}\n`)) continue;
+    statements.push(open.slice(0, -delimiter.length - 1));
+    open = '';
+  }
+  if (open !== '') throw new Error(`${source} ends inside a statement: ${open.slice(0, 80)}`);
+  return `${JSON.stringify(statements, null, 2)}\n`;
 }
 
 function errorsPage() {

@@ -1,8 +1,9 @@
--- The mark as a trigger for MySQL and MariaDB. Run this file unchanged in your tables' database. See README.md.
+-- The mark as a trigger for MySQL and MariaDB. Run this file unchanged in your tables' database. See docs/mark.md.
 -- No cursor is above its counter's mark, and every change commits above it. Running the file again keeps all marks.
 -- A procedure cannot create a trigger, so protect and unprotect change nothing. They return the script to run.
 
 -- A routine keeps the mode in which it was created. The templates below are strings in double quotes.
+-- Functions return a binary collation, because MariaDB mixes no other with that of a driver's connection.
 SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES';
 
 CREATE TABLE IF NOT EXISTS seqsvr_mark_tables (feed varchar(40), name varchar(64), PRIMARY KEY (feed, name))
@@ -15,11 +16,35 @@ DROP PROCEDURE IF EXISTS seqsvr_mark_protect//
 CREATE PROCEDURE seqsvr_mark_protect(
   feed text CHARSET utf8mb4, target text CHARSET utf8mb4, counter_column text CHARSET utf8mb4,
   seq_column text CHARSET utf8mb4, ignored_columns text CHARSET utf8mb4
+) SQL SECURITY INVOKER CALL _seqsvr_mark_protect(feed, target, counter_column, seq_column, ignored_columns, FALSE)//
+
+-- Removes a table from a feed, and with the last table the feed.
+DROP PROCEDURE IF EXISTS seqsvr_mark_unprotect//
+CREATE PROCEDURE seqsvr_mark_unprotect(feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4)
+  SQL SECURITY INVOKER CALL _seqsvr_mark_unprotect(feed_name, target, FALSE)//
+
+-- These two return a row for each statement of the script, because drivers do not know DELIMITER.
+DROP PROCEDURE IF EXISTS seqsvr_mark_protect_statements//
+CREATE PROCEDURE seqsvr_mark_protect_statements(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, counter_column text CHARSET utf8mb4,
+  seq_column text CHARSET utf8mb4, ignored_columns text CHARSET utf8mb4
+) SQL SECURITY INVOKER CALL _seqsvr_mark_protect(feed, target, counter_column, seq_column, ignored_columns, TRUE)//
+
+DROP PROCEDURE IF EXISTS seqsvr_mark_unprotect_statements//
+CREATE PROCEDURE seqsvr_mark_unprotect_statements(feed text CHARSET utf8mb4, target text CHARSET utf8mb4)
+  SQL SECURITY INVOKER CALL _seqsvr_mark_unprotect(feed, target, TRUE)//
+
+DROP PROCEDURE IF EXISTS _seqsvr_mark_protect//
+CREATE PROCEDURE _seqsvr_mark_protect(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, counter_column text CHARSET utf8mb4,
+  seq_column text CHARSET utf8mb4, ignored_columns text CHARSET utf8mb4, is_for_driver bool
 ) SQL SECURITY INVOKER
 BEGIN
   DECLARE counter_type, seq_type, marked_type, same, script longtext CHARSET utf8mb4;
   DECLARE marked_column text CHARSET utf8mb4 DEFAULT 'counter';
   DECLARE table_engine text;
+  DECLARE has_snapshot_setting, has_several_primaries bool;
+  DECLARE warning text CHARSET utf8mb4;
   SET target = _seqsvr_mark_table(target);
   SET table_engine = (SELECT COALESCE(engine, 'a view') FROM information_schema.tables
     WHERE table_schema = DATABASE() AND table_name = target);
@@ -48,12 +73,14 @@ BEGIN
     CREATE TABLE IF NOT EXISTS seqsvr_marks_{feed} (counter {type} PRIMARY KEY, mark bigint NOT NULL) ENGINE = InnoDB//
     LOCK TABLES {table} WRITE//
     DROP TRIGGER IF EXISTS {trigger}_insert//
-    CREATE TRIGGER {trigger}_insert AFTER INSERT ON {table} FOR EACH ROW", _seqsvr_mark_check_template(), "//
+    CREATE TRIGGER {trigger}_insert AFTER INSERT ON {table} FOR EACH ROW",
+      REPLACE(_seqsvr_mark_check_template(), '{is_unchanged}', 'FALSE'), "//
     DROP TRIGGER IF EXISTS {trigger}_update//
     CREATE TRIGGER {trigger}_update AFTER UPDATE ON {table} FOR EACH ROW
     IF NEW.{counter} <> OLD.{counter} THEN
-      SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT = 'a row cannot change its counter: leave a tombstone and insert a row';
-    ELSEIF NOT ({same}) THEN", _seqsvr_mark_check_template(), ";
+      SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT =
+        'a row cannot change its counter: leave a tombstone and insert a row (seqsvr_marks_{feed})';
+    ELSEIF NOT ({same}) THEN", REPLACE(_seqsvr_mark_check_template(), '{is_unchanged}', 'NEW.{seq} = OLD.{seq}'), ";
     END IF//
     UNLOCK TABLES//
     INSERT IGNORE INTO seqsvr_mark_tables VALUES ('{feed}', {name})//", _seqsvr_mark_raise_template(),
@@ -64,47 +91,78 @@ BEGIN
   SET script = REPLACE(script, '{argument_type}', IF(counter_type LIKE '%binary(%', 'blob', 'text CHARSET utf8mb4'));
   SET script = REPLACE(REPLACE(script, '{type}', counter_type), '{same}', same);
   SET script = REPLACE(REPLACE(script, '{counter}', counter_column), '{seq}', seq_column);
-  CALL _seqsvr_mark_print(feed, target, script);
+
+  CALL _seqsvr_mark_inspect_server(has_snapshot_setting, has_several_primaries);
+  -- MariaDB's snapshot isolation would fail a timely writer with 1020 if the mark had risen since its first read.
+  SET script = REPLACE(script, '{latest}',
+    IF(has_snapshot_setting, '/*M! SET STATEMENT innodb_snapshot_isolation = OFF FOR */', ''));
+  IF has_several_primaries THEN
+    SET warning = 'the mark does not cover several primaries: send all writes, raises and reads to one server';
+  ELSE
+    SELECT CONCAT('foreign key ', LEFT(MIN(constraint_name), 50),
+        ' changes rows without a new number: use RESTRICT and write')
+      INTO warning FROM information_schema.referential_constraints
+      WHERE constraint_schema = DATABASE() AND table_name = target
+        AND CONCAT(delete_rule, update_rule) REGEXP 'CASCADE|SET';
+  END IF;
+  -- The command-line client hides a warning of this call, so the script prints it too.
+  IF warning IS NOT NULL THEN SET script = CONCAT(script, "\n    SELECT ", QUOTE(warning), " AS warning//"); END IF;
+  CALL _seqsvr_mark_output(feed, target, script, is_for_driver);
+  IF warning IS NOT NULL THEN SIGNAL SQLSTATE '01000' SET MESSAGE_TEXT = warning; END IF;
 END//
 
--- Removes a table from a feed, and with the last table the feed.
-DROP PROCEDURE IF EXISTS seqsvr_mark_unprotect//
-CREATE PROCEDURE seqsvr_mark_unprotect(feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4) SQL SECURITY INVOKER
+-- Reads variables that only some servers have. MariaDB skips comments that begin with a version of MySQL 8.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_inspect_server//
+CREATE PROCEDURE _seqsvr_mark_inspect_server(OUT has_snapshot_setting bool, OUT has_several_primaries bool)
+  SQL SECURITY INVOKER
+  SELECT MAX(variable_name = 'innodb_snapshot_isolation'),
+      MAX((variable_name, variable_value) IN (('wsrep_on', 'ON'), ('group_replication_single_primary_mode', 'OFF')))
+    INTO has_snapshot_setting, has_several_primaries
+    FROM /*M! information_schema.session_variables */ /*!80000 performance_schema.session_variables */ AS settings//
+
+DROP PROCEDURE IF EXISTS _seqsvr_mark_unprotect//
+CREATE PROCEDURE _seqsvr_mark_unprotect(feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4, is_for_driver bool)
+  SQL SECURITY INVOKER
 BEGIN
   DECLARE table_count, is_protected int;
   SET target = _seqsvr_mark_table(target);
   SELECT COUNT(*), MAX(name = target) INTO table_count, is_protected FROM seqsvr_mark_tables WHERE feed = feed_name;
   CALL _seqsvr_mark_require(is_protected, CONCAT('feed ', feed_name, ' has no table ', target));
-  CALL _seqsvr_mark_print(feed_name, target, CONCAT("
+  CALL _seqsvr_mark_output(feed_name, target, CONCAT("
     DROP TRIGGER IF EXISTS {trigger}_insert//
     DROP TRIGGER IF EXISTS {trigger}_update//", IF(table_count > 1, "", "
     DROP PROCEDURE IF EXISTS seqsvr_mark_raise_{feed}//
     DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//
     DROP TABLE IF EXISTS seqsvr_marks_{feed}//"), "
-    DELETE FROM seqsvr_mark_tables WHERE feed = '{feed}' AND name = {name}//"));
+    DELETE FROM seqsvr_mark_tables WHERE feed = '{feed}' AND name = {name}//"), is_for_driver);
 END//
 
 -- Returns the writers' side. A trigger runs as the account that created it, so writers need no grant.
+-- With the longest feed name, its messages just fit MySQL's limit of 128 characters.
 DROP FUNCTION IF EXISTS _seqsvr_mark_check_template//
-CREATE FUNCTION _seqsvr_mark_check_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_check_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     BEGIN
       DECLARE wanted {type} DEFAULT NEW.{counter};
       DECLARE passed bigint;
+      DECLARE problem varchar(128);
       IF wanted IS NULL OR COALESCE(NEW.{seq}, 0) < 1 THEN
-        SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT = 'a row needs a counter and a number of at least 1';
+        SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT =
+          'a row needs a counter and a number of at least 1: store it with write (seqsvr_marks_{feed})';
       END IF;
       /* Only a row that exists can be locked. Without the alias, the SELECT inherits the write lock of the INSERT. */
-      INSERT IGNORE INTO seqsvr_marks_{feed} VALUES (wanted, 0);
-      SELECT mark INTO passed FROM seqsvr_marks_{feed} AS shared WHERE counter = wanted LOCK IN SHARE MODE;
+      {latest} INSERT IGNORE INTO seqsvr_marks_{feed} VALUES (wanted, 0);
+      {latest} SELECT mark INTO passed FROM seqsvr_marks_{feed} AS shared WHERE counter = wanted LOCK IN SHARE MODE;
       IF (NEW.{seq} > passed) IS NOT TRUE THEN
-        SIGNAL SQLSTATE '40001'
-          SET MESSAGE_TEXT = 'a reader has passed this number: roll back, and write with a new number';
+        SET problem = CONCAT('a reader has passed this number: ',
+          IF({is_unchanged}, 'retry a late edit, renumber a backfill', 'roll back, and write with a new number'),
+          ' (seqsvr_marks_{feed})');
+        SIGNAL SQLSTATE '40001' SET MESSAGE_TEXT = problem;
       END IF;
     END"//
 
 -- Returns the raise of one counter. An existing procedure is kept, because dropping it would revoke its grants.
 DROP FUNCTION IF EXISTS _seqsvr_mark_raise_template//
-CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_raise_{feed}(given {argument_type}, up_to bigint)
     BEGIN
       /* A parameter of this type would be converted in the caller's sql_mode, which may cut it silently. */
@@ -137,7 +195,7 @@ CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text CHARSET utf8mb4 DETER
 -- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
 -- A single entry can wait for writers, for 1 to 60,000 ms, which are rounded up to seconds: [["ada","12",500]].
 DROP FUNCTION IF EXISTS _seqsvr_mark_try_raise_template//
-CREATE FUNCTION _seqsvr_mark_try_raise_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_try_raise_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_try_raise_{feed}(batch longtext CHARSET utf8mb4)
     BEGIN
       DECLARE entry_count int DEFAULT IF(JSON_VALID(batch) AND JSON_TYPE(batch) = 'ARRAY', JSON_LENGTH(batch), 0);
@@ -216,7 +274,7 @@ CREATE FUNCTION _seqsvr_mark_try_raise_template() RETURNS text CHARSET utf8mb4 D
 
 -- Returns the block that reads the next entry of a batch into the variables wanted and up_to.
 DROP FUNCTION IF EXISTS _seqsvr_mark_entry_template//
-CREATE FUNCTION _seqsvr_mark_entry_template() RETURNS text CHARSET utf8mb4 DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_entry_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     BEGIN
       DECLARE entry, digits longtext CHARSET utf8mb4;
       DECLARE given {argument_type};
@@ -288,24 +346,32 @@ BEGIN
 END//
 
 -- Completes a script and returns it. Strict mode makes a reader's argument of the wrong type an error.
-DROP PROCEDURE IF EXISTS _seqsvr_mark_print//
-CREATE PROCEDURE _seqsvr_mark_print(
-  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, script longtext CHARSET utf8mb4
+DROP PROCEDURE IF EXISTS _seqsvr_mark_output//
+CREATE PROCEDURE _seqsvr_mark_output(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, script longtext CHARSET utf8mb4, is_for_driver bool
 ) SQL SECURITY INVOKER
 BEGIN
+  DECLARE opening text CHARSET utf8mb4 DEFAULT "SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES'";
+  DECLARE closing text CHARSET utf8mb4 DEFAULT "SET sql_mode = @seqsvr_mark_mode";
   -- A hash keeps the names of the triggers within 64 characters.
   SET script = REPLACE(script, '{trigger}', CONCAT('seqsvr_mark_', LEFT(SHA2(CONCAT(feed, '.', target), 256), 16)));
   SET script = REPLACE(REPLACE(script, '{feed}', feed), '{name}', QUOTE(target));
-  SELECT CONCAT(
-    "SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES';\nDELIMITER //",
-    REPLACE(script, '{table}', _seqsvr_mark_quote(target)),
-    "\nDELIMITER ;\nCOMMIT;\nSET sql_mode = @seqsvr_mark_mode;"
-  ) AS `-- Run this script to apply the change.`;
+  SET script = REPLACE(script, '{table}', _seqsvr_mark_quote(target));
+  IF is_for_driver THEN
+    SET script = JSON_QUOTE(CONCAT(opening, "//", script, "\nCOMMIT//\n", closing));
+    SELECT statement
+      FROM JSON_TABLE(CONCAT('[', REPLACE(script, '//\\n', '","'), ']'), '$[*]'
+        COLUMNS (place FOR ORDINALITY, statement longtext CHARSET utf8mb4 PATH '$')) AS statements
+      ORDER BY place;
+  ELSE
+    SELECT CONCAT(opening, ";\nDELIMITER //", script, "\nDELIMITER ;\nCOMMIT;\n", closing, ";")
+      AS `-- Run this script to apply the change.`;
+  END IF;
 END//
 
 -- Removes quotes and the name of this database from the name of a table.
 DROP FUNCTION IF EXISTS _seqsvr_mark_table//
-CREATE FUNCTION _seqsvr_mark_table(name text CHARSET utf8mb4) RETURNS text CHARSET utf8mb4 DETERMINISTIC
+CREATE FUNCTION _seqsvr_mark_table(name text CHARSET utf8mb4) RETURNS text COLLATE utf8mb4_bin DETERMINISTIC
 BEGIN
   IF SUBSTRING_INDEX(name, '.', 1) COLLATE utf8mb4_bin IN (DATABASE(), _seqsvr_mark_quote(DATABASE())) THEN
     SET name = SUBSTRING(name, LOCATE('.', name) + 1);
@@ -314,7 +380,7 @@ BEGIN
 END//
 
 DROP FUNCTION IF EXISTS _seqsvr_mark_quote//
-CREATE FUNCTION _seqsvr_mark_quote(name text CHARSET utf8mb4) RETURNS text CHARSET utf8mb4 DETERMINISTIC
+CREATE FUNCTION _seqsvr_mark_quote(name text CHARSET utf8mb4) RETURNS text COLLATE utf8mb4_bin DETERMINISTIC
   RETURN CONCAT('`', REPLACE(name, '`', '``'), '`')//
 
 DROP PROCEDURE IF EXISTS _seqsvr_mark_require//

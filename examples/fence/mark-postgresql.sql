@@ -1,4 +1,4 @@
--- The mark as a trigger for PostgreSQL. Run this file unchanged, and then call seqsvr_mark.protect. See README.md.
+-- The mark as a trigger for PostgreSQL. Run this file unchanged, and then call seqsvr_mark.protect. See docs/mark.md.
 -- No cursor is above its counter's mark, and every change commits above it. Running the file again keeps all marks.
 
 CREATE SCHEMA IF NOT EXISTS seqsvr_mark;
@@ -53,6 +53,25 @@ BEGIN
   CALL seqsvr_mark._create_raise(names);
   CALL seqsvr_mark._create_try_raise(names);
   INSERT INTO seqsvr_mark.tables VALUES (feed, target::text) ON CONFLICT DO NOTHING;
+  CALL seqsvr_mark._warn(target, ignored);
+END $$;
+
+-- Warns of changes that get no number, or that commit without this server's locks.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._warn(target regclass, ignored text[]) LANGUAGE plpgsql AS $$
+DECLARE
+  foreign_key text;
+BEGIN
+  IF EXISTS (SELECT FROM pg_subscription_rel WHERE target IN (srrelid, pg_partition_root(srrelid)))
+      OR EXISTS (SELECT FROM pg_extension WHERE extname IN ('bdr', 'pgactive', 'spock')) THEN
+    RAISE WARNING 'the mark does not cover several primaries: send all writes, raises and reads to one server';
+  END IF;
+  FOR foreign_key IN
+    SELECT DISTINCT conname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+    WHERE conrelid = target AND contype = 'f'
+      AND (confdeltype = 'c' OR (concat(confdeltype, confupdtype) ~ '[cnd]' AND quote_ident(attname) <> ALL (ignored)))
+  LOOP
+    RAISE WARNING 'foreign key % changes rows without a new number: use RESTRICT and write', foreign_key;
+  END LOOP;
 END $$;
 
 -- Removes a table from a feed, and with the last table the feed. Name a table that no longer exists with its schema.
@@ -88,7 +107,8 @@ BEGIN
     BEGIN
       IF TG_OP = 'UPDATE' THEN
         IF wanted <> OLD.{counter} THEN
-          RAISE check_violation USING MESSAGE = 'a row cannot change its counter: leave a tombstone and insert a row';
+          RAISE check_violation USING MESSAGE =
+            'a row cannot change its counter: leave a tombstone and insert a row (seqsvr_mark.marks_{feed})';
         END IF;
         IF TG_WHEN = 'BEFORE' THEN RETURN NEW; END IF;
         -- UPDATE OF would miss columns that are added later, or that another trigger changes.
@@ -96,7 +116,8 @@ BEGIN
         IF NEW *= OLD THEN RETURN NULL; END IF;
       END IF;
       IF wanted IS NULL OR coalesce(NEW.{seq}, 0) < 1 THEN
-        RAISE check_violation USING MESSAGE = 'a row needs a counter and a number of at least 1';
+        RAISE check_violation USING MESSAGE =
+          'a row needs a counter and a number of at least 1: store it with write (seqsvr_mark.marks_{feed})';
       END IF;
       -- Unlike a row lock, this lock needs no row, and queues behind a waiting reader.
       PERFORM pg_advisory_xact_lock_shared(hash_array_extended(ARRAY[wanted], hashtext('{feed}')));
@@ -105,8 +126,13 @@ BEGIN
         INSERT INTO seqsvr_mark.marks_{feed} VALUES (wanted, 0) ON CONFLICT DO NOTHING;
       END IF;
       IF EXISTS (SELECT FROM seqsvr_mark.marks_{feed} WHERE counter = wanted AND mark >= NEW.{seq}) THEN
-        RAISE serialization_failure
-          USING MESSAGE = format('a reader has passed number %s: roll back, and write with a new number', NEW.{seq});
+        RAISE serialization_failure USING
+          MESSAGE = format('a reader has passed number %s: %s (seqsvr_mark.marks_{feed})', NEW.{seq},
+            CASE WHEN NEW.{seq} = OLD.{seq}
+              THEN 'retry a late edit, but give the rows of a backfill or a foreign key action new numbers'
+              ELSE 'roll back, and write with a new number'
+            END),
+          HINT = 'If new numbers fail too, seqsvr was reset without this database, or the feed uses another counter.';
       END IF;
       RETURN NULL;
     END $body$;

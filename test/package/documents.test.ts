@@ -17,7 +17,7 @@ const USUAL_REDIS_CLI = `redis-cli -p ${DEFAULT_PORT + REDIS_OFFSET}`;
 /** Languages that are run: by a shell, compiled for Node, and by python3. */
 const RUN = ['sh', 'ts', 'python'];
 /** Languages that are only looked at. A block says one, so that none hides from here. */
-const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini', 'sql'];
+const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini', 'sql', 'python'];
 /** Pages that speak to who has the repository; all others to who has the package. */
 const IN_REPOSITORY = ['README.md', 'CONTRIBUTING.md'];
 

@@ -129,6 +129,8 @@ const LIVE: Stage = {
     fence: 0.9,
     adoption: 1.2,
     'mark-rules': 1,
+    'mark-versions': 1,
+    'mark-primaries': 1,
     'old-disks': 1,
     'returning-machines': 0.8,
     firewalls: 0.8,

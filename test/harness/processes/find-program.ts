@@ -1,5 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
+import { projectRoot } from '../project-root.js';
 
 /** Debian keeps PostgreSQL's programs away from the PATH, one folder for each version. */
 const POSTGRES_FOLDER = '/usr/lib/postgresql';
@@ -13,4 +14,10 @@ export function findProgram(name: string): string | undefined {
   return [...folders, ...versions.map((version) => join(POSTGRES_FOLDER, version, 'bin'))]
     .map((folder) => join(folder, name))
     .find((path) => existsSync(path));
+}
+
+/** Does the same in one of the folders that `.ci/install` fills, such as `mysql-8.4`. */
+export function findInstalled(folder: string, name: string): string | undefined {
+  const path = join(projectRoot, 'node_modules', '.cache', folder, 'bin', name);
+  return existsSync(path) ? path : undefined;
 }

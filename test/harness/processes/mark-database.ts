@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { run } from './run.js';
 import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from './sql-pool.js';
 import type { SqlServer } from './sql-server.js';
+import { blocksOf } from '../blocks.js';
 import { projectRoot } from '../project-root.js';
 
 export const FENCE_FOLDER = join(projectRoot, 'examples', 'fence');
@@ -54,20 +55,27 @@ export class Database {
     await this.shell(`${client} <<< "$SQL"`, { sql });
   }
 
-  protect({ feed = 'inboxes', table = 'messages', counter = 'inbox', seq = 'seq', ignored = '' } = {}): Promise<void> {
+  /** Returns what the commands print. */
+  protect({
+    feed = 'inboxes',
+    table = 'messages',
+    counter = 'inbox',
+    seq = 'seq',
+    ignored = '',
+  } = {}): Promise<string> {
     return this.#call('protect', [feed, table, counter, seq, ignored]);
   }
 
-  unprotect(table: string): Promise<void> {
+  unprotect(table: string): Promise<string> {
     return this.#call('unprotect', ['inboxes', table]);
   }
 
-  /** Runs commands as the README spells them, with this database in place of `chat`. */
-  async shell(commands: string, { sql = '', user = this.address.user } = {}): Promise<void> {
+  /** Runs commands as the manual spells them, with this database in place of `chat`. */
+  async shell(commands: string, { sql = '', user = this.address.user } = {}): Promise<string> {
     const login = this.isPostgres ? `--username=${user}` : `--user=${user}`;
     const client = [...this.server.client, login, this.address.database].map((word) => `'${word}'`).join(' ');
     const alias = `${this.isPostgres ? 'psql' : 'mysql'}() { shift; ${client} "$@"; }`;
-    await run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: FENCE_FOLDER, env: { SQL: sql } });
+    return run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: FENCE_FOLDER, env: { SQL: sql } });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -76,10 +84,10 @@ export class Database {
     await pool.query(`DROP DATABASE ${this.address.database}`);
   }
 
-  #call(procedure: string, args: readonly string[]): Promise<void> {
+  #call(procedure: string, args: readonly string[]): Promise<string> {
     const call = `${procedure}(${args.map((text) => `'${text.replaceAll("'", "''")}'`).join()})`;
     return this.isPostgres
-      ? this.shell('psql chat -c "$SQL"', { sql: `CALL seqsvr_mark.${call}` })
+      ? this.shell('psql chat -c "$SQL" 2>&1', { sql: `CALL seqsvr_mark.${call}` })
       : this.shell('mysql chat --raw -e "$SQL" | mysql chat', { sql: `CALL seqsvr_mark_${call}` });
   }
 }
@@ -117,4 +125,12 @@ export async function outcomeOf(statement: Promise<unknown>): Promise<string> {
     if (state === undefined) throw error;
     return state;
   }
+}
+
+/** Returns the first code block of docs/mark.md that contains the text. */
+export function markBlock(text: string): string {
+  const blocks = blocksOf(readFileSync(join(projectRoot, 'docs/mark.md'), 'utf8'));
+  const found = blocks.find((block) => block.text.includes(text));
+  if (found === undefined) throw new Error(`docs/mark.md has no block with ${text}`);
+  return found.text;
 }

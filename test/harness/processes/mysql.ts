@@ -1,16 +1,13 @@
-import { existsSync, mkdtempSync } from 'node:fs';
+import { mkdtempSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { freePorts } from '../ports.js';
-import { projectRoot } from '../project-root.js';
 import { until } from '../until.js';
-import { findProgram } from './find-program.js';
+import { findInstalled, findProgram } from './find-program.js';
 import { GuardedProcess } from './guarded-process.js';
 import { type Command, run } from './run.js';
 
 const START_LIMIT_MS = 60_000;
-/** `.ci/install` puts MySQL here. The PATH is no help, because Debian's `mysqld` and `mysql` are MariaDB's. */
-const MYSQL_FOLDER = join(projectRoot, 'node_modules', '.cache', 'mysql', 'bin');
 
 export interface MySqlPrograms {
   readonly server: string;
@@ -29,20 +26,29 @@ export interface MySqlServer {
 }
 
 /** Returns undefined if the product is not installed. */
-export function findMySql(product: 'MySQL' | 'MariaDB'): MySqlPrograms | undefined {
+export function findMySql(product: 'MySQL' | 'MariaDB', version?: string): MySqlPrograms | undefined {
   if (product === 'MySQL') {
-    const [server, client] = [join(MYSQL_FOLDER, 'mysqld'), join(MYSQL_FOLDER, 'mysql')];
-    if (!existsSync(server) || !existsSync(client)) return undefined;
+    // The PATH is no help, because Debian's `mysqld` and `mysql` are MariaDB's.
+    const [server, client] = ['mysqld', 'mysql'].map((name) =>
+      findInstalled(version ? `mysql-${version}` : 'mysql', name),
+    );
+    if (server === undefined || client === undefined) return undefined;
     return { server, client, initialize: [server, '--no-defaults', '--initialize-insecure'] };
   }
-  const [server, client, installer] = ['mariadbd', 'mariadb', 'mariadb-install-db'].map(findProgram);
+  const [server, client, installer] = ['mariadbd', 'mariadb', 'mariadb-install-db'].map((name) =>
+    version ? findInstalled(`mariadb-${version}`, name) : findProgram(name),
+  );
   if (server === undefined || client === undefined || installer === undefined) return undefined;
   const flags = ['--no-defaults', '--auth-root-authentication-method=normal', '--skip-test-db'];
   return { server, client, initialize: [installer, ...flags] };
 }
 
 /** Starts an empty MySQL or MariaDB with default settings on loopback, with its data below `folder`. */
-export async function startMySql({ server, client, initialize }: MySqlPrograms, folder: string): Promise<MySqlServer> {
+export async function startMySql(
+  { server, client, initialize }: MySqlPrograms,
+  folder: string,
+  flags: readonly string[] = [],
+): Promise<MySqlServer> {
   const home = mkdtempSync(join(folder, 'mysql-'));
   const storage = [`--datadir=${join(home, 'data')}`, ...(userInfo().uid === 0 ? ['--user=root'] : [])];
   await run([...initialize, ...storage]);
@@ -51,7 +57,7 @@ export async function startMySql({ server, client, initialize }: MySqlPrograms, 
   const network = [`--port=${port}`, '--bind-address=127.0.0.1', `--socket=${home}/socket`, '--loose-mysqlx=OFF'];
   const process = new GuardedProcess({
     program: server,
-    args: ['--no-defaults', ...storage, ...network],
+    args: ['--no-defaults', ...storage, ...network, ...flags],
     logFile: join(home, 'log'),
   });
   const connection = ['--no-defaults', '--host=127.0.0.1', `--port=${port}`, '--user=root'];

@@ -1,7 +1,7 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { findProgram } from './find-program.js';
+import { findInstalled, findProgram } from './find-program.js';
 import { findMySql, startMySql } from './mysql.js';
 import { type PostgresServer, startPostgresServer } from './postgres.js';
 import type { Command } from './run.js';
@@ -17,16 +17,20 @@ export interface SqlServer {
   readonly stop: () => Promise<void>;
 }
 
+interface ServerOptions {
+  /** One of the further versions that `.ci/install` adds. */
+  readonly version?: string | undefined;
+  /** For MySQL and MariaDB. */
+  readonly flags?: readonly string[];
+}
+
 /** Starts a database for tests that run on several products. Returns undefined if it is not installed. */
-export async function startSqlServer(
-  product: Product,
-  mySqlFlags: readonly string[] = [],
-): Promise<SqlServer | undefined> {
+export async function startSqlServer(product: Product, options: ServerOptions = {}): Promise<SqlServer | undefined> {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-sql-'));
   const remove = (): void => rmSync(folder, { recursive: true, force: true });
   let server: SqlServer | undefined;
   try {
-    server = await (product === 'PostgreSQL' ? startPostgres(folder) : startInnoDb(product, folder, mySqlFlags));
+    server = await (product === 'PostgreSQL' ? startPostgres(folder, options) : startInnoDb(product, folder, options));
     if (server === undefined) return undefined;
     const { stop } = server;
     return { ...server, stop: () => stop().finally(remove) };
@@ -35,8 +39,10 @@ export async function startSqlServer(
   }
 }
 
-async function startPostgres(folder: string): Promise<SqlServer | undefined> {
-  const [postgres, psql] = ['postgres', 'psql'].map(findProgram);
+async function startPostgres(folder: string, { version }: ServerOptions): Promise<SqlServer | undefined> {
+  const [postgres, psql] = ['postgres', 'psql'].map((name) =>
+    version ? findInstalled(`postgresql-${version}`, name) : findProgram(name),
+  );
   if (postgres === undefined || psql === undefined) return undefined;
   const primary = await startPostgresServer(postgres, folder);
   const servers = [primary];
@@ -60,13 +66,11 @@ async function startPostgres(folder: string): Promise<SqlServer | undefined> {
 async function startInnoDb(
   product: 'MySQL' | 'MariaDB',
   folder: string,
-  flags: readonly string[],
+  { version, flags }: ServerOptions,
 ): Promise<SqlServer | undefined> {
-  const programs = findMySql(product);
+  const programs = findMySql(product, version);
   if (programs === undefined) return undefined;
-  const server = join(folder, product);
-  writeFileSync(server, `#!/bin/sh\nexec '${programs.server}' "$@" ${flags.join(' ')}\n`, { mode: 0o755 });
-  const { port, connection, run, stop } = await startMySql({ ...programs, server }, folder);
+  const { port, connection, run, stop } = await startMySql(programs, folder, flags);
   await run('CREATE DATABASE chat');
   return { address: { product, port, user: 'root', database: 'chat' }, client: [programs.client, ...connection], stop };
 }

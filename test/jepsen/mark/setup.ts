@@ -1,8 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { blocksOf } from '../../harness/blocks.js';
-import { Database, FENCE_FOLDER, insert, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
+import {
+  Database,
+  FENCE_FOLDER,
+  insert,
+  markBlock,
+  outcomeOf,
+  raise,
+  tryRaise,
+} from '../../harness/processes/mark-database.js';
 import { type Command, run } from '../../harness/processes/run.js';
 import type { Product, SqlValue } from '../../harness/processes/sql-pool.js';
 
@@ -48,12 +55,10 @@ export const POSTGRES_TYPES = `CREATE EXTENSION citext; CREATE DOMAIN citext_dom
 export function describeSetup(product: Product, current: () => Database): void {
   const isPostgres = product === 'PostgreSQL';
 
-  it("follows the README's commands with accounts that are not administrators", async () => {
+  it("follows the manual's commands with accounts that are not administrators", async () => {
     const database = current();
     const { admin, address } = database;
-    const { text } = blocksOf(readFileSync(join(FENCE_FOLDER, 'README.md'), 'utf8')).find((block) =>
-      block.text.includes(isPostgres ? 'psql' : 'mysql'),
-    )!;
+    const text = markBlock(isPostgres ? 'psql' : 'mysql');
     await database.createTable();
     await admin.query('CREATE USER migrator; CREATE USER app; CREATE USER sender; GRANT INSERT ON messages TO sender');
     await admin.query(

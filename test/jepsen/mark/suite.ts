@@ -4,14 +4,15 @@ import { type SqlServer, startSqlServer } from '../../harness/processes/sql-serv
 import { skip } from '../../harness/skip.js';
 
 /** Declares tests that share a server of one product. Each gets an empty database. */
-export function describeOn(product: Product, describeTests: (current: () => Database) => void): void {
-  describe(`the mark as a trigger on ${product}`, function () {
+export function describeOn(product: Product, describeTests: (current: () => Database) => void, version?: string): void {
+  const name = version === undefined ? product : `${product} ${version}`;
+  describe(`the mark as a trigger on ${name}`, function () {
     this.timeout(120_000);
     let server: SqlServer;
     let database: Database;
 
     before(async function () {
-      server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
+      server = (await startSqlServer(product, { version })) ?? skip(this, `${name} is not installed`);
     });
     beforeEach(async () => {
       database = await Database.create(server);

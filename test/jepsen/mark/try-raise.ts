@@ -222,7 +222,7 @@ export function describeTryRaise(product: Product, current: () => Database): voi
 
     it('works with innodb_rollback_on_timeout, snapshot isolation and no autocommit', async () => {
       const flags = ['--innodb-rollback-on-timeout', '--loose-innodb-snapshot-isolation'];
-      const server = (await startSqlServer(product, flags))!;
+      const server = (await startSqlServer(product, { flags }))!;
       try {
         for (const check of [expectSkips, expectGapSkipped]) {
           await using strict = await Database.create(server);

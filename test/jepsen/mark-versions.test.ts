@@ -1,0 +1,5 @@
+import { describeAllRules } from './mark/all-rules.js';
+
+describeAllRules('PostgreSQL', '18');
+describeAllRules('MySQL', '8.4');
+describeAllRules('MariaDB', '11.8');

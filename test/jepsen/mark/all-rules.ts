@@ -1,0 +1,20 @@
+import type { Database } from '../../harness/processes/mark-database.js';
+import type { Product } from '../../harness/processes/sql-pool.js';
+import { describeMigrations } from './migrations.js';
+import { describeRules } from './rules.js';
+import { describeSetup } from './setup.js';
+import { describeOn } from './suite.js';
+import { describeTryRaise } from './try-raise.js';
+import { describeUnderLoad } from './under-load.js';
+
+/** Declares the tests that every supported version of a database must pass. */
+export function describeAllRules(product: Product, version?: string): void {
+  const describeTests = (current: () => Database): void => {
+    describeSetup(product, current);
+    describeRules(product, current);
+    describeTryRaise(product, current);
+    describeMigrations(product, current);
+    describeUnderLoad(current);
+  };
+  describeOn(product, describeTests, version);
+}

@@ -1,0 +1,111 @@
+import { randomInt, randomUUID } from 'node:crypto';
+import { expect } from 'chai';
+import { SeqClient } from '../../../src/client/client.js';
+import { MemorySeqServer } from '../../../src/client/testing.js';
+import { type Database, insert, outcomeOf } from '../../harness/processes/mark-database.js';
+import { run } from '../../harness/processes/run.js';
+import type { Sql } from '../../harness/processes/sql-pool.js';
+import { hasCommit, RELEASES } from '../../harness/releases/released.js';
+import { skip } from '../../harness/skip.js';
+import { pause, untilTrue } from '../../harness/until.js';
+import { violation } from '../../harness/violation.js';
+import { Device } from './device.js';
+import { openFeed } from './table-feed.js';
+
+const WRITER_COUNT = 8;
+/** How many rows are stored between two steps of the upgrade. */
+const ROWS_PER_STEP = 60;
+
+/** Tests the mark while writers and readers run. */
+export function describeUnderLoad(current: () => Database): void {
+  describe('under load', () => {
+    let server: MemorySeqServer;
+    let client: SeqClient;
+    let stop: AbortController;
+
+    beforeEach(async () => {
+      server = await MemorySeqServer.start();
+      [client, stop] = [await SeqClient.connect({ endpoints: [server.address] }), new AbortController()];
+      await current().createTable();
+    });
+
+    afterEach(async () => {
+      stop.abort();
+      await client.close();
+      await server.close();
+    });
+
+    const store = (db: Sql, inbox: string) => client.key(inbox).write((seq) => insert(db, seq, { inbox }));
+
+    it('fails none of 400 correct transactions that read before they write', async () => {
+      const database = current();
+      await database.install().then(() => database.protect());
+      const [writes, reads] = [database.connect({ size: WRITER_COUNT }), database.connect({ size: 4 })];
+      const device = new Device(reads, 'ada');
+      await store(writes, 'ada');
+      const reading = device.followFeed(openFeed(client, reads), stop.signal);
+      const work = (db: Sql) =>
+        db.query('SELECT id FROM messages LIMIT 1').then(() => pause(2).then(() => store(db, 'ada')));
+      const writeAll = async () => {
+        for (let count = 0; count < 400 / WRITER_COUNT; count++) {
+          await pause(randomInt(60));
+          await client.transaction((attempt) => writes.transaction(attempt), work);
+        }
+      };
+      await Promise.all(Array.from({ length: WRITER_COUNT }, writeAll));
+      await Promise.all([reading, untilTrue(() => device.cursor === 401n).finally(() => stop.abort())]);
+      expect(device.messages.size, violation('rows were missed')).to.equal(401);
+    });
+
+    it("upgrades from 0.7.0 without losing a row or a grant, also if that release's file runs again", async function () {
+      const database = current();
+      const { admin, isPostgres } = database;
+      const { commit } = RELEASES.find(({ version }) => version === '0.7.0')!;
+      if (!(await hasCommit('.', commit))) skip(this, 'this clone lacks the history of 0.7.0');
+      const released = await run([
+        'git',
+        'show',
+        `${commit}:examples/fence/mark-${isPostgres ? 'postgresql' : 'mysql'}.sql`,
+      ]);
+      const migrate = (sql?: string) => database.install((own) => sql ?? own).then(() => database.protect());
+      const user = `reader_${randomUUID().slice(0, 8)}`;
+      const grant = (procedure: string) =>
+        admin.query(
+          `GRANT ${isPostgres ? 'USAGE ON SCHEMA seqsvr_mark' : `EXECUTE ON PROCEDURE ${procedure}`} TO ${user}`,
+        );
+      await migrate(released);
+      await admin.query(`CREATE USER ${user}; GRANT SELECT ON messages TO ${user}`);
+      await grant('seqsvr_mark_raise_inboxes');
+
+      const [writes, reads] = [database.connect({ size: WRITER_COUNT }), database.connect({ size: 6, user })];
+      const [looping, following] = [new Device(reads, 'ada'), new Device(reads, 'bob')];
+      const readers = [looping.follow(client.key('ada'), { hasMark: true, signal: stop.signal })];
+      const load = { isRunning: true, storedCount: 0 };
+      // These writers settle before they insert, so only the trigger keeps readers from missing their rows.
+      const writers = Array.from({ length: WRITER_COUNT }, async (_, at) => {
+        for (const inbox = at % 2 === 0 ? 'ada' : 'bob'; load.isRunning; ) {
+          const seq = await client.key(inbox).write(() => undefined);
+          await pause(randomInt(40));
+          const outcome = await outcomeOf(writes.transaction((db) => insert(db, seq, { inbox })));
+          // The trigger of 0.7.0 fails with 1020 under MariaDB's snapshot isolation.
+          expect(outcome).to.be.oneOf(['ok', '40001', '1020']);
+          load.storedCount += Number(outcome === 'ok');
+        }
+      });
+      const moreRows = (goal = load.storedCount + ROWS_PER_STEP) => untilTrue(() => load.storedCount >= goal);
+      try {
+        await moreRows().then(() => migrate());
+        await grant('seqsvr_mark_try_raise_inboxes');
+        readers.push(following.followFeed(openFeed(client, reads), stop.signal));
+        for (const sql of [released, undefined]) await moreRows().then(() => migrate(sql));
+        await moreRows();
+      } finally {
+        load.isRunning = false;
+        await Promise.all(writers);
+      }
+      const isDone = () => [looping, following].every(({ inbox, cursor }) => cursor === server.lastSeqOfKey(inbox));
+      await Promise.all([...readers, untilTrue(isDone).finally(() => stop.abort())]);
+      expect(looping.messages.size + following.messages.size, violation('rows were missed')).to.equal(load.storedCount);
+    });
+  });
+}
