@@ -23,7 +23,7 @@ export async function bundleProgram(dist) {
   const folder = resolve(dist, 'bundle');
   rmSync(folder, { recursive: true, force: true });
   const { metafile } = await build({
-    entryPoints: ['main.js', 'report-death.js'].map((file) => resolve(dist, 'src', 'cli', file)),
+    entryPoints: ['main.js', 'report-death.js', 'check-restore.js'].map((file) => resolve(dist, 'src', 'cli', file)),
     outdir: folder,
     // Under `npm start`, the dev cluster finds the program at `../main.js`, and the console finds its files at `page/`.
     chunkNames: 'chunks/[name]-[hash]',

@@ -4,6 +4,7 @@
 # It only adds files that are missing, so it is safe to run again. It exits with 5, and changes nothing, on a machine
 # that has the files or the data of another node. A bundle with the file `adopt` continues a `seqsvr serve` node.
 # A bundle from `seqctl snapshot restore` replaces the data of the old cluster once, and keeps a copy of it.
+# If that data is ahead of the bundle's, it installs only the release, and exits with 5.
 set -eu
 umask 022
 # Some sudo configurations leave out the directory of node.
@@ -211,6 +212,7 @@ if ! $is_installed && [ -e etc/environment ]; then systemctl stop seqsvr-backup;
 if $is_restoring; then
   # A failing unit is not active, but would start again during the copy.
   systemctl stop seqsvr seqsvr-store seqsvr-alloc seqsvr-serve seqsvr-backup
+  grep -qsF "$cluster" "$store/identity.json" || node /opt/seqsvr/dist/bundle/check-restore.js "$restore" "$store"
   systemctl disable --quiet seqsvr-serve
   restore_data
   restore_configs

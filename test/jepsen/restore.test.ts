@@ -7,12 +7,13 @@ import {
   mkdirSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   watch,
   writeFileSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { readSnapshotFile } from '../../src/store/snapshot/file.js';
 import type { BumpEstimate } from '../../src/store/snapshot/restart-state.js';
@@ -105,15 +106,19 @@ describe('snapshot restore', function () {
       await serve();
     });
 
-    it('fills a new volume from a config file too', async function () {
-      mountVolume(this);
+    async function restoreByConfig(folder: string): Promise<void> {
       const [config, cluster] = [machines.path('store.yaml'), 'c'.repeat(32)];
       const [listen, peerListen] = [machines.addressOf(1), `127.0.0.1:${machines.port + SERVE_OFFSETS.peers}`];
       const members = [{ id: 1, name: 'store-1', address: listen, peerAddress: peerListen }];
       const store = { role: 'store', name: 'store-1', cluster, nodeId: 1, dataDir: join(data, 'store-1') };
       writeFileSync(config, JSON.stringify({ ...store, listen, peerListen, members }));
-      const flags = `--config ${config} --data-dir ${data} --bump auto --confirm ${cluster}`;
+      const flags = `--config ${config} --data-dir ${folder} --bump auto --confirm ${cluster}`;
       await machines.offline(`snapshot restore ${machines.path('first.snap')} ${flags}`);
+    }
+
+    it('fills a new volume from a config file too', async function () {
+      mountVolume(this);
+      await restoreByConfig(data);
       await serve();
     });
 
@@ -181,11 +186,71 @@ describe('snapshot restore', function () {
       );
     });
 
-    it('warns if its own data has outgrown the bump', async () => {
+    async function outgrowSnapshot(to = 50_000_000n): Promise<void> {
       await serve();
-      await machines.seqctl('seq advance --key orders --to 50000000');
+      await machines.seqctl(`seq advance --key orders --to ${to}`);
+      await expectHigherNumbers();
       await machines.kill(1);
-      expect((await machines.offline(lineOf())).talk).to.match(/warning: .* a --bump of at least \d{8}\n/);
+    }
+
+    for (const bump of ['auto', '1'])
+      it(`increases --bump ${bump} if its own data has outgrown it`, async () => {
+        await outgrowSnapshot();
+        const { talk } = await machines.offline(lineOf(bump));
+        expect(talk)
+          .to.match(/^the bump is increased from \d+ to \d{8}\b/)
+          .and.not.include('set add');
+        await serve();
+      });
+
+    it('increases the bump for data that an interrupted restore has set aside', async () => {
+      await outgrowSnapshot();
+      renameSync(join(data, 'store-1'), join(data, 'replaced-1'));
+      await machines.offline(lineOf());
+      await serve();
+    });
+
+    it("increases the bump for the data in a config's dataDir", async () => {
+      await outgrowSnapshot();
+      await restoreByConfig(machines.path('restored'));
+      data = machines.path('restored');
+      await serve();
+    });
+
+    it('names a bump that takes counters past 2^31, instead of choosing it', async () => {
+      await outgrowSnapshot(3_000_000_000n);
+      const { code, stderr } = await runProgram(PROGRAM, lineOf().split(' '));
+      expect(code, stderr).to.equal(5);
+      await machines.offline(lineOf(/2\^31.*--bump (\d+)/.exec(stderr)![1]));
+      await serve();
+    });
+
+    it('exceeds the generation of data that was restored under a fast clock', async () => {
+      const fastClock = 'data:text/javascript,const{now}=Date;Date.now=()=>now()+864e5';
+      const first = execFileSync(process.execPath, [
+        '--import',
+        fastClock,
+        PROGRAM,
+        ...`${lineOf('1')} -o json --quiet`.split(' '),
+      ]);
+      const generationIn = (out: string) => Number((JSON.parse(out) as { newGeneration: string }).newGeneration);
+      expect(generationIn((await machines.offline(lineOf('1'))).out)).to.be.above(generationIn(String(first)));
+    });
+
+    it('tells the installer of a bundle the bump that the data on its machine needs', async () => {
+      await outgrowSnapshot();
+      await machines.init([1]);
+      const check = async (bump: string) => {
+        const flags = `--bump ${bump} --out ${machines.path('nodes')} --release ${machines.path('release.tgz')}`;
+        const { out } = await machines.offline(
+          `snapshot restore ${snapshot} --hosts ${machines.addressOf(1)} ${flags}`,
+        );
+        const [restored] = (JSON.parse(out) as { dataDirs: [string] }).dataDirs;
+        return runProgram(join(dirname(PROGRAM), 'check-restore.js'), [dirname(restored), join(data, 'store-1')]);
+      };
+      const { code, stderr } = await check('auto');
+      expect(code, stderr).to.equal(5);
+      expect((await check(/--bump (\d+)/.exec(stderr)![1]!)).code).to.equal(0);
     });
 
     it('does not take the bump of one restore for traffic in the next', async () => {

@@ -59,10 +59,14 @@ describe('three machines from init --hosts', function () {
     machine(1).run("echo 'raiseAhead: 50s' >>/etc/seqsvr/alloc.yaml");
     const { clusterId } = JSON.parse(run('seqctl snapshot verify seq.snap -o json'));
     const [stop, restore, install, check] = confirmingRestore(scriptOf('Restore'), clusterId).split('\n\n');
+    run('seqctl seq advance --key later --to 5000000');
     run(stop!);
     machine(2).run('rm -r /var/lib/seqsvr/*');
     await site.lose(3);
     await site.boot(3);
+    run(`cp -r nodes kept\n${restore!.replace('--bump auto', '--bump 1')}\nscp -r nodes/hosts/10.0.0.1 10.0.0.1:small`);
+    expect(() => machine(1).run('small/install.sh')).to.throw('is ahead of this bundle');
+    run('rm -r nodes; mv kept nodes');
     run(restore!);
 
     run('scp -r nodes/hosts/10.0.0.1 nodes/hosts/10.0.0.2 10.0.0.1:');

@@ -18,7 +18,7 @@ const INSTALL_WITHIN_HOURS = 24;
 
 /**
  * A joining bundle for each of `hosts`, whose directory `restore-ID` holds the store's `data`, the ids of the clusters
- * that it `replaces`, and the Unix second at which it `expires`. Throws INVALID_ARGUMENT.
+ * that it `replaces`, its `bump`, and the Unix second at which it `expires`. Throws INVALID_ARGUMENT.
  */
 export async function hostsTarget(
   args: BundleSource & { readonly hosts: string },
@@ -60,6 +60,7 @@ export async function hostsTarget(
       mkdirSync(`${restore}.part`);
       writeFileSync(`${restore}.part/replaces`, `${[...replaces].join('\n')}\n`);
       writeFileSync(`${restore}.part/expires`, `${Math.floor(options.wallMs / 1000) + INSTALL_WITHIN_HOURS * 3600}\n`);
+      writeFileSync(`${restore}.part/bump`, `${options.bump}\n`);
       await renameDurably(join(folder, store.name), `${restore}.part/data`);
       await syncTree(folderOf(store));
       await renameDurably(`${restore}.part`, restore);
@@ -76,6 +77,7 @@ export async function hostsTarget(
   const nextSteps = [
     `within ${INSTALL_WITHIN_HOURS} hours, copy each bundle to its machine and run its install.sh there as root:`,
     ...stores.map((store) => `  ${folderOf(store)}`),
+    'begin with the machines that still have data, where install.sh checks the bump',
     'once the cluster runs, delete restore-*/data in each bundle: installing that data again would repeat numbers',
   ];
   const isRelated = successor !== undefined || earlierIds.some((id) => idsOf(state).includes(id));
@@ -84,7 +86,8 @@ export async function hostsTarget(
     clusterId,
     members,
     successorId: successor?.cluster,
-    inspect: () => Promise.resolve(replaced),
+    oldDataDirs: successor ? [join(successor.bundle, `restore-${successor.cluster}`, 'data')] : [],
+    replaced,
     write,
     nextSteps,
   };

@@ -14,7 +14,7 @@ import { requireUnlocked } from '../../store/storage/classic-level.js';
 import { makeFolder, withPathErrors } from '../dev/data-dir.js';
 import { parseHost, peerAddressFor } from '../init/configs.js';
 import { ALLOC, STORE } from '../serve-config.js';
-import { idsOf, inspectReplaced } from './replaced-data.js';
+import { idsOf } from './replaced-data.js';
 import type { RestoreTarget } from './target.js';
 
 /** The entries of a store's own directory, a dev cluster, and another machine of a cluster. */
@@ -33,11 +33,15 @@ export async function nodeTarget(data: string, state: StoreState, old: Cluster):
   const served = await new KnownStoresFile(join(folder, ALLOC)).read();
   const isLater = !idsOf(state).some((id) => id === served?.clusterId);
   const known = served && { clusterId: served.clusterId, isRelated: !isLater || served.foundingId === old.foundingId };
+  // An interrupted restore has already moved the data.
+  const setAside = names.filter((name) => /^replaced-\d+$/.test(name)).sort();
   return {
     clusterId: systemRandom.id128(),
     members: [{ id: 1, name: STORE, address, peerAddress: peerAddressFor(address) }],
     successorId: isLater && served?.foundingId === old.foundingId ? served?.clusterId : undefined,
-    inspect: async () => (await inspectReplaced(join(folder, STORE), state)) ?? known,
+    oldDataDirs: [STORE, ...setAside.slice(-1)].map((name) => join(folder, name)),
+    replaced: known,
+    requireUnused: () => requireUnlocked(join(folder, STORE)),
     write: (options) => replaceStore({ ...options, folder, isFolderShared: true, allocs: [parseAllocId(ALLOC)] }),
     nextSteps: [`start the node on ${folder}, with --require-data, and take a new snapshot`],
   };

@@ -30,6 +30,7 @@ import { localShell } from '../shell.js';
 import { confirm, type Streams } from '../terminal.js';
 import { hostsTarget } from './hosts-target.js';
 import { nodeTarget } from './node-target.js';
+import { inspectReplaced } from './replaced-data.js';
 import type { ReplacedCluster, RestoreTarget } from './target.js';
 
 const INT32_END = 2n ** 31n;
@@ -72,10 +73,10 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   const { clusterId, members, successorId } = target;
   if (args.memberOf !== undefined) checkMember(replica.state, parseName(args.memberOf, '--member-of'));
   const estimate = estimateBump(header, replica.state);
-  const bump = given ?? requireEstimate(estimate).bump;
-  if (bump > BUMP_MAX)
+  const asked = given ?? requireEstimate(estimate).bump;
+  if (asked > BUMP_MAX)
     throw new RefusedError(
-      `nothing was done: the bump would be ${bump}, but the maximum is ${BUMP_MAX}; give --bump N`,
+      `nothing was done: the bump would be ${asked}, but the maximum is ${BUMP_MAX}; give --bump N`,
     );
   if (!args.isRehearsal) await requireOldClusterStopped(replica.state, header.clusterId, target);
   if (successorId !== undefined) {
@@ -85,11 +86,14 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     if (given === undefined) throw new RefusedError(`nothing was done: ${risk}`);
     voices.output.talk(`warning: ${risk}`);
   }
-  const replaced = args.isRehearsal ? undefined : await target.inspect?.();
-  const mismatch = replaced && checkReplaced(replaced, { bump, isAuto: given === undefined });
-  voices.output.talk(explainBump(estimate, bump));
+  const replaced = args.isRehearsal ? [] : await findReplaced(target, replica.state);
+  const mismatch = replaced[0] && checkRelated(replaced[0], { bump: asked, isAuto: given === undefined });
+  const bump = sufficientBump(asked, replaced, replica.state);
+  if (bump > asked)
+    voices.output.talk(`the bump is increased from ${asked} to ${bump}, to continue above the data that is replaced`);
+  else voices.output.talk(explainBump(estimate, bump));
   if (mismatch !== undefined) voices.output.talk(`warning: ${mismatch}`);
-  if (passesInt32(replica.state, bump))
+  if (passesInt32(replica.state, { from: 0n, to: bump }))
     voices.output.talk('warning: this bump takes counters past 2^31, which a 32-bit column cannot store');
   const importedPercent = given === undefined ? estimate?.importedPercent : undefined;
   const { size } = replica.state.imports;
@@ -114,6 +118,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     members,
     bump,
     importedPercent,
+    replacedGeneration: Math.max(0, ...replaced.map(({ generation = 0 }) => generation)),
     isRehearsal: args.isRehearsal,
     isMember: args.memberOf !== undefined,
     wallMs: systemClock.wallMs(),
@@ -149,29 +154,55 @@ async function targetOf({ to }: RestoreArgs, state: StoreState, voices: Streams)
   ];
   if (config.members.length === 1 && config.name === 'store-1')
     nextSteps.push(`for a 'serve' node, move nothing and run: seqsvr serve --data ${localShell.word(to.dataDir)}`);
-  return { clusterId: config.cluster, members: config.members, tls: config.tls, write, nextSteps };
+  return {
+    clusterId: config.cluster,
+    members: config.members,
+    tls: config.tls,
+    oldDataDirs: [config.dataDir],
+    write,
+    nextSteps,
+  };
+}
+
+/** Only the first may be unrelated to the snapshot. Older data of another cluster was already given up. */
+async function findReplaced(target: RestoreTarget, state: StoreState): Promise<ReplacedCluster[]> {
+  const { oldDataDirs, replaced } = target;
+  await target.requireUnused?.();
+  const [current = replaced, ...older] = await Promise.all(oldDataDirs.map((path) => inspectReplaced(path, state)));
+  return [current, ...older.filter((one) => one?.isRelated)].filter((one) => one !== undefined);
 }
 
 /** Returns a warning, if any. Throws RefusedError if an estimate for another cluster would repeat numbers. */
-function checkReplaced(
+function checkRelated(
   { clusterId, isRelated, neededBump = 0n }: ReplacedCluster,
   { bump, isAuto }: { readonly bump: bigint; readonly isAuto: boolean },
 ): string | undefined {
+  if (isRelated) return undefined;
   const unrelated = `the snapshot is unrelated to cluster ${clusterId}, which it replaces: is it the right file?`;
-  if (neededBump <= bump) return isRelated ? undefined : unrelated;
+  if (neededBump <= bump || !isAuto) return unrelated;
   const repeats = `numbers would repeat unless you pass a --bump of at least ${neededBump}`;
-  if (isRelated) return `the data that is replaced has grown by more than the bump: ${repeats}`;
-  if (isAuto) throw new RefusedError(`nothing was done: ${unrelated} That cluster's ${repeats}`);
-  return `${unrelated} That cluster's ${repeats}`;
+  throw new RefusedError(`nothing was done: ${unrelated} That cluster's ${repeats}`);
 }
 
-function passesInt32({ sections }: StoreState, bump: bigint): boolean {
-  const passes = (ceiling: bigint): boolean => ceiling < INT32_END && ceiling + bump >= INT32_END;
+/** Increases a bump until no replaced number repeats. Throws RefusedError if the operator must decide that. */
+function sufficientBump(asked: bigint, replaced: readonly ReplacedCluster[], state: StoreState): bigint {
+  const bump = replaced.reduce((most, { neededBump = 0n }) => (neededBump > most ? neededBump : most), asked);
+  const needs = `nothing was done: the data that is replaced needs a bump of ${bump}`;
+  if (bump > BUMP_MAX)
+    throw new RefusedError(`${needs}, but the maximum is ${BUMP_MAX}; move it elsewhere, restore, and import again`);
+  if (passesInt32(state, { from: asked, to: bump }))
+    throw new RefusedError(`${needs}, which takes counters past 2^31; if your columns allow that, pass --bump ${bump}`);
+  return bump;
+}
+
+/** Whether a ceiling stays below 2^31 with the bump `from`, but not with `to`. */
+function passesInt32({ sections }: StoreState, { from, to }: { readonly from: bigint; readonly to: bigint }): boolean {
+  const passes = (ceiling: bigint): boolean => ceiling + from < INT32_END && ceiling + to >= INT32_END;
   return sections.some(({ maxSeq, ceilings }) => passes(maxSeq) || ceilings?.some(({ ceiling }) => passes(ceiling)));
 }
 
 /** What the snapshot cannot know, and the operator must check. `state` is the restored state. */
-function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf }: RestoreArgs): string[] {
+function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf, to }: RestoreArgs): string[] {
   assert(cluster !== undefined, 'a restored state has a cluster');
   const own = setOf(cluster.sets, toUid(cluster.geometry.firstUid));
   const notices: string[] = [];
@@ -193,6 +224,7 @@ function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf }: RestoreAr
       'once the set runs, link it again: ' +
         `'seqctl set add ${own?.name ?? 'NAME'} --seeds NEW-SEEDS --endpoints ANOTHER-SET'`,
     ];
+  if (to.type === 'node') return notices;
   const risk = servedKeySlotsOf(cluster)
     ? ', and unless it is their home set, restore it with --member-of instead, or it will repeat the numbers of keys'
     : '';

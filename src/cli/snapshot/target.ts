@@ -10,8 +10,12 @@ export interface RestoreTarget {
   readonly tls?: TlsFiles | undefined;
   /** A cluster that has continued the snapshot's history already. No estimate covers its numbers. */
   readonly successorId?: string | undefined;
-  /** Resolves to `undefined` if nothing is known about the cluster that the restore replaces. */
-  inspect?(): Promise<ReplacedCluster | undefined>;
+  /** The directories on this machine that may hold data which the restore replaces, the current one first. */
+  readonly oldDataDirs: readonly string[];
+  /** What is known about the replaced cluster without its data. */
+  readonly replaced?: ReplacedCluster | undefined;
+  /** Throws INVALID_ARGUMENT if a node still changes that data. */
+  requireUnused?(): Promise<void>;
   /** Called after the confirmation. Nothing may be written before. */
   write(options: Omit<RestoreOptions, 'folder'>): Promise<RestoreReport>;
   readonly nextSteps: readonly string[];
@@ -24,4 +28,5 @@ export interface ReplacedCluster {
   readonly isRelated: boolean;
   /** The least bump that repeats none of its numbers. Absent if its data cannot be read. */
   readonly neededBump?: bigint;
+  readonly generation?: number;
 }

@@ -30,6 +30,8 @@ export interface RestoreOptions {
   /** The AllocSvrs of the new cluster. Absent: those of the snapshot. */
   readonly allocs?: readonly AllocId[];
   readonly bump: bigint;
+  /** The generation of the data that is replaced, which the new one must exceed too. */
+  readonly replacedGeneration?: number;
   /** See BumpEstimate. Absent: 0. */
   readonly importedPercent?: number | undefined;
   /** The restore is for practice, and the old cluster is still live. */
@@ -140,7 +142,7 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
   const { replica, members, clusterId, bump, importedPercent, wallMs, at, isRehearsal, isMember } = options;
   const old = replica.state.cluster;
   assert(old !== undefined, 'a snapshot that was checked has a cluster');
-  const generation = generationAfter(old.version.generation, wallMs);
+  const generation = generationAfter(Math.max(old.version.generation, options.replacedGeneration ?? 0), wallMs);
   const known = members.map(({ id, name, peerAddress, address }) => {
     const nodeUuid = dataDirs.find(({ identity }) => identity.nodeId === id)?.identity.nodeUuid;
     assert(nodeUuid !== undefined, 'every member has a data directory');

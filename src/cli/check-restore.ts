@@ -1,0 +1,22 @@
+// A bundle's installer runs this with its restore-ID directory and the dataDir that it is about to replace. It can only
+// refuse, because all stores must start from the same state.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { invalid } from '../base/errors.js';
+import { exitCodeOf, headline, RefusedError } from '../daemon/exit.js';
+import { inspectReplaced, readCopy } from './snapshot/replaced-data.js';
+
+try {
+  const [restore = '', dataDir = ''] = process.argv.slice(2);
+  const state = await readCopy(join(restore, 'data'));
+  if (state === undefined) throw invalid(`${restore} must hold restored data`);
+  const { neededBump = 0n, generation = 0 } = (await inspectReplaced(dataDir, state)) ?? {};
+  const bump = BigInt(readFileSync(join(restore, 'bump'), 'utf8')) + neededBump;
+  const kept = `${dataDir} was kept, because it is ahead of this bundle: stop every machine, and restore again`;
+  if (neededBump > 0n) throw new RefusedError(`${kept} with --bump ${bump} or more`);
+  if (generation >= state.version.generation)
+    throw new RefusedError(`${kept} with --bump ${bump}, under a clock that is past the Unix time ${generation}`);
+} catch (error) {
+  console.error(headline(error));
+  process.exitCode = exitCodeOf(error);
+}
