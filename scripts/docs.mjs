@@ -222,6 +222,8 @@ response, or
 \`SEQSVR_OUTPUT\`,
   \`SEQSVR_CA\`, \`SEQSVR_CERT\`, \`SEQSVR_KEY\`, \`SEQSVR_TOKEN_FILE\`), then the current context, then the default.
   \`seqctl config view\` shows the source of each value.
+  A command says so if a variable overrides a named context. One that changes something then exits with 5, unless
+  the variable leads to the cluster that answers at the context's endpoints, or that lists them if they are silent.
 - **Contexts** are stored in \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (under \`~/.config\` if that variable is unset). \
 Create one
   with \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`. \

@@ -257,6 +257,26 @@ export const NOT_HERE: Readonly<Record<string, string>> = {
 /** Commands that can repeat numbers. Only `--confirm CLUSTER_ID` confirms them, never a script's general --yes. */
 export const CONFIRMED_BY_ID: readonly string[] = ['snapshot restore', 'store recover'];
 
+/** The commands that change the cluster at their endpoints, or prepare a node for it. '' is the noun itself. */
+export const CHANGING: Readonly<Record<string, readonly string[]>> = {
+  seq: ['next', 'next-many', 'advance', 'reserve', 'settle'],
+  cluster: ['level raise', 'level hold', 'level release'],
+  host: ['bundle', 'add'],
+  member: ['add', 'promote', 'remove', 'replace', 'update', 'config'],
+  leader: ['transfer', 'step-down'],
+  section: ['move', 'rebalance', 'pin', 'unpin'],
+  alloc: ['drain', 'resume', 'remove'],
+  arbiter: ['pause', 'resume'],
+  policy: ['set'],
+  lease: ['set'],
+  keys: ['enable'],
+  set: ['add'],
+  alarm: ['disarm'],
+  check: ['perf'],
+  import: [''],
+  bench: [''],
+};
+
 /** A noun and its subcommand, such as `['member', 'add']`. Empty for the program itself. */
 type CommandPath = readonly string[];
 

@@ -4,7 +4,7 @@ import { optional, SeqError, show } from '../base/errors.js';
 import { splitAddress } from '../model/address.js';
 import { parseUid, type Uid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
-import { type Context, Settings, variableOf } from './contexts.js';
+import { type Context, CONTEXT_KEYS, Settings, variableOf } from './contexts.js';
 import { type Format, FORMATS } from './output.js';
 
 /** The resolved settings of a command that connects to a cluster. */
@@ -28,7 +28,7 @@ export interface CallLog {
   readonly log: ((line: string) => void) | undefined;
   /** Called if no flag, variable or context names a cluster, so that the calls go to a dev cluster's address. */
   readonly onDefaultEndpoints?: () => void;
-  /** Receives a line that names the cluster, if the user has several contexts and gave no --endpoints. */
+  /** Receives a line that names the cluster, if there are several contexts or the environment overrides a named one. */
   readonly onContext?: (line: string, facts: { readonly isFlagOverridden: boolean }) => void;
 }
 
@@ -140,12 +140,17 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
   const settings = new Settings(flags.context);
   const { value: named, source } = settings.valueOf('endpoints', flags.endpoints);
   const context = source === 'flag' ? undefined : settings.chosenContext;
-  if (context !== undefined)
+  const overriding = overridingVariables(settings, flags);
+  if (overriding !== '')
+    flags.calls?.onContext?.(`using ${overriding}, which overrides context ${settings.named?.name}`, {
+      isFlagOverridden: true,
+    });
+  else if (context !== undefined)
     flags.calls?.onContext?.(
       source === 'environment'
         ? `using SEQSVR_ENDPOINTS=${named}, which overrides context ${context}`
         : `using context ${context}`,
-      { isFlagOverridden: source === 'environment' && flags.context !== undefined },
+      { isFlagOverridden: false },
     );
   if (named === undefined) flags.calls?.onDefaultEndpoints?.();
   const text = named ?? CONNECTION_DEFAULTS.endpoints;
@@ -168,6 +173,15 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
     ...optional('tls', tlsOf(settings, flags)),
     ...optional('calls', flags.calls),
   };
+}
+
+/** Lists, as in a shell, the variables that replace a setting of the named context. */
+function overridingVariables(settings: Settings, flags: ConnectionFlags): string {
+  return CONTEXT_KEYS.flatMap((key) => {
+    if (flags[key === 'tokenFile' ? 'token-file' : key] !== undefined || !process.env[variableOf(key)]) return [];
+    const { value } = settings.valueOf(key, undefined);
+    return (settings.named?.[key] ?? value) === value ? [] : `${variableOf(key)}=${value}`;
+  }).join(' ');
 }
 
 /** Identifies a counter, in the form in which JSON output names it. */
@@ -199,7 +213,7 @@ export function parseCounterArgs(
       );
     return { ...connection, counter: { key: parseDecodedKey(key) } };
   }
-  const counter = { uid: parseUidArgument(uid) };
+  const counter = { uid: parseUidArgument(uid, '--key') };
   if (key === undefined) return { ...connection, counter };
   if (tlsKey !== undefined || (connection.tls === undefined && flags.ca !== ''))
     throw new SeqError(
@@ -209,14 +223,11 @@ export function parseCounterArgs(
   return { ...parseConnection(flags, timeoutDefault), counter };
 }
 
-function parseUidArgument(text: string): Uid {
-  try {
-    return parseUid(text);
-  } catch (error) {
-    throw SeqError.is(error) && /\p{L}/u.test(text)
-      ? error.with({ message: `${error.message}; for text, use --key` })
-      : error;
-  }
+/** `keyFlag` is the command's flag for text keys, if it has one. Throws INVALID_ARGUMENT. */
+export function parseUidArgument(text: string, keyFlag?: string): Uid {
+  if (/^-?\d{1,40}$/.test(text)) return parseUid(text);
+  const hint = keyFlag !== undefined && /\p{L}/u.test(text) ? `; for text, use ${keyFlag}` : '';
+  throw new SeqError('INVALID_ARGUMENT', `uid must be a whole number, got ${show(text)}${hint}`);
 }
 
 /**

@@ -183,6 +183,11 @@ export class Settings {
     return Object.keys(contexts).length > 1 ? (this.#named ?? current) : undefined;
   }
 
+  /** The context that --context or SEQSVR_CONTEXT names. Throws INVALID_ARGUMENT if it is unknown. */
+  get named(): (Context & { readonly name: string }) | undefined {
+    return this.#named === undefined ? undefined : { ...this.#inUse(), name: this.#named };
+  }
+
   /** Saves new endpoints in the context in use, if it has exactly the old ones. Returns whether it did. */
   replaceEndpoints({ from, to }: { readonly from: readonly string[]; readonly to: readonly string[] }): boolean {
     const path = contextFile(this.#environment);

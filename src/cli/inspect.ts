@@ -62,7 +62,7 @@ export async function withPool<Result>(
  */
 export async function fetchTable(
   endpoints: readonly string[],
-  { pool, clock, timeoutMs, signal }: QueryOptions,
+  { pool, clock, timeoutMs, signal, acceptsGateway }: QueryOptions & { readonly acceptsGateway?: boolean },
   attempt = new GrowingTimeout(ATTEMPT_TIMEOUT),
 ): Promise<RoutingTable> {
   for (const endpoint of endpoints) splitAddress(endpoint);
@@ -78,7 +78,7 @@ export async function fetchTable(
         const { routing } = await discoverRoute(endpoint, { pool, clock, timeoutMs: attemptMs, signal });
         const table = routing && tableFromWire(routing);
         if (table === undefined) throw new SeqError('UNAVAILABLE', `${endpoint} knows no routing table yet`);
-        if (gatewayAddressOf(table) === undefined) return table;
+        if (acceptsGateway || gatewayAddressOf(table) === undefined) return table;
         last = new SeqError(
           'INVALID_ARGUMENT',
           `${endpoint} is a gateway, which serves only counters: ` +

@@ -7,6 +7,7 @@ import { systemRandom } from '../base/random.js';
 import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
 import { packageFolder, programVersion } from '../daemon/version.js';
 import {
+  CHANGING,
   COMMANDS,
   CONFIRMED_BY_ID,
   EVERYDAY_NOUNS,
@@ -18,7 +19,14 @@ import {
   seeAlso,
 } from './command-tree.js';
 import { type Choose, type CliCommand, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
-import { type CallLog, CONNECTION_OPTIONS } from './connection.js';
+import {
+  type CallLog,
+  CONNECTION_OPTIONS,
+  type ConnectionFlags,
+  parseConnection,
+  parseCounterArgs,
+} from './connection.js';
+import { Settings } from './contexts.js';
 import { FORMATS, type Output, processOutput } from './output.js';
 import { processTerminal, type Terminal, type Streams } from './terminal.js';
 
@@ -29,6 +37,8 @@ const REQUEST_DIGITS = 12;
 const COMPLETE = '__complete';
 
 type Flags = Readonly<Record<string, Options>>;
+
+type ParsedFlags = ConnectionFlags & { readonly 'tls-key'?: string; readonly [flag: string]: unknown };
 
 type ProgramStreams = Streams & { readonly calls?: CallLog };
 
@@ -110,7 +120,8 @@ export async function runProgram(
     return await chosen();
   } catch (error) {
     const command = { changes: unknownOutcomeAdvice(args), isSingleNode: pathOf(args)[0] === 'serve' };
-    output.talk(explain(error, { ...command, debug: args.includes('--debug'), request, devCommand }));
+    const isStatus = pathOf(args).join(' ') === 'cluster status';
+    output.talk(explain(error, { ...command, isStatus, debug: args.includes('--debug'), request, devCommand }));
     return exitCodeOf(error);
   }
 }
@@ -140,8 +151,8 @@ export async function chooseCommand(
   const path = pathOf(args);
   const related = seeAlso(path).map((command) => `${name} ${command}`);
   try {
-    const { chosen, shown, format } = await parseWithCommonFlags(withoutDashes(args), name, streams);
-    if (chosen !== undefined && format === 'id' && !hasIds(path))
+    const { chosen, shown, flags } = await parseWithCommonFlags(withoutDashes(args), name, streams);
+    if (chosen !== undefined && flags['output'] === 'id' && !hasIds(path))
       throw new SeqError(
         'INVALID_ARGUMENT',
         `${path.join(' ')} does not support -o id; use one of ${FORMATS.join(', ')}`,
@@ -152,7 +163,7 @@ export async function chooseCommand(
           ? `${shown}\n`
           : helpPage(shown, related, path.length === 0 ? EVERYDAY_NOUNS : undefined),
       );
-    return chosen;
+    return chosen && (() => checkContext(path, flags).then(chosen));
   } catch (cause) {
     if (cause instanceof LoadError) throw cause;
     // yargs stores positionals under `_`, and throws a TypeError if a flag has that name.
@@ -200,10 +211,23 @@ async function parse(args: readonly string[], name: string, streams: ProgramStre
   const program = buildProgram(args, name, streams, (run) => {
     chosen = run;
   });
-  const { output: format } = await program.options(moreFlags).parseAsync([...args], {}, (_error, _parsed, text) => {
+  const flags = await program.options(moreFlags).parseAsync([...args], {}, (_error, _parsed, text) => {
     shown = text;
   });
-  return { chosen, shown, format };
+  return { chosen, shown, flags };
+}
+
+/** Keeps a command from changing another cluster than that of its named context. */
+async function checkContext([noun = '', command]: readonly string[], flags: ParsedFlags): Promise<void> {
+  const isChange = CHANGING[noun]?.includes([command, flags['action']].join(' ').trim()) && flags['dry-run'] !== true;
+  if (!isChange || flags.endpoints !== undefined || !process.env['SEQSVR_ENDPOINTS']) return;
+  const { named } = new Settings(flags.context);
+  if (named === undefined) return;
+  const takesCounter = noun === 'seq' && command !== 'next-many';
+  const connection = takesCounter
+    ? parseCounterArgs(flags)
+    : parseConnection({ ...flags, key: flags['tls-key'] ?? flags.key });
+  await (await import('./context-check.js')).requireClusterOf(named, connection);
 }
 
 function buildProgram(args: readonly string[], name: string, streams: ProgramStreams, choose: Choose): Argv {

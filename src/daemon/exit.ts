@@ -58,6 +58,7 @@ const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
   PROTOCOL: 'is the server at that address a seqsvr of the same version?',
 };
 
+const CHECK_NODES = 'check the endpoints, and the service, log and firewall on their machines';
 const FREE_SPACE =
   "free some space ('df -h' and 'df -i' show what is left) and start again; a store loses nothing that it acknowledged";
 const REPLACE_DISK =
@@ -107,10 +108,11 @@ export function exitCodeOf(error: unknown): number {
  * - `request` is the request's id in the audit trail.
  * - `devCommand` starts a dev cluster. Pass it only if the user has named no cluster.
  * - `isSingleNode` limits the advice to what `serve` can do.
+ * - `isStatus` leaves out the advice to run `cluster status`.
  */
 export function explain(
   error: unknown,
-  options: { readonly debug: boolean; readonly isSingleNode?: boolean } & {
+  options: { readonly debug: boolean; readonly isSingleNode?: boolean; readonly isStatus?: boolean } & {
     readonly [Key in 'changes' | 'request' | 'devCommand']?: string | undefined;
   },
 ): string {
@@ -129,7 +131,8 @@ export function explain(
       'is the cluster running? --endpoints or a context names yours; ' +
         `'${options.devCommand}' starts one for development here`,
     );
-  else if (advice !== undefined) lines.push(advice);
+  else if (advice !== undefined)
+    lines.push(options.isStatus ? advice.replace(/'seqctl cluster status'.*/, CHECK_NODES) : advice);
   if (error instanceof SeqError && error.maybeAllocated)
     lines.push(options.changes ?? 'a number may have been allocated and lost: a gap, never a repeat');
   if (options.debug && error instanceof Error) lines.push(withCauses(error));

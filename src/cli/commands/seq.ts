@@ -4,7 +4,7 @@ import { formatDuration, parseDurationMs } from '../../base/duration.js';
 import { SeqError, show } from '../../base/errors.js';
 import type { Counter, CurrentSeq } from '../../client/client.js';
 import { EXIT, headline } from '../../daemon/exit.js';
-import { parseCount, parseUid, SEQ_MAX } from '../../model/ids.js';
+import { parseCount, SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import {
@@ -16,6 +16,7 @@ import {
   parseConnection,
   parseCounterArgs,
   parseDecodedKey,
+  parseUidArgument,
   parseInteger,
 } from '../connection.js';
 import { type Format, isHumanReadable, type Output, print, printStreamed } from '../output.js';
@@ -269,7 +270,9 @@ async function seqNextMany(
   output: Output,
 ): Promise<number> {
   const args = parseConnection({ ...flags, key: flags['tls-key'] ?? flags.key });
-  const counters = flags.names.map((name) => (flags.keys ? { key: parseDecodedKey(name) } : { uid: parseUid(name) }));
+  const counters = flags.names.map((name) =>
+    flags.keys ? { key: parseDecodedKey(name) } : { uid: parseUidArgument(name, '--keys') },
+  );
   await using client = await connect(args);
   const results = await (flags.keys ? client.nextManyKeys(flags.names) : client.nextMany(flags.names));
   const items = results.map((result, at) => ({

@@ -207,7 +207,7 @@ describe('program', () => {
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],
     [['seq', 'next', '42', '--endpoints', 'localhost'], 'localhost'],
     [['seq', 'next', '42', '--endpoints', 'a:1,,b:2'], 'comma-separated list'],
-    [['seq', 'next', 'x'], "uid must be a bigint, a safe integer or a decimal string, got 'x'"],
+    [['seq', 'next', 'x'], "uid must be a whole number, got 'x'"],
     [['seq', 'next', '-1'], "uid must be in [0, 18446744073709551615], got '-1'"],
     [['seq', 'next', '18446744073709551616'], "got '18446744073709551616'"],
     [['seq', 'next', '--', '-1'], "uid must be in [0, 18446744073709551615], got '-1'"],
