@@ -15,7 +15,7 @@ import { principalOfAltNames } from '../../rpc/auth/access.js';
 import { ROOTS } from '../init/certificates.js';
 import { type Format, type Output, print } from '../output.js';
 import { certificatesOf, daysOf, expiryMsOf, validityFrom } from './lifetime.js';
-import { issueLeaf, type KeyedCertificate } from './x509.js';
+import { droppedFrom, issueLeaf, type KeyedCertificate } from './x509.js';
 
 /** The path of a certificate in a host's bundle. The group is the bundle. */
 const BUNDLED = /^(.*hosts[\\/][^\\/]+)[\\/]etc[\\/]tls[\\/]/;
@@ -74,6 +74,8 @@ export async function renewCertificates(args: RenewArgs, output: Output): Promis
     await writeFileDurably(join(bundle, 'renew.sh'), script, { mode: 0o755 });
   }
   for (const { old, renewed } of renewals) {
+    const dropped = droppedFrom(old.parsed, renewed);
+    if (dropped.length > 0) output.talk(`warning: ${old.cert} no longer has ${dropped.join(', ')}`);
     await overwriteFile(old.key, renewed.key);
     await overwriteFile(old.cert, renewed.cert);
   }
@@ -147,7 +149,8 @@ async function reissue(
   const issued = await issueLeaf({
     ca: { cert: readPemFile(issuer.cert), key: readPemFile(issuer.key) },
     principal,
-    hosts: subjectAltName.split(', ').flatMap((name) => /^(?:DNS|IP Address):(.+)/.exec(name)?.[1] ?? []),
+    hosts: [],
+    renews: parsed,
     isServer: NODE_ROLES.some((role) => role === principal.role),
     validity: { ...wanted, toMs },
     random: systemRandom,

@@ -30,6 +30,8 @@ export interface LeafRequest {
   readonly hosts: readonly string[];
   /** Nodes get serverAuth and clientAuth. Clients get only clientAuth, so that they cannot impersonate a server. */
   readonly isServer: boolean;
+  /** A certificate whose subject, names and usages are kept. Its names replace `hosts`. */
+  readonly renews?: NodeCertificate;
   readonly validity: Validity;
   readonly random: Random;
 }
@@ -91,33 +93,53 @@ export async function makeLeaf({
   principal,
   hosts,
   isServer,
+  renews,
   validity,
   random,
 }: LeafRequest): Promise<KeyedCertificate> {
   const signer = await readCa(ca);
   const keys = await makeKeys();
+  const old = renews && new x509.X509Certificate(renews.raw);
   const names = [...hosts.map(altNameOf), { type: 'url' as const, value: uriOf(principal) }];
   const certificate = await x509.X509CertificateGenerator.create({
     ...serialAndValidity({ validity, random }),
-    subject: new x509.Name([{ CN: [{ utf8String: principal.name }] }]),
+    subject: old?.subjectName ?? new x509.Name([{ CN: [{ utf8String: principal.name }] }]),
     issuer: signer.name,
     publicKey: keys.publicKey,
     signingKey: signer.key,
     signingAlgorithm: signer.algorithm,
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
-      new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
-      new x509.ExtendedKeyUsageExtension([
-        ...(isServer ? [x509.ExtendedKeyUsage.serverAuth] : []),
-        x509.ExtendedKeyUsage.clientAuth,
-      ]),
-      new x509.SubjectAlternativeNameExtension(names),
+      ...usagesOf(isServer, old),
+      old?.getExtension(x509.SubjectAlternativeNameExtension) ?? new x509.SubjectAlternativeNameExtension(names),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
       // Copy the issuer's key identifier exactly, or verifiers cannot build the chain.
       ...(signer.keyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(signer.keyId)]),
     ],
   });
   return { cert: pemOf(certificate) + signer.intermediates, key: keyPemOf(keys.privateKey) };
+}
+
+/** The usages of `old`, and those that the role needs. A certificate without one of these extensions allows all. */
+function usagesOf(isServer: boolean, old: x509.X509Certificate | undefined): x509.Extension[] {
+  const { serverAuth, clientAuth } = x509.ExtendedKeyUsage;
+  const { digitalSignature } = x509.KeyUsageFlags;
+  const basic = old?.getExtension(x509.KeyUsagesExtension);
+  const extended = old?.getExtension(x509.ExtendedKeyUsageExtension);
+  const purposes = new Set([...(extended?.usages ?? []), ...(isServer ? [serverAuth] : []), clientAuth]);
+  return [
+    new x509.KeyUsagesExtension((basic?.usages ?? digitalSignature) | digitalSignature, true),
+    new x509.ExtendedKeyUsageExtension([...purposes], extended?.critical),
+  ].filter(({ type }) => old?.getExtension(type) !== null);
+}
+
+/** Names what a certificate has, and its renewal lacks. */
+export function droppedFrom(old: NodeCertificate, renewed: KeyedCertificate): string[] {
+  const kept = new x509.X509Certificate(renewed.cert);
+  const lost = new x509.X509Certificate(old.raw).extensions.filter(({ type }) => kept.getExtension(type) === null);
+  const keyType = old.publicKey.asymmetricKeyDetails?.namedCurve ?? old.publicKey.asymmetricKeyType;
+  const key = keyType === 'prime256v1' ? [] : [`its key type ${keyType} (now P-256)`];
+  return [...key, ...lost.map(({ type }) => `the extension ${type}`)];
 }
 
 function serialAndValidity({ validity, random }: { readonly validity: Validity; readonly random: Random }) {

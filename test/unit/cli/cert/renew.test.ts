@@ -1,7 +1,9 @@
-import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { chmodSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import 'reflect-metadata';
+import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto';
+import { chmodSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { cp } from 'node:fs/promises';
 import { join } from 'node:path';
+import * as x509 from '@peculiar/x509';
 import { expect } from 'chai';
 import { daysOf } from '../../../../src/cli/cert/lifetime.js';
 import { runProgram } from '../../../../src/cli/program.js';
@@ -46,6 +48,33 @@ describe('seqctl cert renew', () => {
       expect([read(name).checkPrivateKey(key), old.checkPrivateKey(key)]).to.deep.equal([true, false]);
     }
     expect(read('copy/admin').serialNumber).to.equal(read(ADMIN).serialNumber);
+  });
+
+  it("keeps the subject, names and usages of another tool's certificate, and says what it drops", async () => {
+    const algorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
+    const caKey = createPrivateKey(readFileSync(at(`${CALLERS}/ca.key`))).export({ type: 'pkcs8', format: 'der' });
+    const foreign = await x509.X509CertificateGenerator.create({
+      subject: 'O=Example, CN=Operator',
+      issuer: read(`${CALLERS}/ca`).subject,
+      publicKey: new x509.X509Certificate(read(ADMIN).raw).publicKey,
+      signingKey: await webcrypto.subtle.importKey('pkcs8', caKey, algorithm, false, ['sign']),
+      signingAlgorithm: algorithm,
+      extensions: [
+        new x509.SubjectAlternativeNameExtension([
+          { type: 'url', value: 'seqsvr://admin/admin' },
+          { type: 'email', value: 'ops@seq.example' },
+          { type: 'dns', value: 'ops_1.example' },
+        ]),
+        new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.clientAuth, x509.ExtendedKeyUsage.serverAuth]),
+        new x509.CertificatePolicyExtension(['1.2.3']),
+      ],
+    });
+    writeFileSync(at(`${ADMIN}.crt`), foreign.toString());
+    const factsOf = ({ subject, subjectAltName, keyUsage }: X509Certificate) => [subject, subjectAltName, keyUsage];
+    const before = factsOf(read(ADMIN));
+    const talk = await seqctl('cert renew @nodes');
+    expect(factsOf(read(ADMIN))).to.deep.equal(before);
+    expect(talk.match(/no longer has .*/g)).to.deep.equal(['no longer has the extension 2.5.29.32']);
   });
 
   it('keeps the permissions for a user other than root, under a strict umask', async () => {
