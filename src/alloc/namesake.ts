@@ -1,9 +1,8 @@
 import type { Clock } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
-import { identityOf } from '../model/identity.js';
-import { versionToWire } from '../rpc/codec/model.js';
-import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../rpc/gen/grpc/health/v1/health.js';
-import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
+import type { RoutingTable } from '../model/routing.js';
+import { probeAlloc } from '../rpc/client/alloc-probe.js';
+import { type FindNamesakeResponse, StoreServiceService } from '../rpc/gen/seqsvr/v1/store.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreClient } from '../store/client/client.js';
 import type { StoreCall } from '../store/client/retry.js';
@@ -11,6 +10,8 @@ import { NameInUseError } from './registration.js';
 
 /** Without an answer in this time, the address counts as this process's own. */
 const ASK_LIMIT_MS = 1_000;
+/** The limit of a second attempt, on a network that is too slow for the first. */
+const SLOW_ASK_LIMIT_MS = 3_000;
 
 interface NamesakeOptions {
   readonly id: string;
@@ -26,28 +27,41 @@ interface NamesakeOptions {
  * machine does. Throws NameInUseError if that one serves, UNAVAILABLE if it drains or lacks a lease, or the errors of
  * the stores. Call it BEFORE registering: until then, this process answers no call that names a cluster.
  */
-export async function requireNoNamesake(
-  { id, address, store, clock, wire }: NamesakeOptions,
-  call: StoreCall,
-): Promise<void> {
-  // Silence at the address means nothing until the network works.
+export async function requireNoNamesake(options: NamesakeOptions, call: StoreCall): Promise<void> {
+  const { id, address, store, clock, wire } = options;
   const table = await store.route(call);
-  const founding = table && identityOf(table);
-  if (founding === undefined || !table?.allocs.some((alloc) => alloc.id === id)) return;
-  const channel = wire.channel({ address, clock, target: () => ({ cluster: founding.clusterId, founding, node: id }) });
-  const limit = { timeoutMs: ASK_LIMIT_MS, signal: call.signal };
-  const replies = await Promise.all([
-    channel.call(HealthService.check, { service: '' }, limit),
-    // Unlike a health check, this fails at any other node or cluster.
-    channel.call(
-      RouteServiceService.getRoute,
-      { routingVersion: versionToWire(table.version), setsVersion: 0n },
-      limit,
-    ),
-  ])
-    .catch(refusalOf)
-    .finally(() => channel.close());
-  if (replies instanceof SeqError) return;
-  if (replies[0].status === Health.SERVING) throw new NameInUseError(`another ${id} already serves at ${address}`);
-  throw new SeqError('UNAVAILABLE', `waiting for another ${id} at ${address} to stop`, { definite: true });
+  if (table?.clusterId === undefined || !table.allocs.some((alloc) => alloc.id === id)) return;
+  for (const timeoutMs of [ASK_LIMIT_MS, SLOW_ASK_LIMIT_MS]) {
+    const [direct, replies] = await Promise.all([
+      // Without `via`, the transport would connect to this process.
+      probeAlloc({ id, address, via: address, table, clock, wire }, { ...call, timeoutMs: ASK_LIMIT_MS }),
+      askStores(options, table, { ...call, timeoutMs }),
+    ]);
+    const found = [direct, ...replies.map(({ isServing }) => isServing)];
+    if (found.includes(true)) throw new NameInUseError(`another ${id} already serves at ${address}`);
+    if (found.includes(false))
+      throw new SeqError('UNAVAILABLE', `waiting for another ${id} at ${address} to stop`, { definite: true });
+    // Silence means nothing until the network works, and a lone follower may be on this machine.
+    if (replies.length !== 1 || replies[0]?.isLeader || table.stores.length === 1) return;
+  }
+  throw new SeqError('UNAVAILABLE', 'only one store answers, and it does not lead', { definite: true });
+}
+
+/** A clone may resolve its host name to itself, so the stores ask too. Leaves out those that do not answer. */
+async function askStores(
+  { id, address, clock, wire }: NamesakeOptions,
+  table: RoutingTable,
+  call: StoreCall,
+): Promise<FindNamesakeResponse[]> {
+  const replies = table.stores.map((store) => {
+    const channel = wire.channel({ address: store.address, clock, target: () => ({ cluster: table.clusterId }) });
+    return (
+      channel
+        .call(StoreServiceService.findNamesake, { allocId: id, address }, call)
+        // A store up to release 0.7.0 lacks the method, but its refusal shows that the network works.
+        .catch((error: unknown) => (refusalOf(error).retryable ? [] : { isLeader: false }))
+        .finally(() => channel.close())
+    );
+  });
+  return (await Promise.all(replies)).flat();
 }

@@ -205,6 +205,13 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.sectionCount > 0 && !this.hasLeaseExpired && this.routing.activeAllocs.includes(this.id);
   }
 
+  /** The name of an AllocSvr that owns sections, and to which this one cannot connect. */
+  get unreachedOwner(): string | undefined {
+    const { allocs = [], runs = [] } = this.table ?? {};
+    const isOwner = (at: number): boolean => runs.some(({ alloc }) => alloc === at);
+    return allocs.find(({ address }, at) => this.#ownership.prober?.isFailing(address) && isOwner(at))?.id;
+  }
+
   get sectionCount(): number {
     return this.sections.count;
   }

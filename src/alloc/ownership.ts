@@ -87,7 +87,7 @@ export class Ownership {
   readonly #raiser: Raiser;
   readonly #releaser: Releaser;
   readonly #watch: TableWatch;
-  readonly #prober: Prober | undefined;
+  readonly prober: Prober | undefined;
   readonly #stopped = new AbortController();
   #registration: Registration | undefined;
   #onFirstLease: () => void = () => {};
@@ -111,7 +111,7 @@ export class Ownership {
     this.routing = new RoutingState({ clock, stopped });
     this.sections = new OwnedSections({ open: (range, section, installed) => this.#open(range, section, installed) });
     this.stability = new StabilityTracker(options.stabilityLimits);
-    this.#prober = options.probe && new Prober(clock, options.probe, options.reached);
+    this.prober = options.probe && new Prober(clock, options.probe, options.reached);
     this.lease = this.#createLeaseKeeper(callCount);
     this.guard = new ServingGuard({
       id,
@@ -348,7 +348,7 @@ export class Ownership {
     this.lease.stop();
     this.guard.stop();
     this.#watch.stop();
-    this.#prober?.stop();
+    this.prober?.stop();
     this.#raiser.stop();
     this.#releaser.stop();
     this.handoffs.stop();
@@ -374,11 +374,11 @@ export class Ownership {
       renewOnce: (call) => {
         const { loads } = this.#raiser;
         const unusedCount = this.sections.scanUnusedCount();
-        const probes = this.#prober && { callCount: BigInt(callCount()), results: this.#prober.results };
+        const probes = this.prober && { callCount: BigInt(callCount()), results: this.prober.results };
         return store.renewOnce({ ...this.#caller, routingVersion: this.#version, loads, unusedCount, probes }, call);
       },
       adopt: ({ assignment, keepsTogether = false, probeAddresses = [], mustRelease = false }) => {
-        this.#prober?.setTargets(probeAddresses);
+        this.prober?.setTargets(probeAddresses);
         this.routing.setKeepsTogether(keepsTogether);
         if (assignment !== undefined) this.adopt(assignment);
         // Successors pull nothing while slow stores hold up a release, and the final step of a stop seals by itself.

@@ -157,7 +157,11 @@ async function startAlloc(
     hostAddresses,
     alarms,
     isCertificateExpired: callers?.hasExpired,
-    adminStatus: () => ({ ...telemetry?.adminStatus(), ...expiryStatus() }),
+    adminStatus: () => ({
+      ...telemetry?.adminStatus(),
+      ...expiryStatus(),
+      unreachedOwner: (config.httpListen ?? config.redisListen) && started?.node.unreachedOwner,
+    }),
     id: config.name,
     listen: config.listen,
     ...optional('advertise', config.advertise),

@@ -34,6 +34,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   const { clock, fail, stopLimitMs = STOP_LIMIT_MS } = context;
   /** `undefined` while the store is quarantined. */
   let own: CombinedStore | undefined;
+  let startingAlloc = roles.allocId;
   let stopBeganMs = 0;
   let stopPlacing: (() => void) | undefined;
 
@@ -54,6 +55,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
 
   const store = await roles.store({
     ...context,
+    startingAlloc: () => startingAlloc,
     onOpened: (node, arbiter) => {
       own = { node, arbiter };
     },
@@ -73,7 +75,11 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   }
   // The store stops while the gateways close, so that callers who stay long cannot use up its time.
   const alloc = roles.alloc({ ...context, besideStore: { onDrained: () => void stopStore().catch(fail) } });
-  return { address: store.address, ready: alloc.then(({ address }) => address), stop };
+  const ready = alloc.then(({ address }) => {
+    startingAlloc = undefined;
+    return address;
+  });
+  return { address: store.address, ready, stop };
 }
 
 /**

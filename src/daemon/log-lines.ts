@@ -355,6 +355,10 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     when: 'The cluster level was raised. Versions that do not support it are rejected from now on.',
     fields: ['level', 'reason'],
   },
+  fileNotUpdated: {
+    when: 'A file that only helps could not be saved or removed. The store serves on.',
+    fields: ['why'],
+  },
   levelHeld: { when: 'An operator put the cluster level on hold.', fields: ['reason'] },
   levelReleased: { when: 'The hold was lifted, so the cluster level may rise again.', fields: ['reason'] },
   allocDraining: {

@@ -7,7 +7,7 @@ import { jump } from '../store/snapshot/jump.js';
 import { applyAll } from '../store/snapshot/recover.js';
 import { LastRunFile } from '../store/storage/last-run.js';
 import type { OpenedStorage } from '../store/storage/raft-storage.js';
-import { diskAdvice, RefusedError } from './exit.js';
+import { RefusedError } from './exit.js';
 import type { ProcessContext } from './process.js';
 
 export const SAVE_TIME_EVERY_MS = 60_000;
@@ -18,7 +18,7 @@ export const AGE_MAX_MS = 365 * 86_400_000;
 /** Ceilings rise in steps, so only an hour shows a low rate. */
 const SAVES_PER_SAMPLE = 60;
 
-interface OldDataOptions extends Pick<ProcessContext, 'clock' | 'log' | 'fail'> {
+interface OldDataOptions extends Pick<ProcessContext, 'clock' | 'log'> {
   /** The store's directory. */
   readonly dataDir: string;
   /** Numbers for each second of age. 0 adds nothing. */
@@ -48,7 +48,13 @@ export class OldDataGuard {
     requireSoleMember(new Set([...voters, ...votersOutgoing, ...learners]).size);
     const prepared = this.#options.jumpRate > 0 ? await this.#jumpIfOld(opened) : opened;
     // Only AFTER the jump, or an interrupted start would make the data look young.
-    await this.#file.write(this.#options.clock.wallMs());
+    const { clock, log, jumpRate } = this.#options;
+    await this.#file.write(clock.wallMs()).catch(async (error: unknown) => {
+      // Without an earlier time, a copy of this disk would not jump.
+      const isSafe = jumpRate === 0 || ((await this.#file.read()) ?? Infinity) <= clock.wallMs();
+      if (!isSafe) throw error;
+      log.write('warn', 'timeNotSaved', { error });
+    });
     return prepared;
   }
 
@@ -81,13 +87,12 @@ export class OldDataGuard {
   }
 
   async #saveTime(): Promise<void> {
-    const { clock, log, fail } = this.#options;
+    const { clock, log } = this.#options;
     this.#isSaving = true;
     try {
       await this.#file.write(clock.wallMs());
     } catch (error) {
-      if (diskAdvice(error) !== undefined) fail(error);
-      // A node whose files were deleted must live on for a last snapshot. An old time only makes a jump larger.
+      // An old time only makes a jump larger.
       log.write('warn', 'timeNotSaved', { error });
     }
     this.#isSaving = false;

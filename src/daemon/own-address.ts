@@ -3,7 +3,8 @@ import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os';
 import { type Clock, systemClock } from '../base/clock.js';
 import { hasCode } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
-import { bareHostOf, isLoopback, splitAddress } from '../model/address.js';
+import type { NodeConfig } from '../config/config.js';
+import { bareHostOf, isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.js';
 
 /** How long the probe may take after its lookup, which the system's resolver limits. */
 const PROBE_LIMIT_MS = 4_000;
@@ -54,6 +55,15 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
 /** Whether the host of `host:port` is certainly an address of this machine. It looks up no name. */
 export function isLocalAddress(address: string): boolean {
   return isLoopback(address) || ownAddresses().some((own) => own.address === bareHostOf(address));
+}
+
+/** Maps the advertised addresses of a process's nodes to their listeners, because a NAT may not loop back. */
+export function localRoutesOf(configs: readonly NodeConfig[]): ReadonlyMap<string, string> {
+  const routes = new Map<string, string>();
+  for (const { advertise, listen } of configs.filter((config) => config.role !== 'gateway'))
+    if (advertise !== undefined && isDialable(listen))
+      routes.set(advertise, isWildcard(listen) ? `127.0.0.1:${splitAddress(listen).port}` : listen);
+  return routes;
 }
 
 /** The IP addresses of this machine, or none if a sandbox hides them. */

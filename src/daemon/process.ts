@@ -29,6 +29,8 @@ export interface ProcessContext {
   readonly logThreshold: LogThreshold;
   /** The last lines of `log`. */
   readonly recentLog?: RecentLog;
+  /** See localRoutesOf(). */
+  readonly localRoutes?: ReadonlyMap<string, string>;
   /** The incarnation chosen by the supervisor. If absent, an AllocSvr picks its own. */
   readonly incarnation?: Incarnation | undefined;
   /** How long a graceful stop may take. Defaults to STOP_LIMIT_MS. */

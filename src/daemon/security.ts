@@ -13,8 +13,7 @@ import type { ServerSecurity } from '../rpc/server/server.js';
 import { nodeTransport, type Transport } from '../rpc/transport.js';
 import { eventLogger } from '../telemetry/log.js';
 import { CertificateLog, type KnownCertificate } from './certificate-log.js';
-import type { NodeLog } from './log-lines.js';
-import type { Running } from './process.js';
+import type { ProcessContext, Running } from './process.js';
 import { earliestExpiryMs, type WatchedFiles, watchTlsFiles } from './tls-files.js';
 import { watchTokenFile } from './token-file.js';
 
@@ -49,7 +48,7 @@ export interface NodeSecurity {
 /** Loads a node's TLS files and watches them until closed. Throws INVALID_ARGUMENT if one is unreadable or invalid. */
 export function nodeSecurity(
   config: NodeConfig,
-  { clock, log: nodeLog }: { readonly clock: Clock; readonly log: NodeLog },
+  { clock, log: nodeLog, localRoutes }: Pick<ProcessContext, 'clock' | 'log' | 'localRoutes'>,
 ): NodeSecurity {
   const { tls } = config;
   const alarms = new ActiveAlarms();
@@ -65,7 +64,7 @@ export function nodeSecurity(
     isPasswordWarningDue = false;
   };
   if (tls === undefined) {
-    const plain = nodeTransport({ audit, onBlocked, onPassword });
+    const plain = nodeTransport({ localRoutes, audit, onBlocked, onPassword });
     return {
       transport: plain,
       peerTransport: plain,
@@ -103,7 +102,10 @@ export function nodeSecurity(
   /** The node's own come first, so that many callers cannot hide them. */
   function expiring(): KnownCertificate[] {
     const own = [...certificates.values()].flatMap(({ lifetimes }) => Object.values(lifetimes()).flat());
-    return [...own, ...presented.recent].filter((each) => isExpiring(each, clock.wallMs()));
+    const { recent } = presented;
+    const isUsed = ({ holder, toMs, isSpare }: KnownCertificate): boolean =>
+      !isSpare || recent.some(({ issuers }) => issuers?.some((ca) => ca.holder === holder && ca.toMs === toMs));
+    return [...own.filter(isUsed), ...recent].filter((each) => isExpiring(each, clock.wallMs()));
   }
 
   function expiryStatus(): ReturnType<NodeSecurity['expiryStatus']> {
@@ -154,7 +156,8 @@ export function nodeSecurity(
   }
 
   function transportOf(security: ServerSecurity): Transport {
-    return nodeTransport({ dial: { identity: security.identity }, serve: security, audit, onBlocked, onPassword });
+    const dial = { identity: security.identity };
+    return nodeTransport({ dial, serve: security, localRoutes, audit, onBlocked, onPassword });
   }
 }
 

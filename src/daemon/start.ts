@@ -23,7 +23,7 @@ import { createLog, RecentLog } from '../telemetry/log.js';
 import { dependencyFindings, requireDependencies } from './dependency-floors.js';
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
-import { isForwardedTo } from './own-address.js';
+import { isForwardedTo, localRoutesOf } from './own-address.js';
 import { type ProcessContext, type Running, runProcess, systemProcess } from './process.js';
 import { SAME_PRESS_MS } from './signals.js';
 import type { SingleNodeConfig } from './single-node.js';
@@ -135,6 +135,7 @@ function run(
     omitStackTraces();
     if (!hasInternals()) warnOfUntestedGrpc(log);
   }
+  const localRoutes = localRoutesOf(nodes.map(({ config }) => config));
   return runProcess({
     clock: systemClock,
     random: systemRandom,
@@ -146,7 +147,7 @@ function run(
     // Scripts for a single role may rely on two signals in a row.
     sameSignalMs: nodes.length > 1 ? SAME_PRESS_MS : 0,
     stopLimitMs: isSupervisor(first) ? stopLimitsOf(stopLimitMs).supervisorMs : stopLimitMs,
-    serve: (context) => serveNodes({ ...context, recentLog }, logOf),
+    serve: (context) => serveNodes({ ...context, recentLog, localRoutes }, logOf),
   });
 }
 

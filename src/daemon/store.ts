@@ -43,11 +43,14 @@ export const STORE_LEVELS = {
   ceilingsFolded: 'warn',
   commandRefused: 'warn',
   settingIgnored: 'warn',
+  fileNotUpdated: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
 export interface StoreContext extends ProcessContext, Pick<StoreServerOptions, 'prepare'> {
   /** The absolute path of the store's config, if it has a file. */
   readonly configFile?: string | undefined;
+  /** Returns the name of the AllocSvr in this process, until it serves. */
+  readonly startingAlloc?: () => string | undefined;
   /** Called once the data is loaded, BEFORE the store listens or dials. */
   readonly onOpened?: (node: StoreNode, arbiter: Arbiter) => void;
   /** Called when the cluster has removed the store. It must end the process, and defaults to `fail`. */
@@ -140,7 +143,12 @@ async function startStore(
     alarms,
     isCertificateExpired: security.callers?.hasExpired,
     diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
-    adminStatus: () => ({ ...telemetry?.adminStatus(), ...founder?.status(), ...security.expiryStatus() }),
+    adminStatus: () => ({
+      ...telemetry?.adminStatus(),
+      ...founder?.status(),
+      ...security.expiryStatus(),
+      startingAlloc: context.startingAlloc?.(),
+    }),
     consoleService: telemetry?.consoleService,
     nodeId: join ? undefined : config.nodeId,
     wire: security.transport,

@@ -152,7 +152,7 @@ function findFlaw(
 }
 
 function lifetimesOf(material: TlsMaterial, files: TlsFiles): ReturnType<WatchedFiles['lifetimes']> {
-  const read = (part: 'cert' | 'ca') => lifetimesIn(material[part]).map((each) => ({ ...each, file: files[part] }));
+  const read = (part: 'cert' | 'ca') => lifetimesIn(material)[part].map((each) => ({ ...each, file: files[part] }));
   return { cert: read('cert'), ca: read('ca') };
 }
 

@@ -32,6 +32,8 @@ export const grpcTransport: Transport = {
 export function nodeTransport(options: {
   readonly dial?: DialSecurity | undefined;
   readonly serve?: ServerSecurity | undefined;
+  /** Where to connect for the advertised address of each node in this process. */
+  readonly localRoutes?: ReadonlyMap<string, string> | undefined;
   readonly audit: Observer<AuditEvent>;
   readonly onBlocked?: (address: string) => void;
   readonly onPassword?: () => void;
@@ -42,7 +44,7 @@ export function nodeTransport(options: {
     'a node must use TLS for both dialing and serving, or for neither',
   );
   return {
-    channel: (given) => new GrpcChannel({ ...given, security: dial }),
+    channel: (given) => new GrpcChannel({ via: options.localRoutes?.get(given.address), ...given, security: dial }),
     serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked, onPassword }),
     probe: acceptsConnection,
   };

@@ -90,7 +90,7 @@ export class LevelKeeper {
   #checkedAtMs: number;
   #leadsSinceMs: number | undefined;
   #isRaising = false;
-  #saving: Promise<void> = Promise.resolve();
+  #saving: Promise<string | undefined> = Promise.resolve(undefined);
 
   constructor(options: {
     readonly port: LevelPort;
@@ -168,7 +168,8 @@ export class LevelKeeper {
     const hold = isOver ? undefined : { reason, sinceMs: Math.round(this.#clock.wallMs()) };
     this.#notes = { ...this.#notes, number: this.#notes.number + 1, hold };
     this.#observe({ type: isOver ? 'levelReleased' : 'levelHeld', reason });
-    await this.#save();
+    const why = await this.#save();
+    if (why !== undefined) throw new SeqError('RESOURCE_EXHAUSTED', `a restart may undo this change: ${why}`);
   }
 
   /**
@@ -287,11 +288,20 @@ export class LevelKeeper {
     return quietMs < this.#savedQuietMs || quietMs - this.#savedQuietMs >= SAVE_QUIET_EVERY_MS;
   }
 
-  /** Serialises the writes. A disk error ends the process. */
-  #save(): Promise<void> {
+  /** Serialises the writes. Resolves with the reason if this one fails, which leaves the notes in memory. */
+  #save(): Promise<string | undefined> {
     const notes = this.#notes;
     this.#savedQuietMs = notes.quietMs;
-    this.#saving = this.#saving.then(() => this.#file.write(notes)).catch(this.#onFatal);
+    this.#saving = this.#saving
+      .then(() => this.#file.write(notes))
+      .then(
+        () => undefined,
+        (error: unknown) => {
+          const why = `${NOTES_FILE_NAME} was not saved: ${messageOf(error)}`;
+          this.#observe({ type: 'fileNotUpdated', why });
+          return why;
+        },
+      );
     return this.#saving;
   }
 }
@@ -326,8 +336,7 @@ export function levelNotesFile(dataDir: string): LevelNotesFile {
         return unreadable(`${NOTES_FILE_NAME} has missing or invalid fields`);
       } catch (error) {
         if (hasCode(error, 'ENOENT')) return NO_LEVEL_NOTES;
-        if (error instanceof SyntaxError) return unreadable(`${NOTES_FILE_NAME} cannot be read: ${messageOf(error)}`);
-        throw error;
+        return unreadable(`${NOTES_FILE_NAME} cannot be read: ${messageOf(error)}`);
       }
     },
     async write({ number, hold, quietMs }) {

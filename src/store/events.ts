@@ -78,6 +78,7 @@ export type StoreEvent =
   /** The cluster may now write the formats of this cluster level. Programs that do not support it are rejected. */
   | { readonly type: 'levelRaised'; readonly level: number; readonly reason: string }
   /** An operator held or released the cluster level. */
+  | { readonly type: 'fileNotUpdated'; readonly why: string }
   | { readonly type: 'levelHeld' | 'levelReleased'; readonly reason: string }
   | { readonly type: 'allocDraining'; readonly allocId: string; readonly incarnation: string }
   // Only the node that proposed a decision knows its `cause`.

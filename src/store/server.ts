@@ -1,4 +1,5 @@
 import type { Clock } from '../base/clock.js';
+import { messageOf } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
@@ -127,7 +128,10 @@ export class StoreServer {
     const opened = await DiskStorage.open(dataDir, begin, options.onFatal);
     try {
       // Only `serve` keeps its saved time current.
-      if (options.prepare === undefined) await new LastRunFile(options.dataDir).remove();
+      if (options.prepare === undefined)
+        await new LastRunFile(options.dataDir)
+          .remove()
+          .catch((error: unknown) => options.observe({ type: 'fileNotUpdated', why: messageOf(error) }));
       const prepared = (await options.prepare?.(opened)) ?? opened;
       const file = levelNotesFile(options.dataDir);
       const levelNotes = { file, notes: await file.read() };
@@ -176,7 +180,7 @@ export class StoreServer {
     const { alarms = new ActiveAlarms() } = options;
     const status = storeStatus({ ...options, alarms, node, authority, placement, routes });
     const services = [
-      storeService({ node, authority, watchers, handlers, clock }),
+      storeService({ node, authority, watchers, handlers, clock, wire }),
       storeRouteService(node, handlers),
       storeAdminService({ ...options, alarms, node, status, handlers }),
       // Raft picks its election timeout from [min, 2 x min).

@@ -75,6 +75,8 @@ export interface NodeView {
   readonly state: string;
   /** Why a member of the Raft group is unhealthy. The stop hook, deploy/hand-over.mjs, reads this. */
   readonly fault?: StoreFault | undefined;
+  /** The node did not answer, but the stores have just heard from it. */
+  readonly isHeard?: true;
   /** The name of the other node that answers at this node's address. */
   readonly foundName?: string | undefined;
   /** Why an AllocSvr accepts no sections. An 'absent' one has stopped and is expected back. */
@@ -192,7 +194,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
   const nodes = [...storeRows, ...allocRows].map((node, _at, rows) =>
     split?.strays.some(({ address }) => address === node.address)
       ? { ...node, state: 'stray' }
-      : withFoundName(node, byAddress.get(node.address), rows),
+      : withFoundName(withHeard(node, informed, leader), byAddress.get(node.address), rows),
   );
   const redundancy = leader && redundancyOf(leader, nodes);
   const pause = known?.pause && {
@@ -206,6 +208,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
   const deleted = answers.flatMap(({ status }) =>
     status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : [],
   );
+  const portFaults = answers.flatMap(portFaultOf);
   const problems = [
     ...(split === undefined ? [] : [split.problem]),
     ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
@@ -220,6 +223,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     ...(leader?.allocs ?? [])
       .filter(({ isUnreachable }) => isUnreachable)
       .map(({ id, address }) => `${id} runs, but other AllocSvrs cannot connect to ${address}: check its firewall`),
+    ...portFaults.map(({ problem }) => problem),
     ...answers.flatMap(certificateProblem),
     ...nodes.flatMap((node) => problemOf(node, leader)),
     ...(pause === undefined ? [] : [pauseText(pause)]),
@@ -250,10 +254,36 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
         : undefined) ??
       (split && stepToOneHistory(split, nodes)) ??
       stepToRightNode(nodes) ??
-      stepToServe(leader, nodes) ??
+      stepToServe(
+        leader,
+        nodes,
+        answers.some(({ status }) => status?.startingAlloc),
+      ) ??
       stepToRepair(leader, nodes) ??
+      portFaults[0]?.step ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
   };
+}
+
+function withHeard(node: NodeView, stores: readonly StoreStatus[], leader: StoreStatus | undefined): NodeView {
+  if (node.error === undefined || node.state === 'quarantined') return node;
+  const { heardMsAgo = -1n } = leader?.allocs.find(({ id }) => id === node.name) ?? {};
+  const hears = ({ members, leaderId }: StoreStatus): boolean =>
+    members.some(({ id, name, isActive }) => name === node.name && (leader ? isActive : id === leaderId));
+  const isRenewing = heardMsAgo >= 0n && heardMsAgo < (leader?.lease?.leaseMs ?? 0) / 2;
+  const isHeard = node.role === 'alloc' ? isRenewing : (leader ? [leader] : stores).some(hears);
+  return isHeard ? { ...node, isHeard } : node;
+}
+
+/** Describes a process that answers, although its ports for callers cannot serve. */
+function portFaultOf({ address, status }: NodeAnswer): { readonly problem: string; readonly step: NextStep }[] {
+  const { name, startingAlloc, unreachedOwner } = status ?? {};
+  if (!startingAlloc && !unreachedOwner) return [];
+  const host = bareHostOf(address);
+  const problem = startingAlloc
+    ? `${startingAlloc} on ${host} has not registered since its process started, so its ports do not serve`
+    : `${name} cannot connect to ${unreachedOwner}, so its Redis and HTTP ports fail: check the firewalls`;
+  return [{ problem, step: { command: 'seqctl check network', why: `on ${host}, and read its log if that passes` } }];
 }
 
 /** An AllocSvr that has stopped may lose its address, and two members with one address are reported separately. */
@@ -340,7 +370,8 @@ function redundancyWarnings(redundancy: ClusterReport['redundancy'], nodes: read
   ];
 }
 
-function warningOf({ name, state, condition }: NodeView): string[] {
+function warningOf({ name, state, condition, isHeard }: NodeView): string[] {
+  if (condition === 'absent' && isHeard) return [`${name} is absent: unless it has just stopped, check its firewall`];
   if (condition === 'absent' && state !== 'stray')
     return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is permanently gone`];
   if (condition === 'drained' || condition === 'draining')
@@ -407,10 +438,16 @@ function stepToRightNode(nodes: readonly NodeView[]): NextStep | undefined {
 }
 
 /** The next step if some uids get no numbers, or would get none after a failure. Causes come before their effects. */
-function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
+function stepToServe(
+  leader: StoreStatus | undefined,
+  nodes: readonly NodeView[],
+  isAllocStarting: boolean,
+): NextStep | undefined {
   const down = (role: NodeView['role']): NodeView | undefined =>
     nodes.find((node) => node.role === role && node.state === 'unreachable');
   if (leader === undefined) {
+    const hidden = nodes.find(({ isHeard }) => isHeard);
+    if (hidden !== undefined) return stepToReach(hidden);
     const store = down('store');
     return store === undefined
       ? { command: 'seqctl member list -o wide', why: 'to see which stores can vote' }
@@ -421,7 +458,10 @@ function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]
   }
   if (leader.pause !== undefined)
     return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
-  if (!nodes.some(({ state }) => state === 'serving' || state === 'noLease'))
+  if (
+    !isAllocStarting &&
+    !nodes.some(({ role, state, isHeard }) => ['serving', 'noLease'].includes(state) || (role === 'alloc' && isHeard))
+  )
     return startStep(down('alloc') ?? { name: 'an AllocSvr' });
   return leader.unassignedCount + (leader.expiredCount ?? 0) > 0
     ? { command: 'seqctl arbiter status', why: 'to see why sections get no owner' }
@@ -438,7 +478,7 @@ function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[
     };
   for (const node of nodes) {
     const { name, state, address, fault } = node;
-    if (state === 'unreachable') return startStep(node);
+    if (state === 'unreachable') return node.isHeard ? stepToReach(node) : startStep(node);
     if (state === 'quarantined' || state === 'replaced')
       return { command: `seqctl member replace ${name}`, why: `to let ${name} rejoin with new data` };
     if (fault?.kind === 'diskStalled' || fault?.kind === 'behind')
@@ -452,6 +492,13 @@ function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[
   return isLoneSurvivor(leader)
     ? { command: 'seqctl member config NAME HOST:PORT --out FILE', why: 'to prepare each of two more stores' }
     : undefined;
+}
+
+function stepToReach({ name, address, error = '' }: NodeView): NextStep {
+  const runs = `because the stores still hear from ${name}`;
+  return error.includes('certificate')
+    ? { command: 'seqctl doctor --config FILE', why: `on ${bareHostOf(address)} to check its certificate, ${runs}` }
+    : { command: 'seqctl check network', why: `after you have opened ${address} in its firewall, ${runs}` };
 }
 
 function startStep({ name, role }: { readonly name: string; readonly role?: NodeView['role'] }): NextStep {

@@ -24,6 +24,8 @@ export class Machines {
   readonly running = new Map<number, ServedNode>();
   /** The --port of a `serve` node whose other ports are those of machine 1. */
   readonly port: number;
+  /** The file that a machine sees as /etc/hosts, if it has its own. */
+  readonly hostsFiles = new Map<number, string>();
   readonly #scratch = makeScratch('machines');
   readonly #seqctl: Seqctl;
   readonly #network: Network | undefined;
@@ -122,9 +124,11 @@ export class Machines {
   /** Resolves once the store listens. */
   async start(machine: number, env = {}): Promise<ServedNode> {
     const configs = ['store', 'alloc'].flatMap((role) => ['--config', this.path(`${machine}/${role}.yaml`)]);
+    const hosts = this.hostsFiles.get(machine);
+    const withHosts = hosts ? ['unshare', '-m', 'sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', hosts] : [];
     const node = new ServedNode(['start', '--combined', ...configs], {
       env,
-      prefix: this.#network?.prefixOf(`${machine}`) ?? [],
+      prefix: [...(this.#network?.prefixOf(`${machine}`) ?? []), ...withHosts],
     });
     this.running.set(machine, node);
     await node.logged('started');

@@ -1,4 +1,4 @@
-import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { eventually, pause } from '../harness/until.js';
 import { THREE, ThreeMachines } from './three-machines.js';
@@ -24,6 +24,7 @@ describe('machines that return or are cloned', function () {
     const { machines } = cluster;
     const [from, to] = [machines.path(`${original}`), machines.path('4')];
     const { pid } = machines.running.get(original)!;
+    rmSync(to, { recursive: true, force: true });
     process.kill(pid, 'SIGSTOP');
     cpSync(from, to, { recursive: true });
     process.kill(pid, 'SIGCONT');
@@ -45,6 +46,68 @@ describe('machines that return or are cloned', function () {
     await pause(3_000);
     cluster.network.heal('4');
     await expectRefusal(4, THREE, `another alloc-${active} already serves`);
+  });
+
+  /** Stops all machines, and starts them again after `change`. */
+  async function restartAll(change: (machine: number) => void): Promise<void> {
+    await Promise.all(THREE.map((machine) => cluster.machines.kill(machine)));
+    THREE.forEach(change);
+    await Promise.all(THREE.map((machine) => cluster.machines.start(machine)));
+  }
+
+  function editAlloc(machine: number, from: RegExp, to: string): void {
+    const file = cluster.machines.path(`${machine}/alloc.yaml`);
+    writeFileSync(file, readFileSync(file, 'utf8').replace(from, to));
+  }
+
+  it('ends a clone that resolves the host name of its original to itself', async () => {
+    const { machines } = cluster;
+    await restartAll((own) => {
+      const lines = THREE.map((each) => `${each === own ? '127.0.1.1' : machines.hostOf(each)} seq${each}\n`);
+      writeFileSync(machines.path(`hosts-${own}`), lines.join(''));
+      machines.hostsFiles.set(own, machines.path(`hosts-${own}`));
+      editAlloc(own, /^advertise: [\d.]+/m, `advertise: seq${own}`);
+    });
+    await cluster.expectNumbers(THREE, 60_000);
+    // One of them leads, and one is active.
+    for (const original of THREE) {
+      machines.hostsFiles.set(4, machines.path(`hosts-${original}`));
+      await startCloneOf(original);
+      expect(await machines.running.get(4)!.ended()).to.equal(5);
+      expect(cluster.countInLogs('allocRestarting')).to.equal(0);
+    }
+  });
+
+  it('serves on machines that cannot reach their own advertised addresses', async () => {
+    await restartAll((machine) => cluster.network.hideOwnAddress(`${machine}`));
+    await cluster.expectNumbers(THREE, 30_000);
+  });
+
+  it('names a machine whose AllocSvr has never registered', async () => {
+    const { machines } = cluster;
+    await machines.kill(3);
+    editAlloc(3, /alloc-3/g, 'alloc-9');
+    editAlloc(3, /^( +- ).*/gm, `$1${machines.addressOf(4)}`);
+    await machines.start(3);
+    await machines.seqctl('policy set --standby alloc-1,alloc-2,alloc-9 --yes');
+    const { problems, warnings } = await machines.status(THREE);
+    expect(warnings.join()).to.include('alloc-9 is a standby, but has never registered');
+    expect(problems.join()).to.include(`alloc-9 on ${machines.hostOf(3)} has not registered`);
+  });
+
+  it('is degraded if a machine cannot forward calls to an owner that it has never reached', async () => {
+    const { machines, network } = cluster;
+    const { active, leader } = await cluster.roles();
+    const third = THREE.find((machine) => machine !== active && machine !== leader)!;
+    await machines.kill(third);
+    rmSync(machines.path(`${third}/data/alloc-${third}`), { recursive: true });
+    network.cut(`${third}`, `${active}`, 'both');
+    await machines.start(third);
+    await eventually('the status names both', async () =>
+      expect((await machines.status(THREE)).problems.join()).to.include(
+        `alloc-${third} cannot connect to alloc-${active}`,
+      ),
+    );
   });
 
   it('ends a repaired machine that a restore has replaced, and names it in the status', async () => {

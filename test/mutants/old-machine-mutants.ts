@@ -39,7 +39,7 @@ export const OLD_MACHINE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('draining-namesake-ends-its-successor', {
     rule: 'an AllocSvr waits for a namesake that drains',
-    file: 'alloc/namesake.ts',
+    file: 'rpc/client/alloc-probe.ts',
     from: 'replies[0].status === Health.SERVING',
     to: 'true',
     test: ['alloc/namesake.test.ts', 'as long as a namesake drains'],

@@ -221,8 +221,8 @@ function sectionsIn(record: Buffer, uidCountOf: (section: SectionId) => number):
 export async function hasSavedCounters(folder: string): Promise<boolean> {
   try {
     return (await stat(join(folder, FILE))).isFile();
-  } catch (error) {
-    if (hasCode(error, 'ENOENT')) return false;
-    throw error;
+  } catch {
+    // Loading the file reports why it cannot be read.
+    return false;
   }
 }

@@ -49,6 +49,11 @@ export class Prober {
     );
   }
 
+  /** Whether several probes in a row have failed, even if none ever succeeded. */
+  isFailing(address: string): boolean {
+    return (this.#targets.get(address)?.failingMs ?? 0) >= 2 * PROBE_EVERY_MS;
+  }
+
   /** Probes new addresses immediately. The failures of omitted ones are forgotten, because their nodes may restart. */
   setTargets(addresses: readonly string[]): void {
     const former = this.#targets;

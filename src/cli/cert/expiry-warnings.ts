@@ -16,8 +16,8 @@ export function expiryWarnings(
   answers: readonly NodeAnswer[],
   { tls, wallMs }: { readonly tls: DialFiles | undefined; readonly wallMs: number },
 ): string[] {
-  const files = tls && readTls(tls);
-  const own = [...lifetimesIn(files?.cert), ...lifetimesIn(files?.ca)].filter((each) => isExpiring(each, wallMs));
+  const inFiles = tls === undefined ? [] : Object.values(lifetimesIn(readTls(tls))).flat();
+  const own = inFiles.filter((each) => !each.isSpare && isExpiring(each, wallMs));
   const reported = answers
     .flatMap(({ status }) => [status, ...(status?.vitals?.gateways ?? [])])
     .flatMap((node) => node?.expiring?.certificates ?? [])

@@ -1,6 +1,6 @@
 import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
 import { formatAge, formatDuration } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
 import { reasonFor } from '../../model/audit-reason.js';
@@ -201,7 +201,8 @@ async function clusterStatus(
       endpoints: [leader],
       timeoutMs: Math.min(leftMs(), 2 * setLimitMsOf(leftMs())),
     });
-    return withSetProblems(own, await checkSets(finder, leader));
+    const [missing, setProblems] = await Promise.all([missingAllocs(finder, leader, own), checkSets(finder, leader)]);
+    return withSetProblems({ ...own, warnings: [...own.warnings, ...missing] }, setProblems);
   });
   const view = { ...report, warnings: [...report.warnings, ...expiries] };
   print(output, args.output, { kind: 'ClusterStatus', body: view, table: tableOf(view, args.output) });
@@ -212,6 +213,16 @@ async function clusterStatus(
 interface StatusView extends ClusterReport {
   /** The differences between this set's copy of the set map and the sets that it names. */
   readonly setProblems: readonly SetProblem[];
+}
+
+/** Until it registers, only the policy knows of an AllocSvr with a process of its own. */
+async function missingAllocs(finder: StoreFinder, leader: string, { nodes }: ClusterReport): Promise<string[]> {
+  const reply = await finder
+    .callAt(leader, (channel, options) => channel.call(Placement.getArbiter, {}, options))
+    .catch(refusalOf);
+  return (reply instanceof SeqError ? [] : (reply.policy?.standbys ?? []))
+    .filter((id) => nodes.every(({ name }) => name !== id))
+    .map((id) => `${id} is a standby, but has never registered: check its machine`);
 }
 
 async function checkSets(finder: StoreFinder, leader: string): Promise<SetProblem[]> {

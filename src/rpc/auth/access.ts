@@ -59,6 +59,7 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...rows('seqsvr.v1.RouteService', ROUTES, ['GetRoute']),
   ...rows('seqsvr.v1.StoreService', ALLOCS_ONLY, [
     'Register',
+    'FindNamesake',
     'Renew',
     'Watch',
     'Raise',

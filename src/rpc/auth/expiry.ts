@@ -1,8 +1,7 @@
-import type { X509Certificate } from 'node:crypto';
 import type { PeerCertificate } from 'node:tls';
 import { wallMsOf } from '../../base/clock.js';
 import { principalOfAltNames } from './access.js';
-import { readCertificates } from './tls-material.js';
+import { chainFrom, type PemCertificate, readCertificates } from './tls-material.js';
 
 /** A certificate is announced for this long before it expires, or for a tenth of its lifetime if that is shorter. */
 const ANNOUNCED_MAX_MS = 30 * 86_400_000;
@@ -20,9 +19,22 @@ export interface Lifetime {
   readonly toMs: number;
   /** `toMs` as OpenSSL prints it. */
   readonly endsAt: string;
+  /** The CAs above a certificate that a caller has presented. */
+  readonly issuers?: readonly Lifetime[];
+  /** It is in the files of a node or an operator, but their own certificate does not depend on it. */
+  readonly isSpare?: boolean;
 }
 
-export function lifetimeOf(certificate: PeerCertificate): Lifetime {
+type ChainedCertificate = PeerCertificate & { readonly issuerCertificate?: ChainedCertificate };
+
+export function lifetimeOf(certificate: ChainedCertificate): Lifetime {
+  // A root is its own issuer.
+  const chain = new Set([certificate]);
+  for (const { issuerCertificate } of chain) if (issuerCertificate !== undefined) chain.add(issuerCertificate);
+  return { ...describe(certificate), issuers: [...chain].slice(1).map(describe) };
+}
+
+function describe(certificate: PeerCertificate): Lifetime {
   const principal = principalOfAltNames(certificate.subjectaltname);
   // Node omits an empty subject, although its types say otherwise.
   const subject: Partial<PeerCertificate['subject']> | undefined = certificate.subject;
@@ -35,10 +47,21 @@ export function lifetimeOf(certificate: PeerCertificate): Lifetime {
   };
 }
 
-/** Describes each readable certificate of a PEM text. */
-export function lifetimesIn(pem = ''): Lifetime[] {
-  const describe = (certificate: X509Certificate): Lifetime => lifetimeOf(certificate.toLegacyObject());
-  return readCertificates(pem).certificates.map(({ certificate }) => describe(certificate));
+/** Describes each readable certificate of an identity's two PEM texts. */
+export function lifetimesIn(pems: {
+  readonly cert?: string | undefined;
+  readonly ca: string;
+}): Record<'cert' | 'ca', Lifetime[]> {
+  const [cert, ca] = [readCertificates(pems.cert ?? '').certificates, readCertificates(pems.ca).certificates];
+  const endOf = ({ certificate }: PemCertificate): number => wallMsOf(certificate.validTo);
+  // A CA that was reissued replaces its earlier certificate.
+  const latestFirst = [...ca, ...cert].sort((one, other) => endOf(other) - endOf(one));
+  const used = cert.slice(0, 1).flatMap((leaf) => chainFrom(leaf, latestFirst));
+  const read = (each: PemCertificate): Lifetime => ({
+    ...describe(each.certificate.toLegacyObject()),
+    isSpare: !used.includes(each) && !(ca.length === 1 && each === ca[0]),
+  });
+  return { cert: cert.map(read), ca: ca.map(read) };
 }
 
 /** Whether the certificate has expired, or soon will. */

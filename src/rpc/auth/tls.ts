@@ -161,7 +161,7 @@ export function certificateOf(socket: Socket): PeerCertificate | undefined {
  * socket, so that calls share one object instead of copying it.
  */
 function refusalOf(socket: TLSSocket, isCertificateRequired: boolean): string | undefined {
-  const certificate: Partial<PeerCertificate> = socket.getPeerCertificate();
+  const certificate: Partial<PeerCertificate> = socket.getPeerCertificate(socket.authorized);
   socket.getPeerCertificate = (() => certificate) as TLSSocket['getPeerCertificate'];
   if (socket.authorized) return undefined;
   if (certificate.raw === undefined) return isCertificateRequired ? 'NO_CERTIFICATE' : undefined;

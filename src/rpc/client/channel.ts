@@ -109,6 +109,8 @@ export interface Channel {
 export interface DialOptions {
   readonly address: string;
   readonly clock: Clock;
+  /** The `host:port` to connect to instead. The certificate must still be valid for `address`. */
+  readonly via?: string | undefined;
   /** The calls were already charged to a quota (see COUNTED_HEADER). */
   readonly isCounted?: boolean | undefined;
   /** Returns the intended cluster and node. Evaluated for each call, because a caller learns them over time. */
@@ -122,6 +124,7 @@ export class GrpcChannel implements Channel {
   readonly address: string;
   readonly #clock: Clock;
   readonly #security: DialSecurity | undefined;
+  readonly #via: string | undefined;
   readonly #isCounted: boolean;
   readonly #isUnref: boolean;
   readonly #target: (() => CallTarget) | undefined;
@@ -141,6 +144,7 @@ export class GrpcChannel implements Channel {
   ) {
     this.address = options.address;
     this.#clock = options.clock;
+    this.#via = options.via;
     this.#security = options.security;
     this.#isCounted = options.isCounted ?? false;
     this.#isUnref = options.isUnref ?? false;
@@ -269,6 +273,7 @@ export class GrpcChannel implements Channel {
     const connectTimeoutMs = this.#silence.timeoutMs(CONNECT_TIMEOUT_MS);
     return new ChannelConnection({
       address: this.address,
+      via: this.#via,
       clock: this.#clock,
       context: this.#security?.identity.context,
       connectTimeoutMs,
@@ -319,22 +324,23 @@ export class ChannelConnection {
   constructor(options: {
     readonly address: string;
     readonly clock: Clock;
+    readonly via?: string | undefined;
     readonly context?: SecureContext | undefined;
     readonly connectTimeoutMs?: number;
     readonly isUnref?: boolean;
   }) {
-    const { address, context } = options;
+    const { address, via = address, context } = options;
     this.#clock = options.clock;
     this.#connectTimeoutMs = options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
     this.context = context;
-    const host = bareHostOf(address);
+    const host = bareHostOf(via);
     const named =
       context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
-    const dialing = controlSockets(credentialsOf(host, context), { isUnref: options.isUnref ?? false });
+    const dialing = controlSockets(credentialsOf(bareHostOf(address), context), { isUnref: options.isUnref ?? false });
     const isConnecting = (): boolean => this.#connectingSinceMs !== undefined;
     const resolver: ResolverContext = { hosts: processHosts, clock: backgroundClock, isConnecting };
     const channelOptions = { ...CHANNEL_OPTIONS, ...named, [RESOLVER_OPTION]: resolver };
-    this.client = new Client(targetOf(address, host), dialing, channelOptions);
+    this.client = new Client(targetOf(via, host), dialing, channelOptions);
     this.#watch();
   }
 

@@ -33,6 +33,8 @@ import {
   type ConfirmResponse,
   type DrainRequest,
   type DrainResponse,
+  type FindNamesakeRequest,
+  type FindNamesakeResponse,
   type LoadRequest,
   type LoadResponse,
   type RaiseOutcome as WireOutcome,
@@ -59,8 +61,10 @@ import {
   RELEASES_PER_REQUEST_MAX,
   SECTIONS_PER_WINDOW_BLOCK,
 } from '../../rpc/limits.js';
+import { probeAlloc } from '../../rpc/client/alloc-probe.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
+import { grpcTransport, type Transport } from '../../rpc/transport.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
 import type { RenewalLoad } from '../client/types.js';
 import type { StoreNode } from '../node.js';
@@ -77,22 +81,31 @@ const STARTING_RETRY_AFTER_MS = 200;
 const DECIDING_RETRY_AFTER_MS = 50;
 /** The retry hint while another machine has the caller's name. */
 const REPLACED_RETRY_AFTER_MS = 500;
+/** Leaves time for the reply within the second that a starting AllocSvr waits. */
+const NAMESAKE_CALL = { timeoutMs: 700 };
 /** A page ends with the block that reaches this many windows. Encoding or decoding it takes about 10 ms. */
 export const WINDOWS_PER_PAGE = 2_048;
 
-/** The API for AllocSvrs, served only by the leader. */
+/** The API for AllocSvrs, served only by the leader, except for FindNamesake. */
 export function storeService(parts: {
   readonly node: StoreNode;
   readonly authority: LeaseAuthority;
   readonly watchers: TableWatchers;
   readonly handlers: Handlers;
   readonly clock: Clock;
+  readonly wire?: Transport;
 }): Service {
-  const { node, authority, watchers, handlers, clock } = parts;
+  const { node, authority, watchers, handlers, clock, wire = grpcTransport } = parts;
   return {
     definition: StoreServiceService,
     implementation: {
       register: handlers.unary<RegisterRequest, RegisterResponse>((request) => register(node, authority, request)),
+      findNamesake: handlers.unary<FindNamesakeRequest, FindNamesakeResponse>(async ({ allocId: id, address }) => {
+        const table = node.state.table();
+        const known = table?.allocs.find((alloc) => alloc.id === id && alloc.address === address);
+        const isServing = table && known && (await probeAlloc({ id, address, table, clock, wire }, NAMESAKE_CALL));
+        return { isServing, isLeader: node.isLeading };
+      }),
       renew: handlers.unary<RenewRequest, RenewResponse>((request) => renew(node, authority, request)),
       raise: handlers.unary<RaiseRequest, RaiseResponse>((request) => raise(node, request)),
       release: handlers.unary<ReleaseRequest, ReleaseResponse>((request) => release(node, request)),

@@ -1,3 +1,4 @@
+import { SeqError } from '../../../src/base/errors.js';
 import { assignmentOf, storeRouteService, storeService } from '../../../src/store/api/store-service.js';
 import { TableWatchers } from '../../../src/store/api/watchers.js';
 import type { StoreNode } from '../../../src/store/node.js';
@@ -11,7 +12,13 @@ const STORE = ['register', 'renew', 'raise', 'release', 'drain', 'confirm', 'rep
 const METHODS: readonly Method[] = [
   ...STORE.map((method) => ({ service: 'StoreService', method })),
   { service: 'RouteService', method: 'getRoute' },
+  { service: 'StoreService', method: 'findNamesake' },
 ];
+
+/** Keeps the store from dialing the addresses that the fuzzer has registered. */
+const OFFLINE = {
+  channel: () => ({ call: () => Promise.reject(new SeqError('UNAVAILABLE', 'offline')), close: () => undefined }),
+} as never;
 
 export const storeServiceTarget: Target = {
   name: 'store-service',
@@ -34,7 +41,7 @@ export const storeServiceTarget: Target = {
         waitLeftMs: () => 0,
       };
       return [
-        storeService({ node: storeNode, authority, watchers, handlers, clock }),
+        storeService({ node: storeNode, authority, watchers, handlers, clock, wire: OFFLINE }),
         storeRouteService(storeNode, handlers),
       ];
     }),

@@ -97,6 +97,11 @@ export class Network {
     this.#nft(place, `add rule inet chaos loss iifname "eth0" tcp dport { ${ports.join(', ')} } counter name cut drop`);
   }
 
+  /** From now on a place cannot connect to its own address, as behind a NAT without loopback. */
+  hideOwnAddress(place: string): void {
+    this.#nft(place, `insert rule inet chaos output ip daddr ${this.hostOf(place)} drop`);
+  }
+
   heal(place: string): void {
     this.#nft(place, 'flush set inet chaos in\nflush set inet chaos out\nflush chain inet chaos loss');
   }

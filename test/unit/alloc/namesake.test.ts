@@ -76,6 +76,26 @@ describe('registering a name that may be in use', () => {
     expect(await after(2_000)).to.equal('registered');
   });
 
+  it("takes another store's word, but not the silence that only its own store reports", async () => {
+    const stores = ['own:1', 'other:1'].map((address) => ({ address }));
+    const store = { route: async () => ({ ...TestReplica.with(run('a1')).state.table(), stores }) };
+    const outcomeOf = (replies: Record<string, object>) => {
+      const channel = ({ address }: { address: string }) => ({
+        close: () => undefined,
+        call: async () => {
+          const reply = replies[address] ?? new SeqError('TIMEOUT', 'no answer');
+          return reply instanceof SeqError ? Promise.reject(reply) : reply;
+        },
+      });
+      const options = { id: 'a1', address: 'a1:7000', store, wire: { channel } };
+      return requireNoNamesake(options as never, { timeoutMs: 1 }).then(() => 'free', String);
+    };
+    expect(await outcomeOf({ 'own:1': {}, 'other:1': { isServing: true } })).to.include('already serves');
+    expect(await outcomeOf({ 'own:1': {} })).to.include('only one store answers');
+    expect(await outcomeOf({ 'own:1': { isLeader: true } })).to.equal('free');
+    expect(await outcomeOf({ 'own:1': {}, 'other:1': new SeqError('PROTOCOL', 'unknown method') })).to.equal('free');
+  });
+
   it('finds a namesake after starting without a network', async () => {
     const { world, after } = start({ isOffline: true });
     await after(NAME_WAIT_MS);

@@ -1,3 +1,4 @@
+import { X509Certificate } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -7,6 +8,7 @@ import { makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
 import { REJECTION_PERIOD_MS, REJECTIONS_MAX } from '../../../src/daemon/certificate-log.js';
 import { nodeSecurity } from '../../../src/daemon/security.js';
 import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.js';
+import { lifetimeOf } from '../../../src/rpc/auth/expiry.js';
 import { makeScratch } from '../../harness/scratch.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
@@ -17,16 +19,17 @@ describe('the certificates that a running node announces', () => {
   before(() => void (scratch = makeScratch('certificate-log')));
   after(() => scratch.dispose());
 
-  async function start({ days = 365, caDays = 3_650, startDay = 0 }) {
+  async function start({ days = 365, caDays = 3_650, startDay = 0, otherCaDays = 3_650 }) {
     const clock = new VirtualClock();
     const fromMs = clock.wallMs() - startDay * DAY_MS;
     const lasting = (count: number) => ({ fromMs, toMs: fromMs + count * DAY_MS });
     const ca = await makeCa({ name: 'root', validity: lasting(caDays), random });
+    const other = await makeCa({ name: 'other', validity: lasting(otherCaDays), random });
     const principal = { role: 'gateway', name: 'g' } as const;
     const own = await makeLeaf({ ca, principal, hosts: [], isServer: true, validity: lasting(days), random });
     const tls = { ca: '', cert: '', key: '' };
     for (const [part, text] of [
-      ['ca', ca.cert],
+      ['ca', other.cert + ca.cert],
       ['cert', own.cert],
       ['key', own.key],
     ] as const)
@@ -44,7 +47,7 @@ describe('the certificates that a running node announces', () => {
       return warned.splice(0);
     };
     const caller = (name: string) => ({ holder: `client/${name}`, endsAt: '', ...lasting(90) });
-    return { clock, tls, security, warned, warningsOn, caller };
+    return { clock, tls, security, warned, warningsOn, caller, other };
   }
 
   for (const [days, firstDay] of [
@@ -71,6 +74,16 @@ describe('the certificates that a running node announces', () => {
     expect(lines).to.have.length(2);
     expect(lines[0]).to.match(/^the certificate of client\/orders will expire on [\d-]{10}: run 'seqctl cert renew/);
     expect(lines[1]).to.match(/of ca\/root will .*cert create-ca/);
+  });
+
+  it('include a further root only once a caller uses it', async () => {
+    const { clock, tls, security, warningsOn, other } = await start({ otherCaDays: 10 });
+    expect(warningsOn(9.5)).to.deep.equal([]);
+    expect(expiryWarnings([], { tls: { ...tls, tokenFile: undefined }, wallMs: clock.wallMs() })).to.deep.equal([]);
+    const issuerCertificate = new X509Certificate(other.cert).toLegacyObject();
+    const leaf = { ...issuerCertificate, ca: false, valid_to: 'Jan 1 00:00:00 2999 GMT', issuerCertificate };
+    security.callers!.onVerified!(lifetimeOf(leaf));
+    expect(warningsOn(9.6)).to.deep.equal(['ca/other']);
   });
 
   it('leave the status once a caller has disconnected, and another node has seen its new one', async () => {

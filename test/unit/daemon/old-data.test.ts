@@ -31,7 +31,7 @@ describe('OldDataGuard', () => {
     if (ageMs !== undefined) await file.write(clock.wallMs() - ageMs);
     const events: string[] = [];
     const log = { write: (_: string, event: string) => void events.push(event) } as never;
-    const guard = new OldDataGuard({ clock, log, fail: () => expect.fail(), dataDir: scratch.folder, jumpRate });
+    const guard = new OldDataGuard({ clock, log, dataDir: scratch.folder, jumpRate });
     const data = encodeCommand({ type: 'raise', ...A, raises: [raiseOf(0, 1, 900n)] });
     const storage = {
       lastIndex: 10,
@@ -122,6 +122,30 @@ describe('OldDataGuard', () => {
     clock.advance(SAVE_TIME_EVERY_MS);
     await untilTrue(() => events.length > 0);
     expect(events).to.deep.equal(['timeNotSaved']);
+  });
+
+  describe('on a full disk', () => {
+    const write = Reflect.get(LastRunFile.prototype, 'write');
+    const full = Object.assign(new Error('full'), { code: 'ENOSPC' });
+    const fillDisk = () => void (LastRunFile.prototype.write = () => Promise.reject(full));
+    afterEach(() => void (LastRunFile.prototype.write = write));
+
+    it('starts and keeps running with an earlier time', async () => {
+      const { clock, store, guard, events, start } = await crashed(1_000);
+      fillDisk();
+      await start();
+      guard.watch(store);
+      clock.advance(SAVE_TIME_EVERY_MS);
+      await untilTrue(() => events.length > 1);
+      expect(events).to.deep.equal(['timeNotSaved', 'timeNotSaved']);
+    });
+
+    for (const ageMs of [undefined, -HOUR_MS])
+      it(`does not start if the age of its data is ${ageMs}`, async () => {
+        const { start } = await crashed(ageMs);
+        fillDisk();
+        expect(await start().catch((error: unknown) => error)).to.equal(full);
+      });
   });
 
   it('warns once of an hour in which a ceiling outgrew the rate', async () => {

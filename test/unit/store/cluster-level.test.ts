@@ -116,6 +116,14 @@ describe('the level of a cluster', () => {
     expect((await file.read()).quietMs).to.be.within(20 * HOUR_MS - 600_000, 20 * HOUR_MS);
   });
 
+  it('only warns if its notes cannot be saved, and tells an operator who holds it', async () => {
+    file.write = () => Promise.reject(new Error('the disk is full'));
+    pass(HOUR_MS);
+    const error = await keeper.hold({ reason: 'test', isOver: false }).catch((caught: unknown) => caught);
+    expect(SeqError.is(error) && error.message).to.include('the disk is full');
+    expect(told.map(({ type }) => type)).to.include('fileNotUpdated');
+  });
+
   it('does not count the time in which this process was paused', () => {
     clock.stall(RISES_AFTER_MS);
     keeper.reconcile();

@@ -102,6 +102,15 @@ describe('cluster view', () => {
     });
   });
 
+  it('points at the firewall, and not at a start, for a node that the leader still hears', () => {
+    const lease = { leaseMs: 3_000, driftPpm: 0, marginMs: 0, waitMs: 3_000 };
+    for (const closed of [['a:1'], ['a:1', 'a:2'], ['s:2'], ['s:1']]) {
+      const answers = [store(1, { lease }), ...all.slice(1)];
+      const { next } = view(...answers.map((one) => (closed.includes(one.address) ? silent(one.address) : one)));
+      expect(next?.why, closed.join()).to.include('firewall').and.not.include('start');
+    }
+  });
+
   it('stays healthy but warns about an absent, draining or drained AllocSvr, not a removed one', () => {
     const seen = (change: Partial<AllocMember>, own: NodeAnswer) => {
       const allocs = ALLOCS.map((one, at) => ({
@@ -225,7 +234,11 @@ describe('cluster view', () => {
     ],
     ['sections have no owner', [store(1, { unassignedCount: 3 })], 'seqctl arbiter status'],
     ['sections stay with a dead owner', [store(1, { expiredCount: 3 }), silent('a:1')], 'seqctl arbiter status'],
-    ['a store is down', [silent('s:2')], 'seqsvr start --config FILE'],
+    [
+      'a store is down',
+      [store(1, { members: STORES.map((one) => member(one, { isActive: one.id !== 2 })) }), silent('s:2')],
+      'seqsvr start --config FILE',
+    ],
     [
       'no AllocSvr runs',
       [store(1, { unassignedCount: 3 }), silent('a:1'), silent('a:2')],

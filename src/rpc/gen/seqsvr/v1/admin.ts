@@ -68,7 +68,15 @@ export interface GetStatusResponse {
     | string
     | undefined;
   /** Absent if no certificate is about to expire, and before release 0.7.0. */
-  expiring?: ExpiringCertificates | undefined;
+  expiring?:
+    | ExpiringCertificates
+    | undefined;
+  /** StoreSvr: the name of the AllocSvr in its process, until that has registered and serves. */
+  startingAlloc?:
+    | string
+    | undefined;
+  /** AllocSvr with a port for HTTP or Redis' protocol: the name of an owner to which it cannot forward their calls. */
+  unreachedOwner?: string | undefined;
 }
 
 /** The certificates of a node, its CAs and its callers that have expired or soon will. */
@@ -615,6 +623,8 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     founderAlarm: undefined,
     foundingFile: undefined,
     expiring: undefined,
+    startingAlloc: undefined,
+    unreachedOwner: undefined,
   };
 }
 
@@ -666,6 +676,12 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.expiring !== undefined) {
       ExpiringCertificates.encode(message.expiring, writer.uint32(114).fork()).join();
+    }
+    if (message.startingAlloc !== undefined) {
+      writer.uint32(122).string(message.startingAlloc);
+    }
+    if (message.unreachedOwner !== undefined) {
+      writer.uint32(130).string(message.unreachedOwner);
     }
     return writer;
   },
@@ -793,6 +809,22 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             }
 
             message.expiring = ExpiringCertificates.decode(reader, reader.uint32());
+            continue;
+          }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.startingAlloc = reader.string();
+            continue;
+          }
+          case 16: {
+            if (tag !== 130) {
+              break;
+            }
+
+            message.unreachedOwner = reader.string();
             continue;
           }
         }

@@ -22,6 +22,22 @@ import {
 } from "@grpc/grpc-js";
 import { ErrorDetail, Geometry, OwnCeiling, RoutingTable, SetMap, Version } from "./common.js";
 
+export interface FindNamesakeRequest {
+  /** The name of the AllocSvr, which has not registered since it started. */
+  allocId: string;
+  /** The host:port that it advertises. The StoreSvr dials it only if that name is registered with it. */
+  address: string;
+}
+
+export interface FindNamesakeResponse {
+  /** Whether the AllocSvr that answered serves. Absent if none answered. */
+  isServing?:
+    | boolean
+    | undefined;
+  /** Whether this StoreSvr believes that it leads. */
+  isLeader: boolean;
+}
+
 export interface RegisterRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
@@ -403,6 +419,120 @@ export interface ReportDeathRequest {
 
 export interface ReportDeathResponse {
 }
+
+function createBaseFindNamesakeRequest(): FindNamesakeRequest {
+  return { allocId: "", address: "" };
+}
+
+export const FindNamesakeRequest: MessageFns<FindNamesakeRequest> = {
+  encode(message: FindNamesakeRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.allocId !== "") {
+      writer.uint32(10).string(message.allocId);
+    }
+    if (message.address !== "") {
+      writer.uint32(18).string(message.address);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FindNamesakeRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFindNamesakeRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.allocId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseFindNamesakeResponse(): FindNamesakeResponse {
+  return { isServing: undefined, isLeader: false };
+}
+
+export const FindNamesakeResponse: MessageFns<FindNamesakeResponse> = {
+  encode(message: FindNamesakeResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.isServing !== undefined) {
+      writer.uint32(8).bool(message.isServing);
+    }
+    if (message.isLeader !== false) {
+      writer.uint32(16).bool(message.isLeader);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FindNamesakeResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFindNamesakeResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.isServing = reader.bool();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isLeader = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
 
 function createBaseRegisterRequest(): RegisterRequest {
   return { allocId: "", incarnation: "", address: "", zone: "", clusterId: "", knownLevel: undefined };
@@ -2958,6 +3088,17 @@ export const StoreServiceService = {
     responseSerialize: (value: ReportDeathResponse): Buffer => Buffer.from(ReportDeathResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReportDeathResponse => ReportDeathResponse.decode(value),
   },
+  /** Asks whether the caller's name already answers at its registered address. Any StoreSvr replies, within a second. */
+  findNamesake: {
+    path: "/seqsvr.v1.StoreService/FindNamesake" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: FindNamesakeRequest): Buffer => Buffer.from(FindNamesakeRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FindNamesakeRequest => FindNamesakeRequest.decode(value),
+    responseSerialize: (value: FindNamesakeResponse): Buffer =>
+      Buffer.from(FindNamesakeResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FindNamesakeResponse => FindNamesakeResponse.decode(value),
+  },
 } as const;
 
 export interface StoreServiceServer extends UntypedServiceImplementation {
@@ -2988,6 +3129,8 @@ export interface StoreServiceServer extends UntypedServiceImplementation {
    * after the commit.
    */
   reportDeath: handleUnaryCall<ReportDeathRequest, ReportDeathResponse>;
+  /** Asks whether the caller's name already answers at its registered address. Any StoreSvr replies, within a second. */
+  findNamesake: handleUnaryCall<FindNamesakeRequest, FindNamesakeResponse>;
 }
 
 export interface StoreServiceClient extends Client {
@@ -3131,6 +3274,22 @@ export interface StoreServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReportDeathResponse) => void,
+  ): ClientUnaryCall;
+  /** Asks whether the caller's name already answers at its registered address. Any StoreSvr replies, within a second. */
+  findNamesake(
+    request: FindNamesakeRequest,
+    callback: (error: ServiceError | null, response: FindNamesakeResponse) => void,
+  ): ClientUnaryCall;
+  findNamesake(
+    request: FindNamesakeRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: FindNamesakeResponse) => void,
+  ): ClientUnaryCall;
+  findNamesake(
+    request: FindNamesakeRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: FindNamesakeResponse) => void,
   ): ClientUnaryCall;
 }
 
