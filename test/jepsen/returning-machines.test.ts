@@ -85,14 +85,14 @@ describe('machines that return or are cloned', function () {
 
   it('names a machine whose AllocSvr has never registered', async () => {
     const { machines } = cluster;
-    await machines.kill(3);
-    editAlloc(3, /alloc-3/g, 'alloc-9');
     editAlloc(3, /^( +- ).*/gm, `$1${machines.addressOf(4)}`);
-    await machines.start(3);
-    await machines.seqctl('policy set --standby alloc-1,alloc-2,alloc-9 --yes');
-    const { problems, warnings } = await machines.status(THREE);
-    expect(warnings.join()).to.include('alloc-9 is a standby, but has never registered');
-    expect(problems.join()).to.include(`alloc-9 on ${machines.hostOf(3)} has not registered`);
+    await restartAll((machine) => rmSync(machines.path(`${machine}/data`), { recursive: true }));
+    await eventually('the status names it', async () => {
+      const { problems, warnings } = await machines.status(THREE);
+      expect(warnings.join()).to.include('alloc-3 is a standby, but has never registered');
+      expect(problems).to.have.length(1);
+      expect(problems[0]).to.include(`alloc-3 on ${machines.hostOf(3)} has not registered`);
+    });
   });
 
   it('is degraded if a machine cannot forward calls to an owner that it has never reached', async () => {
