@@ -140,7 +140,8 @@ END//
 -- Returns the writers' side. A trigger runs as the account that created it, so writers need no grant.
 -- With the longest feed name, its messages just fit MySQL's limit of 128 characters.
 DROP FUNCTION IF EXISTS _seqsvr_mark_check_template//
-CREATE FUNCTION _seqsvr_mark_check_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_check_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     BEGIN
       DECLARE wanted {type} DEFAULT NEW.{counter};
       DECLARE passed bigint;
@@ -162,7 +163,8 @@ CREATE FUNCTION _seqsvr_mark_check_template() RETURNS text COLLATE utf8mb4_bin D
 
 -- Returns the raise of one counter. An existing procedure is kept, because dropping it would revoke its grants.
 DROP FUNCTION IF EXISTS _seqsvr_mark_raise_template//
-CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_raise_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_raise_{feed}(given {argument_type}, up_to bigint)
     BEGIN
       /* A parameter of this type would be converted in the caller's sql_mode, which may cut it silently. */
@@ -195,7 +197,8 @@ CREATE FUNCTION _seqsvr_mark_raise_template() RETURNS text COLLATE utf8mb4_bin D
 -- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
 -- A single entry can wait for writers, for 1 to 60,000 ms, which are rounded up to seconds: [["ada","12",500]].
 DROP FUNCTION IF EXISTS _seqsvr_mark_try_raise_template//
-CREATE FUNCTION _seqsvr_mark_try_raise_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_try_raise_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_try_raise_{feed}(batch longtext CHARSET utf8mb4)
     BEGIN
       DECLARE entry_count int DEFAULT IF(JSON_VALID(batch) AND JSON_TYPE(batch) = 'ARRAY', JSON_LENGTH(batch), 0);
@@ -274,7 +277,8 @@ CREATE FUNCTION _seqsvr_mark_try_raise_template() RETURNS text COLLATE utf8mb4_b
 
 -- Returns the block that reads the next entry of a batch into the variables wanted and up_to.
 DROP FUNCTION IF EXISTS _seqsvr_mark_entry_template//
-CREATE FUNCTION _seqsvr_mark_entry_template() RETURNS text COLLATE utf8mb4_bin DETERMINISTIC RETURN "
+CREATE FUNCTION _seqsvr_mark_entry_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
     BEGIN
       DECLARE entry, digits longtext CHARSET utf8mb4;
       DECLARE given {argument_type};
@@ -371,7 +375,8 @@ END//
 
 -- Removes quotes and the name of this database from the name of a table.
 DROP FUNCTION IF EXISTS _seqsvr_mark_table//
-CREATE FUNCTION _seqsvr_mark_table(name text CHARSET utf8mb4) RETURNS text COLLATE utf8mb4_bin DETERMINISTIC
+CREATE FUNCTION _seqsvr_mark_table(name text CHARSET utf8mb4)
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC
 BEGIN
   IF SUBSTRING_INDEX(name, '.', 1) COLLATE utf8mb4_bin IN (DATABASE(), _seqsvr_mark_quote(DATABASE())) THEN
     SET name = SUBSTRING(name, LOCATE('.', name) + 1);
@@ -380,7 +385,8 @@ BEGIN
 END//
 
 DROP FUNCTION IF EXISTS _seqsvr_mark_quote//
-CREATE FUNCTION _seqsvr_mark_quote(name text CHARSET utf8mb4) RETURNS text COLLATE utf8mb4_bin DETERMINISTIC
+CREATE FUNCTION _seqsvr_mark_quote(name text CHARSET utf8mb4)
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC
   RETURN CONCAT('`', REPLACE(name, '`', '``'), '`')//
 
 DROP PROCEDURE IF EXISTS _seqsvr_mark_require//

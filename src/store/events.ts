@@ -77,8 +77,8 @@ export type StoreEvent =
   | { readonly type: 'dataDeleted'; readonly path: string }
   /** The cluster may now write the formats of this cluster level. Programs that do not support it are rejected. */
   | { readonly type: 'levelRaised'; readonly level: number; readonly reason: string }
-  /** An operator held or released the cluster level. */
   | { readonly type: 'fileNotUpdated'; readonly why: string }
+  /** An operator held or released the cluster level. */
   | { readonly type: 'levelHeld' | 'levelReleased'; readonly reason: string }
   | { readonly type: 'allocDraining'; readonly allocId: string; readonly incarnation: string }
   // Only the node that proposed a decision knows its `cause`.

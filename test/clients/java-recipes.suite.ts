@@ -64,7 +64,7 @@ describe("the Java library's recipes on PostgreSQL", function () {
 
   it('deliver an edit that keeps the number of an early row, and raise the mark', () => {
     expect(lines, violation('a device missed an edit')).to.include('missed by sync: 0');
-    expect(lines).to.include('mark: 2');
+    expect(lines).to.include.members(['mark: 2', 'rejection: 40001']);
   });
 
   for (const name of RIGHT_WRITES) {

@@ -90,6 +90,11 @@ describe('the transaction recipes for Node (long)', function () {
           expect(holdsReaders, error).to.equal(false);
         });
 
+      if (stack !== 'MongoDB')
+        it('recognises a retryable rejection of the mark', async () => {
+          expect(await play('rejections')).to.deep.equal([true, false]);
+        });
+
       if (stack === 'MongoDB')
         it('retries after a write conflict, without holding readers', async () => {
           expect(await play('writeConflict')).to.deep.equal({ error: 'none', holdsReaders: false, attemptCount: 2 });

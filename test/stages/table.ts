@@ -233,6 +233,7 @@ const CLIENTS: Stage = {
       patterns: 0.8,
       node: 0.8,
       'java-recipes': 1.1,
+      migrations: 1,
       differences: 0.8,
     }).map(([name, cores]) => ({ ...clientsJob(name), cores })),
   ],

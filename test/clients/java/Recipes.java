@@ -16,6 +16,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
+import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -159,6 +160,11 @@ public abstract class Recipes {
     System.out.println("missed by sync: " + (rows.contains("edited") ? 0 : 1));
     System.out.println(
         "mark: " + jdbc.queryForObject("SELECT mark FROM seqsvr_mark.marks_inboxes", Long.class));
+    try {
+      save(inbox, "late", 1, "");
+    } catch (ConcurrencyFailureException rejection) {
+      System.out.println("rejection: " + ((SQLException) rejection.getCause()).getSQLState());
+    }
     jdbc.execute("CALL seqsvr_mark.unprotect('inboxes', 'messages')");
   }
 

@@ -102,6 +102,13 @@ export async function buildRecipeTests(): Promise<Command> {
   return ['env', path, 'python3', '-B', '-m', 'pytest', ...flags, join(HERE, 'python/tests')];
 }
 
+/** Installs the packages of migrations.suite.ts, and returns the Python that has them. */
+export async function buildMigrations(): Promise<Command> {
+  const packages = join(WORK, 'python-migrations');
+  await installRequirements(packages, join(HERE, 'python/migrations/requirements.txt'));
+  return ['env', `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`, 'python3', '-B'];
+}
+
 function installRequirements(target: string, file: string): Promise<void> {
   return installOnce(target, [file], () => pip(target, ['-r', file]));
 }

@@ -1,10 +1,13 @@
 // Runs a recipe for stacks.suite.ts. Each line of input names a scenario, and is answered with its result as JSON.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { messageOf } from '../../../src/base/errors.js';
 import { type Counter, SeqClient, type Work } from '../../../src/client/client.js';
+import { FENCE_FOLDER } from '../../harness/processes/mark-database.js';
 import { eventually, pause, until } from '../../harness/until.js';
 import { type Handler, loadStack, type Message } from './stack.js';
 
@@ -14,7 +17,7 @@ const INBOX_COUNT = 50;
 /** What a transaction does after its write. It gives readers time to pass a number that was settled too early. */
 const OTHER_WORK_MS = 20;
 
-const { client, transaction, renumberIfLate, unscoped, insert, prepare, save, read, express } = await loadStack(
+const { client, transaction, renumberIfLate, unscoped, insert, prepare, save, read, pool, express } = await loadStack(
   process.argv[2]!,
 );
 /** It has no visibility check, which would reject the controls. */
@@ -99,6 +102,19 @@ const SCENARIOS = {
   },
 
   serializationFailure: () => observeFailure((message) => sendScoped({ ...message, body: 'conflict' })),
+
+  /** Returns whether a passed number and an invalid one count as retryable. */
+  async rejections(): Promise<unknown[]> {
+    const { isRetryable } = await import(join(process.argv[2]!, 'retryable.js'));
+    const message = newMessage();
+    await pool.query(readFileSync(join(FENCE_FOLDER, 'mark-postgresql.sql'), 'utf8'));
+    await pool.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq')");
+    await pool.query('CALL seqsvr_mark.raise_inboxes($1, 5)', [message.inbox]);
+    const attempts = [5n, 0n].map((seq) =>
+      transaction(async (tx) => insert(tx, { ...message, seq })).catch(isRetryable),
+    );
+    return Promise.all(attempts).finally(() => pool.query("CALL seqsvr_mark.unprotect('inboxes', 'messages')"));
+  },
 
   secondClient: () => deliver(50, (message) => transaction((tx) => order(tx, message, unchecked))),
 

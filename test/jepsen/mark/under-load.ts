@@ -57,7 +57,7 @@ export function describeUnderLoad(current: () => Database): void {
       expect(device.messages.size, violation('rows were missed')).to.equal(401);
     });
 
-    it("upgrades from 0.7.0 without losing a row or a grant, also if that release's file runs again", async function () {
+    it("upgrades from 0.7.0 with all rows and grants, also if that release's file runs again", async function () {
       const database = current();
       const { admin, isPostgres } = database;
       const { commit } = RELEASES.find(({ version }) => version === '0.7.0')!;

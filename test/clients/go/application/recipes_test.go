@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"gorm.io/gorm"
 	"seqsvr"
 )
@@ -201,7 +202,8 @@ func TestTheSyncEndpointRaisesTheMark(t *testing.T) {
 	page := must(s.sync(request))
 	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d false}", m, m.Seq))
 	err := s.db.Model(&m).Update("body", "unnumbered").Error
-	expect(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "40001"), true)
+	rejection, isRejection := errors.AsType[*pgconn.PgError](err)
+	expect(t, fmt.Sprint(err), isRejection && rejection.Code == "40001", true)
 }
 
 func newMessage() message { return message{Inbox: rand.Text(), ID: "one", Body: "hello"} }

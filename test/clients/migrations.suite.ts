@@ -1,0 +1,76 @@
+import { cpSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { Database } from '../harness/processes/mark-database.js';
+import { type Command, run } from '../harness/processes/run.js';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
+import { projectRoot } from '../harness/project-root.js';
+import { makeScratch } from '../harness/scratch.js';
+import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
+import { HERE } from './languages/language.js';
+import { buildMigrations, python } from './languages/python.js';
+
+const LIMIT_MS = 900_000;
+const COPIED = ['docs/mark.md', 'examples/fence/mark-mysql.json', 'examples/fence/mark-postgresql.json'];
+const PROJECTS = [
+  { tool: 'Django', product: 'MySQL', drivers: ['mysqlclient', 'PyMySQL'] },
+  { tool: 'Django', product: 'MariaDB', drivers: ['mysqlclient'] },
+  { tool: 'Alembic', product: 'PostgreSQL', drivers: ['psycopg', 'asyncpg'] },
+] as const;
+
+describe("the recipes of the mark's page (long)", function () {
+  this.timeout(LIMIT_MS);
+  let cluster: TestCluster;
+  let project: ReturnType<typeof makeScratch>;
+  let command: Command;
+
+  before(async function () {
+    const language = python();
+    command = await language
+      .fetch()
+      .then(buildMigrations)
+      .catch((error: unknown) => skip(this, messageOf(error)));
+    await language.build?.();
+    project = makeScratch('migrations');
+    cpSync(join(HERE, 'python/migrations'), project.folder, { recursive: true });
+    for (const file of COPIED) cpSync(join(projectRoot, file), join(project.folder, basename(file)));
+    cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'] });
+  });
+
+  after(async () => {
+    await cluster?.dispose();
+    project?.dispose();
+  });
+
+  for (const { tool, product, drivers } of PROJECTS)
+    describe(`with ${tool} on ${product}`, () => {
+      let server: SqlServer;
+
+      before(async function () {
+        server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
+      });
+      after(() => server?.stop());
+
+      for (const driver of drivers)
+        it(`install the mark, fill a column for a device, and run tests, through ${driver}`, async () => {
+          await using database = await Database.create(server);
+          const env = {
+            DRIVER: driver,
+            DATABASE_PORT: String(database.address.port),
+            DATABASE_USER: database.address.user,
+            DATABASE_NAME: database.address.database,
+            SEQSVR_URL: `redis://${cluster.addressOf('alloc-1', 'redisListen')}`,
+            ...(tool === 'Django' && { DJANGO_SETTINGS_MODULE: 'settings' }),
+          };
+          const runPython = (...args: string[]) => run([...command, ...args], { cwd: project.folder, env });
+          const lines = (await runPython(`with_${tool.toLowerCase()}.py`)).split('\n');
+          expect(lines, violation('the device missed the backfill')).to.include('languages: en en en');
+          expect(lines).to.include('retryable: True False');
+          expect(lines).to.include(tool === 'Django' ? 'senders: None None None' : 'rows in and after a test: 1 0');
+          if (tool === 'Django') expect(await runPython('-m', 'django', 'test')).to.include('Found 1 test');
+        });
+    });
+});

@@ -1,0 +1,32 @@
+"""Runs the code of docs/mark.md, which migrations.suite.ts copies here with the mark's files."""
+
+import json
+import os
+import re
+from pathlib import Path
+
+import redis
+
+import seqsvr
+
+client = seqsvr.Client(redis.Redis.from_url(os.environ["SEQSVR_URL"]))
+PAGE = Path(__file__).with_name("mark.md").read_text()
+
+
+def recipe(words, /, **names):
+    """Runs the block that contains these words, and returns the last name that it defines."""
+    (block,) = (it for it in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if words in it)
+    names |= {"__file__": __file__, "Path": Path, "json": json, "client": client}
+    exec(block, names)
+    return list(names.values())[-1]
+
+
+is_retryable = recipe("def is_retryable")
+
+
+def error_of(call):
+    try:
+        call()
+    except Exception as error:
+        return error
+    raise AssertionError("the mark has accepted the statement")

@@ -1,0 +1,9 @@
+from alembic import op
+from manual import recipe
+
+revision, down_revision = "mark", None
+
+
+def upgrade():
+    op.execute("CREATE TABLE messages (inbox text, id text, seq bigint, PRIMARY KEY (inbox, id))")
+    recipe("mark-postgresql.json", op=op)()
