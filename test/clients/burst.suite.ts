@@ -1,14 +1,13 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
 import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
 import type { Command } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
 import { pause, until } from '../harness/until.js';
-import { Burst, type BurstFigures, type BurstOptions, TlsNode } from './burst.js';
+import { Burst, type BurstFigures, type BurstOptions, BurstNode } from './burst.js';
 import { buildGoBurst, go } from './languages/go.js';
 import { java, javaCommand, QUICK_JVM } from './languages/java.js';
-import { HERE, type Language } from './languages/language.js';
+import { HERE, prepare } from './languages/language.js';
 import { python, pythonCommand } from './languages/python.js';
 
 const LIMIT_MS = 900_000;
@@ -43,10 +42,10 @@ type Phases = readonly [BurstFigures, BurstFigures];
 describe('the libraries in a burst with TLS (long)', function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
   const rows: string[][] = [];
-  let node: TlsNode;
+  let node: BurstNode;
 
   before(async function () {
-    node = new TlsNode();
+    node = new BurstNode({ hasTls: true });
     if (process.platform !== 'linux') skip(this, 'the figures come from /proc of Linux');
     await node.start();
   });
@@ -116,12 +115,6 @@ describe('the libraries in a burst with TLS (long)', function () {
     });
   }
 });
-
-async function prepare(context: Mocha.Context, { name, fetch, build }: Language): Promise<void> {
-  const why = await fetch().then(() => undefined, messageOf);
-  if (why !== undefined) skip(context, `the libraries of ${name} could not be fetched: ${why}`);
-  await build?.();
-}
 
 function withFullJit([program, ...args]: Command): Command {
   return [program, ...args.filter((it) => !QUICK_JVM.includes(it))];

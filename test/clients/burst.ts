@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { SeqClient } from '../../src/client/client.js';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { ca, leaf } from '../harness/fixtures/certificates.js';
 import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
@@ -31,14 +32,17 @@ export interface BurstOptions {
 }
 
 /**
- * Runs a driver whose callers take numbers without a pause, with a client certificate. It answers each line of input
- * with the counts of its successful and failed calls.
+ * Runs a driver whose callers take numbers without a pause, with a client certificate. It answers each empty line
+ * with the counts of its successful and failed calls. An empty `TLS_FOLDER` turns TLS off.
+ *
+ * The line `next|poll PREFIX CALLERS CALLS TIMEOUT_MS` runs a crowd. Each caller takes numbers or makes long polls on
+ * the key PREFIX + its index, and stops at a failure. The answer is the number of callers that failed.
  */
 export class Burst {
   readonly program: Program;
-  readonly #node: TlsNode;
+  readonly #node: BurstNode;
 
-  constructor(node: TlsNode, { command, client, callerCount }: BurstOptions) {
+  constructor(node: BurstNode, { command, client, callerCount }: BurstOptions) {
     this.#node = node;
     this.program = new Program(command, {
       ADDRESS: `127.0.0.1:${node.redisPort}`,
@@ -79,12 +83,21 @@ export class Burst {
   }
 }
 
-/** One node with TLS. Its folder has `ca.crt`, `client.crt` and `client.key`. */
-export class TlsNode {
+/** One node. Its folder has `ca.crt`, `client.crt` and `client.key`. */
+export class BurstNode {
   readonly #scratch = makeScratch('burst');
   readonly folder = this.#scratch.folder;
+  readonly hasTls: boolean;
   #port = 0;
   #served: ServedNode | undefined;
+
+  constructor({ hasTls }: { readonly hasTls: boolean }) {
+    this.hasTls = hasTls;
+  }
+
+  get grpcPort(): number {
+    return this.#port;
+  }
 
   get redisPort(): number {
     return this.#port + SERVE_OFFSETS.redis;
@@ -98,13 +111,23 @@ export class TlsNode {
       writeFileSync(join(this.folder, `${role}.key`), key, { mode: 0o600 });
     }
     this.#port = await freeServePort();
-    await this.#serve();
+    await this.serve();
+  }
+
+  client(): SeqClient {
+    const read = (name: string): string => readFileSync(join(this.folder, name), 'utf8');
+    const tls = { ca: ca.cert, cert: read('client.crt'), key: read('client.key') };
+    return SeqClient.lazy({ endpoints: [`127.0.0.1:${this.#port}`], ...(this.hasTls && { tls }) });
+  }
+
+  async crash(): Promise<void> {
+    await this.#served?.stop('SIGKILL');
   }
 
   async crashAndRestart(): Promise<void> {
-    await this.#served?.stop('SIGKILL');
+    await this.crash();
     await pause(OUTAGE_MS);
-    await this.#serve();
+    await this.serve();
   }
 
   connectionCount(): number {
@@ -118,8 +141,9 @@ export class TlsNode {
     this.#scratch.dispose();
   }
 
-  async #serve(): Promise<void> {
-    const files = { data: 'data', 'tls-ca': 'ca.crt', 'tls-cert': 'gateway.crt', 'tls-key': 'gateway.key' };
+  async serve(): Promise<void> {
+    const tls = { 'tls-ca': 'ca.crt', 'tls-cert': 'gateway.crt', 'tls-key': 'gateway.key' };
+    const files = { data: 'data', ...(this.hasTls && tls) };
     const flags = Object.entries(files).flatMap(([flag, name]) => [`--${flag}`, join(this.folder, name)]);
     this.#served = new ServedNode(['serve', '--port', String(this.#port), ...flags]);
     await this.#served.logged('processReady');

@@ -14,6 +14,7 @@ export function go(): Language {
     library: join(HERE, 'go/library'),
     transactions: join(HERE, 'go/transactions'),
     feed: join(HERE, 'go/feed'),
+    burst: join(HERE, 'go/burst'),
     example: join(EXAMPLES, 'go'),
   };
   const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat')];
@@ -43,6 +44,10 @@ export function go(): Language {
     library: [binary('library')],
     transactions: { Go: [binary('transactions')] },
     feeds: { Go: [binary('feed')] },
+    connections: [
+      { name: 'Go New', command: ['env', 'GOMAXPROCS=8', binary('burst')] },
+      { name: 'Go NewFailover', command: ['env', 'GOMAXPROCS=8', 'CLIENT=failover', binary('burst')] },
+    ],
     example: [binary('example')],
     applications: ['pgx', 'GORM'].map((name) => ({
       name,

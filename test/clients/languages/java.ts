@@ -92,6 +92,7 @@ export function java(): Language {
     library: javaCommand('LibraryDriver'),
     transactions: { Java: javaCommand('TransactionDriver') },
     feeds: { Java: javaCommand('FeedDriver') },
+    connections: [{ name: 'Java', command: javaCommand('Burst') }],
     example: javaCommand('Inbox'),
     documentedExample: async () => {
       await installLibrary();

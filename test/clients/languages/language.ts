@@ -2,9 +2,11 @@ import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
+import { messageOf } from '../../../src/base/errors.js';
 import { lockPortOf } from '../../harness/ports.js';
 import { type Command, type Env, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
+import { skip } from '../../harness/skip.js';
 import { until } from '../../harness/until.js';
 
 export const FETCH_LIMIT_MS = 180_000;
@@ -33,12 +35,24 @@ export interface Language {
   readonly transactions?: Readonly<Record<string, Command>>;
   /** The same for feed.suite.ts. */
   readonly feeds?: Readonly<Record<string, Command>>;
+  readonly connections?: readonly ConnectingLibrary[];
   /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
   readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;
   readonly example?: Command;
   /** Returns the command that the example's README gives, if the one above is a shortcut. */
   readonly documentedExample?: () => Promise<Command>;
   readonly applications?: readonly Application[];
+}
+
+/** A variant of our library that connections.suite.ts runs. */
+export interface ConnectingLibrary {
+  /** It starts with the language's name, so that `--only` selects all variants of a language. */
+  readonly name: string;
+  /** A driver of burst.ts. */
+  readonly command: Command;
+  /** Runs after the language's own `fetch` and `build`. */
+  readonly build?: () => Promise<void>;
+  readonly usesGrpc?: boolean;
 }
 
 /** A web application that applications.suite.ts drives. The README of the suites has its endpoints. */
@@ -50,6 +64,13 @@ export interface Application {
   readonly build?: () => Promise<void>;
   /** Prepares the database if necessary, and returns the server's command. That gets `env`, and ends on SIGTERM. */
   readonly launch: (env: Env) => Promise<Command>;
+}
+
+/** Fetches and builds a language, or skips the test if that fetch fails. */
+export async function prepare(context: Mocha.Context, { name, fetch, build }: Language): Promise<void> {
+  const why = await fetch().then(() => undefined, messageOf);
+  if (why !== undefined) skip(context, `the libraries of ${name} could not be fetched: ${why}`);
+  await build?.();
 }
 
 /** Installs into an empty folder, unless the folder already holds what these files pin. Suites may share it. */

@@ -22,6 +22,13 @@ export function node(): Language {
     fetch: () => installNodePackages(folder, pins),
     drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
     transactions: { Node: [process.execPath, join(projectRoot, 'dist/test/clients/node/transactions.js')] },
+    connections: [
+      {
+        name: 'Node',
+        command: [process.execPath, join(projectRoot, 'dist/test/clients/node/burst.js')],
+        usesGrpc: true,
+      },
+    ],
     applications: (['NestJS', 'Drizzle'] as const).map((stack) => ({
       name: `the ${stack} application`,
       stream: 'events',

@@ -48,6 +48,10 @@ export function python(): Language {
       Python: pythonCommand(join(HERE, 'python/transactions.py')),
       asyncio: pythonCommand(join(HERE, 'python/transactions.py'), 'asyncio'),
     },
+    connections: [
+      { name: 'Python blocking', command: pythonCommand(join(HERE, 'python/burst.py')) },
+      { name: 'Python asyncio', command: pythonCommand(join(HERE, 'python/burst.py'), 'asyncio') },
+    ],
     example: pythonCommand(join(EXAMPLES, 'python/inbox.py')),
     applications: [fastApi(), django()],
   };

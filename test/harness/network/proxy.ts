@@ -36,6 +36,9 @@ export interface ProxyRoute {
  * resets.
  */
 export class Proxy {
+  acceptedCount = 0;
+  /** What the client has sent on each connection since the last forget(). */
+  lostBytes: readonly number[] = [];
   readonly #place: string;
   readonly #sourceOf: (socket: Socket) => string;
   readonly #servers: Server[] = [];
@@ -56,6 +59,7 @@ export class Proxy {
   /** Resolves once it listens. Rejects when it cannot. */
   async open({ host, port, targetHost, targetPort }: ProxyRoute): Promise<void> {
     const server = createServer({ allowHalfOpen: true }, (near) => {
+      this.acceptedCount += 1;
       const far = connect({ host: targetHost, port: targetPort, allowHalfOpen: true });
       const link = new Link({ near, far, source: this.#sourceOf(near), place: this.#place, counts: this.#counts });
       link.apply(this.#faults);
@@ -75,15 +79,29 @@ export class Proxy {
     for (const link of this.#links) link.apply(faults);
   }
 
-  /** Silently drops the traffic of all open connections, as a restarted firewall does. Returns their number. */
-  forget(): number {
-    for (const link of this.#links) link.forget();
+  /**
+   * Silently drops the traffic of all open connections, as a restarted firewall does. Returns their number.
+   * With `isReset`, a client's next bytes get a reset, as from a machine that has rebooted.
+   */
+  forget({ isReset = false } = {}): number {
+    const lostBytes = Array.from(this.#links, () => 0);
+    this.lostBytes = lostBytes;
+    for (const [at, link] of [...this.#links].entries()) {
+      link.forget((bytes) => {
+        lostBytes[at]! += bytes.length;
+        if (isReset) link.end(true);
+      });
+    }
     return this.#links.size;
+  }
+
+  disconnect(): void {
+    for (const link of this.#links) link.end(false);
   }
 
   close(): void {
     for (const server of this.#servers) server.close();
-    for (const link of this.#links) link.end(false);
+    this.disconnect();
   }
 }
 
@@ -131,8 +149,9 @@ class Link {
       pipe.hold(faults.held?.some(({ from, to }) => from === pipe.way.from && to === pipe.way.to) ?? false);
   }
 
-  forget(): void {
+  forget(onLost: (bytes: Buffer) => void): void {
     for (const { input } of this.#pipes) input.removeAllListeners('data').resume();
+    this.#near.on('data', onLost);
   }
 
   /** `isReset`: both ends see a reset. */

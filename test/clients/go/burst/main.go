@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 const pauseAfterError = 200 * time.Millisecond
 
 func main() {
-	take := connect(context.Background())
+	client, take := connect(context.Background())
 	must(take("first"))
 	var succeeded, failed atomic.Int64
 	for at := range must(strconv.Atoi(os.Getenv("CALLERS"))) {
@@ -35,29 +36,63 @@ func main() {
 		}()
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		fmt.Println(succeeded.Load(), failed.Load())
+		if lines.Text() == "" {
+			fmt.Println(succeeded.Load(), failed.Load())
+		} else {
+			fmt.Println(runCrowd(client, lines.Text()))
+		}
 	}
 }
 
-func connect(ctx context.Context) func(key string) (int64, error) {
-	folder, roots := os.Getenv("TLS_FOLDER"), x509.NewCertPool()
-	roots.AppendCertsFromPEM(must(os.ReadFile(folder + "/ca.crt")))
-	own := must(tls.LoadX509KeyPair(folder+"/client.crt", folder+"/client.key"))
-	options := &redis.Options{
-		Addr:      os.Getenv("ADDRESS"),
-		TLSConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}},
+func runCrowd(client *seqsvr.Client, line string) int64 {
+	var verb, prefix string
+	var callerCount, callCount, timeoutMs int
+	must(fmt.Sscan(line, &verb, &prefix, &callerCount, &callCount, &timeoutMs))
+	timeout := time.Duration(timeoutMs) * time.Millisecond
+	call := func(counter seqsvr.Counter) (int64, error) {
+		ctx, stop := context.WithTimeout(context.Background(), timeout)
+		defer stop()
+		if verb == "next" {
+			return client.Next(ctx, counter)
+		}
+		return client.WaitStable(ctx, counter, 0, timeout)
+	}
+	var callers sync.WaitGroup
+	var failed atomic.Int64
+	for at := range callerCount {
+		callers.Go(func() {
+			for range callCount {
+				if _, err := call(seqsvr.Key(fmt.Sprint(prefix, at))); err != nil {
+					fmt.Fprintln(os.Stderr, err)
+					failed.Add(1)
+					return
+				}
+			}
+		})
+	}
+	callers.Wait()
+	return failed.Load()
+}
+
+func connect(ctx context.Context) (*seqsvr.Client, func(key string) (int64, error)) {
+	options := &redis.Options{Addr: os.Getenv("ADDRESS")}
+	if folder := os.Getenv("TLS_FOLDER"); folder != "" {
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(must(os.ReadFile(folder + "/ca.crt")))
+		own := must(tls.LoadX509KeyPair(folder+"/client.crt", folder+"/client.key"))
+		options.TLSConfig = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}
 	}
 	var client *seqsvr.Client
 	switch os.Getenv("CLIENT") {
 	case "plain":
 		rdb := redis.NewClient(options)
-		return func(key string) (int64, error) { return rdb.Incr(ctx, key).Result() }
+		return nil, func(key string) (int64, error) { return rdb.Incr(ctx, key).Result() }
 	case "failover":
 		client = must(seqsvr.NewFailover(options, options.Addr))
 	default:
 		client = seqsvr.New(redis.NewClient(options))
 	}
-	return func(key string) (int64, error) { return client.Next(ctx, seqsvr.Key(key)) }
+	return client, func(key string) (int64, error) { return client.Next(ctx, seqsvr.Key(key)) }
 }
 
 func must[Value any](value Value, err error) Value {
