@@ -57,16 +57,12 @@ const FAULTS: readonly Fault[] = [
 describe('connections after a burst (long)', function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
   const rows: string[][] = [];
-  let nodes: BurstNode[] = [];
 
-  before(async function () {
+  before(function () {
     if (process.platform !== 'linux') skip(this, 'the open files come from /proc of Linux');
-    nodes = [false, true].map((hasTls) => new BurstNode({ hasTls }));
-    for (const node of nodes) await node.start();
   });
 
-  after(async () => {
-    for (const node of nodes) await node.stop();
+  after(() => {
     console.log(`\n${markdownTable(COLUMNS, rows)}`);
   });
 
@@ -89,9 +85,18 @@ describe('connections after a burst (long)', function () {
   for (const language of LANGUAGES) {
     for (const library of language.connections ?? []) {
       describe(library.name, () => {
+        let nodes: BurstNode[] = [];
+
         before(async function () {
           await prepare(this, language);
           await library.build?.();
+          // Readers at 0 wait only until a node's first restart, which moves its counters.
+          nodes = [false, true].map((hasTls) => new BurstNode({ hasTls }));
+          for (const node of nodes) await node.start();
+        });
+
+        after(async () => {
+          for (const node of nodes) await node.stop();
         });
 
         for (const fault of FAULTS) {
@@ -120,7 +125,8 @@ function callAfter(breakConnections: (client: ProxiedClient) => void): Fault['ru
 
 async function restartUnderReaders(client: ProxiedClient): Promise<Outcome> {
   const readers = client.run('poll', { callerCount: CROWD_SIZE });
-  await client.untilConnected();
+  const first = await Promise.race([readers, client.untilConnected()]);
+  expect(first, 'the readers have ended before the restart').to.equal(undefined);
   await client.node.crash();
   const attemptCount = await attemptsUntilRestart(client);
   await client.wakeReaders(CROWD_SIZE);
