@@ -13,6 +13,8 @@ from ._errors import (
     SeqError,
     UsageError,
 )
+from ._feed import Feed, Follow
+from ._feed_paging import Page
 from ._follower import Follower, Reader
 from ._subscriptions import Range
 
@@ -21,10 +23,13 @@ __all__ = [
     "Counter",
     "CursorAheadError",
     "ExpiredError",
+    "Feed",
+    "Follow",
     "Follower",
     "LateCommitError",
     "LateError",
     "NotVisibleError",
+    "Page",
     "Range",
     "Reader",
     "Reservation",

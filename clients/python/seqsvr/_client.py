@@ -14,6 +14,9 @@ from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError, or_valkey
 from ._failover import Failover
+from ._feed import Feed
+from ._feed_runtime import ThreadRuntime
+from ._feed_table import DEFAULT_CALLBACK_TIMEOUT_S, DEFAULT_CONCURRENCY, DEFAULT_PAGE_SIZE, Table
 from ._guard import Guard
 from ._io import PerProcess, T
 from ._limiter import Limiter
@@ -65,6 +68,7 @@ class Client:
             )
         self._commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
+        self._runtime = PerProcess(lambda: ThreadRuntime(self._commands))
         self._check = None
         if is_visible is not None:
             check_callback("is_visible", is_visible)
@@ -157,6 +161,50 @@ class Client:
         """
         return Transaction(self._commands, begin, independent=independent, can_await=False)
 
+    def feed(
+        self,
+        read: Callable[[Any, int, int], object],
+        raise_marks: Callable[[str], object] | None = None,
+        counter: Callable[[Any], Counter] | None = None,
+        *,
+        seq: Callable[[Any], object] | None = None,
+        page_size: int = DEFAULT_PAGE_SIZE,
+        early: bool = True,
+        concurrency: int = DEFAULT_CONCURRENCY,
+        timeout_s: float = DEFAULT_CALLBACK_TIMEOUT_S,
+        on_error: Callable[[Exception, Any], object] | None = None,
+    ) -> Feed:
+        """Returns the feed of one table, to share. Raises INVALID_ARGUMENT for an invalid option.
+
+        `read(id, after, limit)` returns the first `limit` rows of `id` above `after`, ordered by
+        number, from the primary. Fewer rows mean the end, so NEVER cap `limit` or drop rows. It
+        runs in the caller's context. `seq(row)` replaces a row's attribute or key `seq`.
+
+        An id is a value of the counter column: a str, an int, bytes or a UUID. It is also the
+        counter, unless `counter(id)` returns one. For a table with the mark, `raise_marks(batch)`
+        calls `try_raise` in autocommit mode and returns `marks`, on up to 3 background threads.
+
+        A page has `page_size` rows (1 to 10,000). Without `early`, rows arrive once and in order.
+        Up to `concurrency` reads (1 to 1,000) run at once, and half of them for one id. A callback
+        may wait for `timeout_s` (0.001 to 600), and then run as long. `on_error(error, id)` gets
+        each failure that the feed retries, in place of a logged warning.
+        """
+        table = Table(
+            commands=self._commands,
+            get_runtime=self._runtime.get,
+            can_await=False,
+            read=read,
+            raise_marks=raise_marks,
+            counter=counter,
+            seq=seq,
+            page_size=page_size,
+            early=early,
+            concurrency=concurrency,
+            timeout_s=timeout_s,
+            on_error=on_error,
+        )
+        return Feed(table)
+
     @overload
     def scope(self) -> Scope: ...
     @overload
@@ -188,7 +236,9 @@ class Client:
         return Reservation(run(reserve(self._commands.within(timeout_s), counters, self._check)))
 
     def close(self) -> None:
-        """Closes the idle connections and ends the health checks. A later call starts again."""
+        """Ends feeds' follows, health checks and idle connections. A later call starts again."""
+        if runtime := self._runtime.pop():
+            runtime.close()
         for io in run(self._failover.stop()) if self._failover else [self._io]:
             io.close()
 

@@ -6,7 +6,7 @@ It reads undocumented members of a connection, so pyproject.toml names the suppo
 import sys
 from typing import Any, TypeVar
 
-from ._errors import UsageError
+from ._errors import UsageError, log
 
 Database = Any
 Hook = TypeVar("Hook", bound="CommitHook")
@@ -14,6 +14,10 @@ Hook = TypeVar("Hook", bound="CommitHook")
 
 def is_in_transaction() -> bool:
     return any(_is_atomic(database) or _is_manual(database) for database in _databases())
+
+
+def is_in_test() -> bool:
+    return any(_is_test(database) for database in _databases())
 
 
 def atomic_databases() -> list[Database]:
@@ -31,6 +35,25 @@ def close_broken_connections() -> None:
     """Django does this between requests, so a reader's thread would never connect again."""
     for database in _databases():
         database.close_if_unusable_or_obsolete()
+
+
+def release_connections() -> None:
+    """Closes broken connections, and follows CONN_MAX_AGE and pools, as after a request."""
+    for database in _databases():
+        try:
+            if not database.in_atomic_block:
+                database.close_if_unusable_or_obsolete()
+        except Exception:
+            log.exception("the connection to the database %r could not be closed", database.alias)
+
+
+async def release_async_connections() -> None:
+    """The async ORM keeps its connections in the thread of sync_to_async."""
+    if "django.db" in sys.modules:
+        try:
+            await sys.modules["asgiref.sync"].sync_to_async(release_connections)()
+        except RuntimeError as error:  # A task can outlive its request, and with it that thread.
+            log.debug("Django has no connections to release: %s", error)
 
 
 def close_connections() -> None:
@@ -85,9 +108,12 @@ def _databases() -> list[Database]:
 
 def _is_atomic(database: Database) -> bool:
     # TestCase never commits, so no hook would run for the blocks inside its wrapper either.
+    return database.in_atomic_block and not _is_test(database)
+
+
+def _is_test(database: Database) -> bool:
     blocks = getattr(database, "atomic_blocks", [])
-    is_test = any(getattr(block, "_from_testcase", False) for block in blocks)
-    return database.in_atomic_block and not is_test
+    return any(getattr(block, "_from_testcase", False) for block in blocks)
 
 
 def _is_manual(database: Database) -> bool:

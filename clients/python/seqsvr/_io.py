@@ -189,6 +189,8 @@ class PerProcess(Generic[T]):
 
     def get(self) -> T:
         pid = os.getpid()
-        if pid not in self._by_pid:
-            self._by_pid.setdefault(pid, self._make())
-        return self._by_pid[pid]
+        value = self._by_pid.get(pid)
+        return self._by_pid.setdefault(pid, self._make()) if value is None else value
+
+    def pop(self) -> T | None:
+        return self._by_pid.pop(os.getpid(), None)

@@ -6,6 +6,7 @@ import asyncio
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from contextvars import copy_context
 from typing import Any, Generic, cast, overload
 
 import redis.asyncio
@@ -13,8 +14,19 @@ import redis.asyncio
 from ._async_io import AsyncIo, forget_closed_loops
 from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
-from ._errors import UsageError, or_valkey
+from ._errors import SeqError, UsageError, or_valkey
 from ._failover import Failover
+from ._feed_device import Device
+from ._feed_paging import Page
+from ._feed_runtime import LoopRuntime
+from ._feed_table import (
+    DEFAULT_CALLBACK_TIMEOUT_S,
+    DEFAULT_CONCURRENCY,
+    DEFAULT_PAGE_SIZE,
+    Cursor,
+    Id,
+    Table,
+)
 from ._guard import Guard
 from ._io import PerProcess, T, Work
 from ._limiter import Limiter
@@ -24,7 +36,7 @@ from ._transaction import BaseTransaction
 from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve
 
-__all__ = ["Client", "Reader", "Reservation", "Scope", "Transaction"]
+__all__ = ["Client", "Feed", "Follow", "Reader", "Reservation", "Scope", "Transaction"]
 
 
 class Client:
@@ -57,7 +69,7 @@ class Client:
         if is_visible is not None:
             check_callback("is_visible", is_visible, can_await=True)
             self._check = VisibilityCheck(self._commands, is_visible)
-        self._subscriptions: dict[asyncio.AbstractEventLoop, Subscriptions] = {}
+        self._runtimes: dict[asyncio.AbstractEventLoop, LoopRuntime] = {}
 
     async def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:
         """Returns a number above all earlier ones. Use `write` if the counter has readers."""
@@ -131,6 +143,40 @@ class Client:
         """
         return Transaction(self._commands, begin, independent=independent, can_await=True)
 
+    def feed(
+        self,
+        read: Callable[[Any, int, int], object],
+        raise_marks: Callable[[str], object] | None = None,
+        counter: Callable[[Any], Counter] | None = None,
+        *,
+        seq: Callable[[Any], object] | None = None,
+        page_size: int = DEFAULT_PAGE_SIZE,
+        early: bool = True,
+        concurrency: int = DEFAULT_CONCURRENCY,
+        timeout_s: float = DEFAULT_CALLBACK_TIMEOUT_S,
+        on_error: Callable[[Exception, Any], object] | None = None,
+    ) -> Feed:
+        """Does `seqsvr.Client.feed`. `read`, `raise_marks` and `on_error` may return awaitables.
+
+        They run in tasks of the caller's loop, so they must not block, and are cancelled after
+        `timeout_s`. `read` may also return an async iterable, such as a QuerySet.
+        """
+        table = Table(
+            commands=self._commands,
+            get_runtime=self._runtime,
+            can_await=True,
+            read=read,
+            raise_marks=raise_marks,
+            counter=counter,
+            seq=seq,
+            page_size=page_size,
+            early=early,
+            concurrency=concurrency,
+            timeout_s=timeout_s,
+            on_error=on_error,
+        )
+        return Feed(table)
+
     @overload
     def scope(self) -> Scope: ...
     @overload
@@ -164,16 +210,19 @@ class Client:
         token, or UNAVAILABLE at a wrong cluster. It ends with `break`, or with `aclose` of the
         reader or the client.
         """
+        return Reader(self._runtime().subscriptions, counter, cursor, early=early)
+
+    def _runtime(self) -> LoopRuntime:
         loop = asyncio.get_running_loop()
-        if loop not in self._subscriptions:
-            forget_closed_loops(self._subscriptions)
-            self._subscriptions[loop] = Subscriptions(self._commands)
-        return Reader(self._subscriptions[loop], counter, cursor, early=early)
+        if loop not in self._runtimes:
+            forget_closed_loops(self._runtimes)
+            self._runtimes[loop] = LoopRuntime(self._commands)
+        return self._runtimes[loop]
 
     async def aclose(self) -> None:
         """Ends this loop's readers, waits for settles that are under way, and disconnects."""
-        if subscriptions := self._subscriptions.pop(asyncio.get_running_loop(), None):
-            subscriptions.end_all()
+        if runtime := self._runtimes.pop(asyncio.get_running_loop(), None):
+            runtime.close()
         await self._io.close(self._commands.timeout_s)
         if self._failover:
             for io in await self._failover.stop():
@@ -231,13 +280,7 @@ class Reader:
         self._news = asyncio.Event()
         self._subscriber = subscriber = Subscriber(counter, self._news.set)
         subscriptions.add(subscriber, cursor)
-        loop = asyncio.get_running_loop()
-
-        def unsubscribe() -> None:
-            if not loop.is_closed():
-                loop.call_soon_threadsafe(subscriptions.end, subscriber)
-
-        weakref.finalize(self, unsubscribe)  # `break` calls no method of the iterator.
+        _call_when_dropped(self, lambda: subscriptions.end(subscriber))
 
     def __aiter__(self) -> Reader:
         return self
@@ -262,3 +305,64 @@ class Reader:
     async def aclose(self) -> None:
         """Ends the iteration."""
         self._subscriptions.end(self._subscriber)
+
+
+class Feed:
+    """Has the cursors, limits and errors of `seqsvr.Feed`. `Client.feed` makes it."""
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+
+    async def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
+        """Does `seqsvr.Feed.sync`, and also raises TIMEOUT if `read` runs too long."""
+        return await Device(self._table, id, cursor, copy_context(), is_sync=True).sync(wait_s)
+
+    def follow(self, id: Id, cursor: Cursor = None) -> Follow:
+        """Yields a page to `async for` whenever there are new rows or a new cursor.
+
+        It reads only when the next page is asked for, and outlasts outages of seqsvr and of the
+        database. It ends with `break`, or with `aclose` of the follow or the client.
+        """
+        return Follow(self._table, id, cursor)
+
+
+class Follow:
+    """The iterator of `Feed.follow`. Unlike a generator, it survives a cancelled `anext`."""
+
+    def __init__(self, table: Table, id: Id, cursor: Cursor) -> None:
+        self._lock = asyncio.Lock()
+        self._device: Device | SeqError
+        try:
+            self._device = device = Device(table, id, cursor, copy_context())
+            _call_when_dropped(self, device.end)
+        except SeqError as error:
+            self._device = error  # The loop raises it, as that of a Reader does.
+
+    def __aiter__(self) -> Follow:
+        return self
+
+    async def __anext__(self) -> Page:
+        if isinstance(device := self._device, SeqError):
+            raise device
+        async with self._lock:
+            await device.check_caller()
+            device.listen()
+            if page := await device.next():
+                return page
+        raise StopAsyncIteration
+
+    async def aclose(self) -> None:
+        """Ends the iteration."""
+        if isinstance(self._device, Device):
+            self._device.end()
+
+
+def _call_when_dropped(iterator: object, end: Callable[[], None]) -> None:
+    """`break` calls no method of an iterator."""
+    loop = asyncio.get_running_loop()
+
+    def schedule() -> None:
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(end)
+
+    weakref.finalize(iterator, schedule)

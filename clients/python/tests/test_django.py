@@ -3,7 +3,7 @@ import contextlib
 import django
 import pytest
 import redis.asyncio
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.handlers.base import BaseHandler
 from django.db import connection, transaction
@@ -159,6 +159,27 @@ def test_follower_closes_a_broken_connection_before_it_reads_again(client):
     with seqsvr.Follower(client, workers=1) as follower:
         reader = follower.add("a", 0, read)
         until(lambda: reader.cursor == 1)
+
+
+def test_feeds_refuse_an_atomic_block_and_say_what_to_do(gateway, client):
+    other = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+    for sync in client.feed(print).sync, async_to_sync(other.feed(print).sync):
+        with atomic(), pytest.raises(seqsvr.UsageError, match="non_atomic_requests"):
+            sync("a")
+
+
+async def test_asyncio_follow_releases_the_connection_of_the_async_orm(gateway):
+    released = []
+
+    @sync_to_async
+    def read(*_):
+        connection.close_if_unusable_or_obsolete = lambda: released.append(True)
+        return []
+
+    async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
+        await anext(client.feed(read).follow("a"))
+    await sync_to_async(delattr)(connection, "close_if_unusable_or_obsolete")
+    assert released == [True]
 
 
 class TestInsideTestCase(TestCase):

@@ -52,6 +52,10 @@ export function python(): Language {
       { name: 'Python blocking', command: pythonCommand(join(HERE, 'python/burst.py')) },
       { name: 'Python asyncio', command: pythonCommand(join(HERE, 'python/burst.py'), 'asyncio') },
     ],
+    feeds: {
+      Python: pythonCommand(join(HERE, 'python/feed.py')),
+      'Python with asyncio': pythonCommand(join(HERE, 'python/feed_asyncio.py')),
+    },
     example: pythonCommand(join(EXAMPLES, 'python/inbox.py')),
     applications: [fastApi(), django()],
   };

@@ -1,0 +1,120 @@
+"""The feed of the blocking client."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextvars import Context, copy_context
+from typing import Any
+
+from ._blocking_io import run
+from ._callbacks import check_callback, finish, resolve_blocking
+from ._errors import SeqError, log
+from ._feed_device import Device
+from ._feed_paging import Page
+from ._feed_runtime import result_of
+from ._feed_table import WAIT_MAX_S, Cursor, Id, Table
+
+
+class Feed:
+    """Answers "what is new since my cursor?". `Client.feed` makes it.
+
+    A cursor is that of the device's last page, and 0 or None for a new device. Both methods fail
+    with CursorAheadError if it is above the counter. They fail with INVALID_ARGUMENT for an invalid
+    id or cursor, inside a transaction or scope, if a callback's result breaks its rules, and if
+    more than 10,000 rows share a number.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+
+    def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
+        """Returns the next page for a device that polls. `read` runs on this thread, to its end.
+
+        It waits up to `wait_s` (0 to 600) for news. Early rows end the wait only after a second.
+        Raises the errors of `Client.stable` and of the callbacks, RESOURCE_EXHAUSTED if a callback
+        could not start within the feed's `timeout_s`, and TIMEOUT if `raise_marks` ran longer.
+        """
+        return run(Device(self._table, id, cursor, copy_context(), is_sync=True).sync(wait_s))
+
+    def follow(
+        self,
+        id: Id,
+        cursor: Cursor,
+        deliver: Callable[[Page], object],
+        *,
+        on_error: Callable[[Exception], object] = log.error,
+    ) -> Follow:
+        """Returns immediately, and calls `deliver` whenever there are new rows or a new cursor.
+
+        The next read begins when `deliver` has returned, and a concurrent.futures.Future that it
+        returned is done. Such a future needs no thread, while up to 1,000 calls may block at once.
+        If `deliver` fails, its page comes again within 5 s.
+
+        It outlasts outages of seqsvr and of the database. `on_error` gets the SeqError that has
+        ended it. Raises TypeError for an async function, and RuntimeError if no thread starts.
+        """
+        check_callback("deliver", deliver)
+        check_callback("on_error", on_error)
+        context = copy_context()
+        try:
+            device = Device(self._table, id, cursor, context)
+            run(device.check_caller())
+        except SeqError as error:
+            on_error(error)
+            return Follow(None)
+        try:
+            device.listen()
+            device.runtime.spawn(_push(device, context, deliver, on_error))
+        except BaseException:
+            device.end()
+            raise
+        return Follow(device)
+
+
+class Follow:
+    """A followed device. It runs in the process that began it, until it or its client is closed."""
+
+    def __init__(self, device: Device | None) -> None:
+        self._device = device
+        self._pid = os.getpid()
+
+    def close(self) -> None:
+        """Ends the follow. A callback that has been started still finishes."""
+        if self._device and self._pid == os.getpid():
+            self._device.end()
+
+    def __enter__(self) -> Follow:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+async def _push(
+    device: Device,
+    context: Context,
+    deliver: Callable[[Page], object],
+    on_error: Callable[[Exception], object],
+) -> None:
+    async def call(callback: Callable[[Any], object], value: object) -> object:
+        async def job() -> object:
+            if not isinstance(result := callback(value), Future):
+                await finish(resolve_blocking, result, WAIT_MAX_S)
+            return result
+
+        future = context.run(device.runtime.start, job, owns_connection=False)
+        return await result_of("a callback", future, device.runtime.wait)
+
+    try:
+        while page := await device.next():
+            while page and await device.is_ready():
+                try:
+                    if isinstance(sent := await call(deliver, page), Future):
+                        await result_of("deliver", sent, device.wait)
+                    page = None
+                except Exception as error:
+                    await device.fail(error)
+    except SeqError as error:
+        await call(on_error, error)

@@ -1,0 +1,129 @@
+"""Raises the marks of a feed. No caller waits for a writer: busy counters are raised later."""
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from ._feed_raises import Raises
+from ._feed_runtime import Runtime
+from ._io import Work
+from ._waiting import Latch
+
+RETRY_EVERY_S = 0.1
+WAIT_AFTER_S = 0.2
+"""A busy counter gets a waiting raise once its mark has not moved for this long."""
+WAIT_MIN_S = 0.5
+WAIT_MAX_S = 4
+"""New writers queue behind a waiting raise, and must still commit within the write timeout."""
+PAUSE_FACTOR = 3
+"""The pause after a waiting raise is this many times its length."""
+UNWANTED_MAX_S = 30
+"""A busy counter is dropped once no device has wanted it for this long."""
+
+Report = Callable[[Runtime, Exception, object], Work[None]]
+
+
+@dataclass
+class _Busy:
+    """A counter whose raise has met an open writer."""
+
+    id: object
+    key: str
+    due_at: float  # The earliest start of its next waiting raise.
+    wait_s: float = WAIT_MIN_S
+    wanted_at: float = 0
+    up_to: int = 0
+    mark: int = 0
+    is_retrying: bool = False
+    changed: Latch[None] = field(default_factory=Latch)
+
+    def observe(self, mark: int) -> None:
+        if mark > self.mark:
+            self.mark = mark
+            self.due_at = max(self.due_at, time.monotonic() + WAIT_AFTER_S)
+            self.notify()
+
+    def notify(self) -> None:
+        changed, self.changed = self.changed, Latch()
+        changed.set(None)
+
+
+class Marks:
+    """Only the spawned work of its runtime uses it, so it needs no lock."""
+
+    def __init__(self, runtime: Runtime, raises: Raises, report: Report) -> None:
+        self._runtime = runtime
+        self._raises = raises
+        self._report = report
+        self._busy: dict[str, _Busy] = {}
+        self._is_waiting = False
+
+    async def raise_to(self, id: object, key: str, up_to: int) -> tuple[int, Latch[None]]:
+        """Returns how far a cursor may go, and a latch that tells when to ask again.
+
+        `up_to` must be a stable number, NEVER a device's cursor.
+        """
+        mark = await self._raises.run(key, up_to)
+        if mark < up_to and key not in self._busy:
+            if not self._busy:
+                self._runtime.spawn(self._retry_while_busy())
+            self._busy[key] = _Busy(id, key, due_at=time.monotonic() + WAIT_AFTER_S)
+        if busy := self._busy.get(key):
+            busy.observe(mark)
+        if not busy or busy.mark >= up_to:
+            return up_to, Latch()
+        busy.up_to = max(busy.up_to, up_to)
+        busy.wanted_at = time.monotonic()
+        return busy.mark, busy.changed
+
+    async def _retry_while_busy(self) -> None:
+        while True:
+            await self._runtime.wait(Latch(), RETRY_EVERY_S)
+            now = time.monotonic()
+            for busy in list(self._busy.values()):
+                self._tick(busy, now)
+            if not self._busy or self._runtime.is_closed:
+                return
+            due = [it for it in self._busy.values() if it.mark < it.up_to and it.due_at <= now]
+            if due and not self._is_waiting:
+                self._is_waiting = True
+                self._runtime.spawn(self._wait_for(min(due, key=lambda it: it.due_at)))
+
+    def _tick(self, busy: _Busy, now: float) -> None:
+        if busy.changed.wakers:
+            busy.wanted_at = now
+        if now - busy.wanted_at > UNWANTED_MAX_S:
+            busy.up_to = busy.mark
+            busy.notify()  # A slow device asks again when it is ready.
+        if busy.mark >= busy.up_to:
+            # The entry outlasts its pause, which also applies if the counter becomes busy again.
+            if now >= busy.due_at:
+                del self._busy[busy.key]
+        elif not busy.is_retrying:
+            busy.is_retrying = True
+            self._runtime.spawn(self._retry(busy))
+
+    async def _retry(self, busy: _Busy) -> None:
+        try:
+            busy.observe(await self._raises.run(busy.key, busy.up_to))
+        except Exception as error:
+            # The retries end until a device, which has its own backoff, gets an answer again.
+            busy.up_to = busy.mark
+            busy.notify()
+            await self._report(self._runtime, error, busy.id)
+        busy.is_retrying = False
+
+    async def _wait_for(self, busy: _Busy) -> None:
+        started_at, busy.due_at = time.monotonic(), math.inf
+        entry = f'[{busy.key},"{busy.up_to}",{round(busy.wait_s * 1000)}]'
+        try:
+            (mark,) = await self._raises.call([entry], extra_s=WAIT_MAX_S)
+            busy.observe(mark)
+        except Exception as error:
+            await self._report(self._runtime, error, busy.id)
+        # A timeout thus doubles the next wait and its pause, and short transactions shrink them.
+        length_s = min(time.monotonic() - started_at, WAIT_MAX_S)
+        busy.wait_s = min(max(2 * length_s, WAIT_MIN_S), WAIT_MAX_S)
+        busy.due_at = time.monotonic() + max(PAUSE_FACTOR * length_s, WAIT_AFTER_S)
+        self._is_waiting = False

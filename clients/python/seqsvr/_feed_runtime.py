@@ -1,0 +1,135 @@
+"""Runs the background work and the callbacks of one client's feeds, in tasks or in threads."""
+
+import asyncio
+import concurrent.futures
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from contextvars import Context, copy_context
+from typing import Any, cast
+
+from . import _django
+from ._blocking_io import run
+from ._commands import Commands
+from ._errors import AbortedError, DeadlineError
+from ._io import T, Work
+from ._subscriptions import Subscriptions
+from ._threads import Scheduler, Threads
+from ._waiting import Latch
+
+THREADS_MAX = 1_000
+"""Further calls wait. Only slow calls of `deliver` or `on_error` need this many threads."""
+COMMAND_THREADS_MAX = 8
+
+Wait = Callable[[Latch[Any], float], Awaitable[None]]
+Future = asyncio.Future[Any] | concurrent.futures.Future[Any]
+Job = Callable[[], Work[T]]
+
+
+class Runtime(ABC):
+    wait: Wait
+    """Does `Io.wait` in spawned work. The limit may be infinite."""
+
+    def __init__(self, commands: Commands) -> None:
+        self.io = commands.io
+        self.subscriptions = Subscriptions(commands)
+        self._is_closed = False
+
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed
+
+    @abstractmethod
+    def spawn(self, work: Work[None]) -> None:
+        """Starts work that never blocks, outside the caller's context."""
+
+    @abstractmethod
+    def start(self, job: Job[object], *, owns_connection: bool) -> Future:
+        """Starts a job that calls the application, in a copy of the current context.
+
+        With `owns_connection`, it is a query whose Django connection no request will release.
+        """
+
+    async def send(self, job: Job[T]) -> T:
+        """Runs a job that sends commands, from within spawned work."""
+        return await job()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self.subscriptions.end_all()
+
+
+class LoopRuntime(Runtime):
+    """Belongs to one event loop, as the application's database connections do."""
+
+    def __init__(self, commands: Commands) -> None:
+        super().__init__(commands)
+        self.wait = commands.io.wait
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._loop = asyncio.get_running_loop()
+
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed or self._loop.is_closed()
+
+    def spawn(self, work: Work[None]) -> None:
+        task = Context().run(asyncio.create_task, work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def start(self, job: Job[object], *, owns_connection: bool) -> Future:
+        async def work() -> object:
+            try:
+                return await job()
+            finally:
+                if owns_connection:
+                    await _django.release_async_connections()
+
+        return asyncio.create_task(work())
+
+
+class ThreadRuntime(Runtime):
+    """Queries have their own threads, so a slow device holds neither these nor a connection."""
+
+    def __init__(self, commands: Commands) -> None:
+        super().__init__(commands)
+        self._scheduler = Scheduler()
+        self.wait = self._scheduler.wait
+        self._queries = Threads(THREADS_MAX)
+        self._deliveries = Threads(THREADS_MAX)
+        self._commands = Threads(COMMAND_THREADS_MAX)
+
+    def spawn(self, work: Work[None]) -> None:
+        self._scheduler.spawn(work)
+
+    def start(self, job: Job[object], *, owns_connection: bool) -> Future:
+        threads = self._queries if owns_connection else self._deliveries
+        context = copy_context()
+        return threads.submit(lambda: context.run(run, job()))
+
+    async def send(self, job: Job[T]) -> T:
+        future = self._commands.submit(lambda: run(job()))
+        return cast(T, await result_of("a command", future, self.wait))
+
+
+async def result_of(name: str, future: Future, wait: Wait, limit_s: float = math.inf) -> object:
+    """Cancels a task if its caller stops waiting. A thread cannot be cancelled, and runs on."""
+    try:
+        await wait(end_of(future), limit_s)
+        if not future.done():
+            raise DeadlineError(f"{name} did not return within {limit_s} s")
+    finally:
+        if asyncio.isfuture(future):
+            future.cancel()
+    # A callback's CancelledError or SystemExit must not end work that other callers share.
+    error = asyncio.CancelledError() if future.cancelled() else future.exception()
+    if not isinstance(error, Exception | None):
+        raise AbortedError(f"{name} was stopped by {error!r}") from error
+    return future.result()
+
+
+def end_of(future: Future) -> Latch[object]:
+    """Also retrieves the error, which asyncio would log if the caller has left."""
+    ended: Latch[object] = Latch()
+    future.add_done_callback(lambda _: ended.set(future.cancelled() or bool(future.exception())))
+    return ended

@@ -1,0 +1,116 @@
+"""Holds the options of a feed, and what its devices share."""
+
+import json
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+from uuid import UUID
+
+from ._callbacks import check_callback, finish
+from ._commands import Commands, Counter, plain
+from ._errors import ArgumentError, log
+from ._feed_marks import Marks
+from ._feed_paging import ROWS_PER_NUMBER_MAX, Row
+from ._feed_raises import Raises
+from ._feed_runtime import Runtime, result_of
+from ._feed_turns import Turns
+from ._io import PerProcess
+
+DEFAULT_PAGE_SIZE = 500
+DEFAULT_CONCURRENCY = 8
+DEFAULT_CALLBACK_TIMEOUT_S = 10
+CONCURRENCY_MAX = 1_000
+WAIT_MAX_S = 600
+WARN_EVERY_S = 1
+"""One outage can fail thousands of devices, so a feed warns at most this often."""
+
+Id = str | int | bytes | UUID
+Cursor = str | int | None
+
+
+@dataclass(eq=False, kw_only=True)
+class Table:
+    commands: Commands
+    get_runtime: Callable[[], Runtime]
+    can_await: bool
+    read: Callable[[Any, int, int], object]
+    raise_marks: Callable[[str], object] | None
+    counter: Callable[[Any], Counter] | None
+    seq: Callable[[Row], object] | None
+    page_size: int
+    early: bool
+    concurrency: int
+    timeout_s: float
+    on_error: Callable[[Exception, Any], object] | None
+
+    def __post_init__(self) -> None:
+        check_callback("read", self.read, can_await=self.can_await)
+        for name in "raise_marks", "on_error", "counter", "seq":
+            if (callback := getattr(self, name)) is not None:
+                can_await = self.can_await and name not in ("counter", "seq")
+                check_callback(name, callback, can_await=can_await)
+        for name, most in ("page_size", ROWS_PER_NUMBER_MAX), ("concurrency", CONCURRENCY_MAX):
+            if type(value := getattr(self, name)) is not int or not 1 <= value <= most:
+                raise ArgumentError(f"{name} must be an integer in [1, {most}], got {value!r}")
+        check_seconds("timeout_s", self.timeout_s, least=0.001)
+        if not isinstance(self.early, bool):
+            raise ArgumentError(f"early must be True or False, got {self.early!r}")
+        self.turns = PerProcess(lambda: Turns(self.concurrency))
+        self._marks: dict[Runtime, Marks] = {}
+        self._warned_at = -math.inf
+
+    def counter_of(self, id: Id) -> Counter:
+        given: Any = self.counter(id) if self.counter else id
+        counter = plain(given)
+        if type(counter) not in (str, int):
+            rule = "a counter must be a str or an int, so the feed needs a counter function"
+            raise ArgumentError(f"{rule} that returns one, got {given!r:.80}")
+        return counter
+
+    def marks_on(self, runtime: Runtime) -> Marks | None:
+        marks = self._marks.get(runtime)
+        if marks or not self.raise_marks:
+            return marks
+        for old in self._marks.copy():
+            if old.is_closed:
+                self._marks.pop(old, None)
+        raises = Raises(runtime, self.raise_marks, self.timeout_s)
+        return self._marks.setdefault(runtime, Marks(runtime, raises, self.report))
+
+    async def report(self, runtime: Runtime, error: Exception, id: object) -> None:
+        """Reports a failure that the feed retries."""
+        if runtime.is_closed:
+            return
+        if (on_error := self.on_error) is None:
+            return self._warn(f"the feed of {id!r} is retrying after: {error!r}")
+
+        async def job() -> None:
+            await finish(runtime.io.resolve, on_error(error, id), self.timeout_s)
+
+        try:
+            future = runtime.start(job, owns_connection=False)
+            await result_of("on_error", future, runtime.wait, self.timeout_s)
+        except Exception as failure:
+            self._warn(f"the on_error of a feed failed: {failure!r}")
+
+    def _warn(self, text: str) -> None:
+        if time.monotonic() - self._warned_at >= WARN_EVERY_S:
+            self._warned_at = time.monotonic()
+            log.warning("%s", text)
+
+
+def check_seconds(name: str, value: object, *, least: float) -> None:
+    if not isinstance(value, int | float) or not least <= value <= WAIT_MAX_S:
+        raise ArgumentError(f"{name} must be {least} to {WAIT_MAX_S}, got {value!r}")
+
+
+def encode_id(id: Id) -> str:
+    """Returns an id as the JSON that the mark's procedure reads."""
+    if isinstance(id, bytes | bytearray | memoryview):
+        return f'{{"hex":"{id.hex()}"}}'
+    value = str(id) if isinstance(id, UUID) else plain(id)
+    if type(value) not in (str, int):
+        raise ArgumentError(f"an id must be a str, an int, bytes or a UUID, got {id!r:.80}")
+    return json.dumps(str(value), ensure_ascii=False)

@@ -1,0 +1,143 @@
+"""Lets many waiting coroutines share a few threads, which exist only while they have work.
+
+An event loop cannot do this under gevent, where every greenlet would find it running. An executor
+keeps its idle threads, and rejects all tasks once the main thread has ended.
+"""
+
+import functools
+import heapq
+import itertools
+import math
+import os
+import queue
+import threading
+import time
+import types
+from collections.abc import Callable, Generator
+from concurrent.futures import Future
+from contextvars import Context
+from typing import Any
+
+from . import _django
+from ._errors import log
+from ._io import Work
+from ._waiting import Latch, with_lock
+
+IDLE_MAX_S = 1
+"""An idle thread ends after this long. PostgreSQL's DROP DATABASE waits 5 s for its connection."""
+
+Parked = list[Work[None]]
+"""Holds a waiting coroutine until its latch or its timer takes it out."""
+
+
+class Scheduler:
+    """Runs coroutines on one thread. They must never block, and may await only `wait`."""
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._ready: queue.SimpleQueue[Parked] = queue.SimpleQueue()
+        self._timers: list[tuple[float, int, Parked]] = []
+        self._order = itertools.count()
+        self._waiting: set[Work[None]] = set()
+        self._is_running = False
+
+    def spawn(self, work: Work[None]) -> None:
+        """Raises RuntimeError if no thread can be started."""
+        with_lock(self._lock, self._add, work)
+
+    @types.coroutine
+    def wait(self, latch: Latch[Any], limit_s: float) -> Generator[Parked, None, None]:
+        parked: Parked = []
+        latch.wakers.add(wake := lambda: self._ready.put(parked))
+        if not latch.is_set:
+            if limit_s < math.inf:
+                timer = (time.monotonic() + limit_s, next(self._order), parked)
+                heapq.heappush(self._timers, timer)
+            yield parked
+        latch.wakers.discard(wake)
+
+    def _add(self, work: Work[None]) -> None:
+        if not self._is_running:
+            _start_thread(self._run)
+            self._is_running = True
+        self._ready.put([work])
+
+    def _run(self, pid: int) -> None:
+        while (parked := self._take()) is not None and os.getpid() == pid:
+            if parked:
+                self._step(parked.pop())
+
+    def _take(self) -> Parked | None:
+        left_s = self._timers[0][0] - time.monotonic() if self._timers else math.inf
+        if left_s <= 0:
+            return heapq.heappop(self._timers)[2]
+        try:
+            return self._ready.get(timeout=min(left_s, IDLE_MAX_S))
+        except queue.Empty:
+            with self._lock:
+                if self._waiting or not self._ready.empty():
+                    return []
+                self._is_running = False
+                self._timers.clear()
+                return None
+
+    def _step(self, work: Work[None]) -> None:
+        try:
+            work.send(None).append(work)
+            self._waiting.add(work)
+        except Exception as end:
+            self._waiting.discard(work)
+            if not isinstance(end, StopIteration):
+                log.exception("the background work of a feed failed")
+
+
+class Threads:
+    """Runs up to `count_max` calls at once. Each call ends as a request of Django does."""
+
+    def __init__(self, count_max: int) -> None:
+        self._lock = threading.Lock()
+        self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._count_max = count_max
+        self._count = 0
+        self._call_count = 0  # Queued or running.
+
+    def submit(self, call: Callable[[], object]) -> Future[object]:
+        """Raises RuntimeError if no thread can be started."""
+        future: Future[object] = Future()
+        with self._lock:
+            if self._count <= self._call_count and self._count < self._count_max:
+                _start_thread(self._run)
+                self._count += 1
+            self._call_count += 1
+        self._calls.put(functools.partial(self._serve, call, future, os.getpid()))
+        return future
+
+    def _run(self, pid: int) -> None:
+        while os.getpid() == pid:
+            try:
+                self._calls.get(timeout=IDLE_MAX_S)()
+            except queue.Empty:
+                with self._lock:
+                    if self._count <= self._call_count:
+                        continue
+                    self._count -= 1
+                _django.close_connections()
+                return
+
+    def _serve(self, call: Callable[[], object], future: Future[object], pid: int) -> None:
+        if os.getpid() != pid:
+            return
+        try:
+            finish = functools.partial(future.set_result, call())
+        except BaseException as error:
+            finish = functools.partial(future.set_exception, error)
+        _django.release_connections()
+        with self._lock:
+            self._call_count -= 1
+        finish()
+
+
+def _start_thread(run: Callable[[int], None]) -> None:
+    """Passes the process id, because the threads of gevent survive a fork and must then stop."""
+    args = [run, os.getpid()]
+    threading.Thread(target=Context().run, args=args, name="seqsvr-feed", daemon=True).start()

@@ -1,0 +1,98 @@
+"""Runs the requests of feed/driver.ts with the blocking client."""
+
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import nullcontext
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+
+import redis
+
+import seqsvr
+
+caller: ContextVar[str] = ContextVar("caller")
+printing = threading.Lock()
+
+
+def say(*words: object) -> None:
+    with printing:
+        print(*words, flush=True)
+
+
+def say_page(call_id: str, page: seqsvr.Page) -> None:
+    say(call_id, "page", page.cursor, str(page.more).lower(), *page.rows)
+
+
+def say_error(call_id: str, error: Exception) -> None:
+    say(call_id, "error", "database" if isinstance(error, OSError) else error.code)
+
+
+def options_of(call_id: str, args: list[str], ask: Callable[[int, str], object]) -> dict[str, Any]:
+    port, page_size, concurrency, timeout_ms = map(int, args[:4])
+    return {
+        "read": lambda id, after, limit: ask(port, f"read {id} {after} {limit} {caller.get()}"),
+        "raise_marks": (lambda batch: ask(port, f"raise {batch}")) if args[5] == "true" else None,
+        "seq": lambda row: row.split(":")[0],
+        "page_size": page_size,
+        "concurrency": concurrency,
+        "timeout_s": timeout_ms / 1000,
+        "early": args[4] == "true",
+        "on_error": lambda error, id: say(call_id, id),
+    }
+
+
+def parse_answer(request: str, answer: bytes) -> str | list[str]:
+    if not answer.startswith(b"ok"):
+        raise OSError("database")
+    words = answer.decode().split()[1:]
+    return words if request.startswith("read") else "".join(words)
+
+
+def ask(port: int, request: str) -> str | list[str]:
+    with socket.create_connection(("127.0.0.1", port)) as connection:
+        connection.sendall(f"{request}\n".encode())
+        return parse_answer(request, connection.makefile("rb").read())
+
+
+def main() -> None:
+    client = seqsvr.Client(redis.Redis.from_url(os.environ["SEQSVR_URL"]))
+    feeds, follows, replies = {}, {}, {}
+
+    def sync(call_id: str, args: list[str]) -> None:
+        caller.set(args[3])
+        try:
+            with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
+                say_page(call_id, feeds[args[0]].sync(args[1], args[2], int(args[4]) / 1000))
+        except (OSError, seqsvr.SeqError) as error:
+            say_error(call_id, error)
+
+    def deliver(call_id: str, page: seqsvr.Page) -> Future[None]:
+        replies[call_id] = Future()
+        say_page(call_id, page)
+        return replies[call_id]
+
+    for line in sys.stdin:
+        call_id, verb, *args = line.split()
+        if verb == "feed":
+            feeds[call_id] = client.feed(**options_of(call_id, args, ask))
+            say(call_id, "ok")
+        elif verb == "sync":
+            threading.Thread(target=sync, args=(call_id, args), daemon=True).start()
+        elif verb == "follow":
+            caller.set(args[3])
+            follows[call_id] = feeds[args[0]].follow(
+                args[1], args[2], partial(deliver, call_id), on_error=partial(say_error, call_id)
+            )
+        elif verb == "reply":
+            replies[call_id].set_result(None)
+        else:
+            follows.pop(call_id).close()
+
+
+if __name__ == "__main__":
+    main()
