@@ -59,6 +59,15 @@ class NewMessage(BaseModel):
     body: str
 
 
+async def read(user: str, after: int, limit: int) -> list[Message]:
+    newer = select(Message).where(Message.inbox == user, Message.seq > after)
+    async with Session() as session:
+        return list(await session.scalars(newer.order_by(Message.seq).limit(limit)))
+
+
+feed = client.feed(read, counter=lambda user: f"inbox/{user}")
+
+
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with engine.begin() as connection:
@@ -104,34 +113,30 @@ async def send(user: str, message: NewMessage, session: Transaction) -> dict[str
 
 @app.get("/inboxes/{user}/messages")
 async def sync(user: str, after: int = 0) -> dict[str, object]:
-    up_to = await client.stable(f"inbox/{user}", after)  # BEFORE the reading transaction begins.
-    return await read_page(user, after, up_to)
+    return to_json(await feed.sync(user, after))
 
 
 @app.websocket("/inboxes/{user}/stream")
 async def stream(websocket: WebSocket, user: str, after: int = 0) -> None:
     await websocket.accept()
-    reader = client.follow(f"inbox/{user}", after)
+    pages = feed.follow(user, after)
 
     async def end_at_disconnect() -> None:
         while (await websocket.receive())["type"] != "websocket.disconnect":
             pass
-        await reader.aclose()
+        await pages.aclose()
 
     listener = asyncio.create_task(end_at_disconnect())
     try:
         with suppress(WebSocketDisconnect):
-            async for new in reader:
-                await websocket.send_json(await read_page(user, new.after, new.up_to))
+            async for page in pages:
+                await websocket.send_json(to_json(page))
     except seqsvr.SeqError as error:
         await websocket.close(1008, error.code)
     finally:
         listener.cancel()
 
 
-async def read_page(user: str, after: int, up_to: int) -> dict[str, object]:
-    query = select(Message).where(Message.inbox == user, Message.seq > after, Message.seq <= up_to)
-    async with Session() as session:
-        rows = await session.scalars(query.order_by(Message.seq))
-        messages = [{"id": row.id, "seq": str(row.seq), "body": row.body} for row in rows]
-    return {"upTo": str(up_to), "messages": messages}
+def to_json(page: seqsvr.Page) -> dict[str, object]:
+    messages = [{"id": row.id, "seq": str(row.seq), "body": row.body} for row in page.rows]
+    return {"upTo": page.cursor, "more": page.more, "messages": messages}

@@ -15,7 +15,6 @@ client = seqsvr.Client(
     nodes=settings.SEQSVR_NODES,
     is_visible=is_visible if settings.SEQSVR_CHECKS_VISIBILITY else None,
 )
-follower = seqsvr.Follower(client)
 
 
 class InboxConfig(AppConfig):

@@ -1,20 +1,27 @@
 import json
 import queue
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from concurrent.futures import Future
 
 from django.core.exceptions import BadRequest, ValidationError
-from django.db import DataError, IntegrityError, connection, transaction
+from django.db import DataError, IntegrityError, transaction
 from django.db.models.functions import Greatest
 from django.http import HttpRequest, JsonResponse, StreamingHttpResponse
 from django.views import View
 
 import seqsvr
 
-from .apps import client, follower
+from .apps import client
 from .models import Message
 
 HEARTBEAT_EVERY_S = 2
-UNSENT_RANGES_MAX = 100
+
+
+def read(user: str, after: int, limit: int) -> Iterable[Message]:
+    return Message.objects.filter(inbox=user, seq__gt=after).order_by("seq")[:limit]
+
+
+feed = client.feed(read, counter=lambda user: f"inbox/{user}")
 
 
 class MessagesView(View):
@@ -37,9 +44,7 @@ class MessagesView(View):
         return JsonResponse({"seq": str(seq)}, status=201)
 
     def get(self, request: HttpRequest, user: str) -> JsonResponse:
-        after = cursor_of(request)
-        up_to = client.stable(f"inbox/{user}", after)  # BEFORE any reading transaction begins.
-        return JsonResponse(read_page(user, after, up_to))
+        return JsonResponse(to_json(feed.sync(user, cursor_of(request))))
 
 
 def upsert(user: str, message_id: str, seq: int, body: str) -> None:
@@ -56,24 +61,25 @@ def stream(request: HttpRequest, user: str) -> StreamingHttpResponse:
 
 
 def events(user: str, after: int) -> Iterator[str]:
-    # A full queue fails the read, so a slow device gets that range later and blocks nobody.
-    ranges: queue.Queue[seqsvr.Range] = queue.Queue(UNSENT_RANGES_MAX)
+    pages: queue.Queue[tuple[seqsvr.Page, Future[None]]] = queue.Queue(1)
     errors: list[Exception] = []
-    reader = follower.add(f"inbox/{user}", after, ranges.put_nowait, on_error=errors.append)
-    try:
+
+    def deliver(page: seqsvr.Page) -> Future[None]:
+        sent: Future[None] = Future()  # The feed reads the next page once this is done.
+        pages.put((page, sent))
+        return sent
+
+    with feed.follow(user, after, deliver, on_error=errors.append):
         yield ": connected\n\n"
         while not errors:
             try:
-                new = ranges.get(timeout=HEARTBEAT_EVERY_S)
+                page, sent = pages.get(timeout=HEARTBEAT_EVERY_S)
             except queue.Empty:
                 yield ": heartbeat\n\n"  # Only a write reveals that the device has left.
                 continue
-            page = read_page(user, new.after, new.up_to)
-            connection.close()  # This returns it to the pool while the stream waits.
-            yield f"data: {json.dumps(page)}\n\n"
+            yield f"data: {json.dumps(to_json(page))}\n\n"
+            sent.set_result(None)
         yield f"event: error\ndata: {json.dumps(str(errors[0]))}\n\n"
-    finally:
-        follower.remove(reader)
 
 
 def cursor_of(request: HttpRequest) -> int:
@@ -83,7 +89,6 @@ def cursor_of(request: HttpRequest) -> int:
         raise BadRequest("after must be an integer") from error
 
 
-def read_page(user: str, after: int, up_to: int) -> dict[str, object]:
-    rows = Message.objects.filter(inbox=user, seq__gt=after, seq__lte=up_to).order_by("seq")
-    messages = [{"id": row.message_id, "seq": str(row.seq), "body": row.body} for row in rows]
-    return {"upTo": str(up_to), "messages": messages}
+def to_json(page: seqsvr.Page) -> dict[str, object]:
+    messages = [{"id": row.message_id, "seq": str(row.seq), "body": row.body} for row in page.rows]
+    return {"upTo": page.cursor, "more": page.more, "messages": messages}

@@ -1,4 +1,4 @@
-"""Makes its client and follower on import, and answers each request with a reader's new cursor."""
+"""Makes its client, follower and feed on import, and answers each request with a new cursor."""
 
 import os
 
@@ -7,6 +7,7 @@ if os.environ["PATCH"] == "before import":
 
     monkey.patch_all()
 
+import json
 import queue
 import time
 import uuid
@@ -25,6 +26,9 @@ client.write(inbox, str)
 inherited = follower.add(inbox, 0, lambda new: print(os.getpid(), new.up_to, flush=True))
 while inherited.cursor == 0:
     time.sleep(0.01)
+feed = client.feed(lambda id, after, limit: [], lambda batch: json.loads(batch)[0][1])
+feed.follow(inbox, None, lambda page: os.write(1, f"{os.getpid()} {page.cursor}\n".encode()))
+assert feed.sync(inbox).cursor == "1"
 
 
 def app(request, start_response):
@@ -32,5 +36,8 @@ def app(request, start_response):
     reader = follower.add(inbox, seq - 1, ranges.put)
     up_to = ranges.get().up_to
     follower.remove(reader)
+    pages = queue.Queue()
+    with feed.follow(inbox, seq - 1, pages.put):
+        assert pages.get().cursor == feed.sync(inbox, seq - 1, wait_s=30).cursor == str(up_to)
     start_response("200 OK", [])
     return [str(up_to).encode()]

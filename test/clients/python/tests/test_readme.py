@@ -1,9 +1,12 @@
 """Runs the code blocks of the library's README on a real cluster and PostgreSQL."""
 
-import asyncio
 import itertools
+import json
 import os
+import queue
 import re
+import threading
+import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -13,7 +16,9 @@ from types import SimpleNamespace
 import django
 import psycopg
 import pytest
+from django import test
 from django.conf import settings
+from django.db import connection as django_connection
 from django.db import models
 from django.db.transaction import atomic
 from fastapi.testclient import TestClient
@@ -22,6 +27,8 @@ from sqlalchemy import text
 import seqsvr
 
 README = Path(__file__).parents[4] / "clients/python/README.md"
+MARK = Path(__file__).parents[4] / "examples/fence/mark-postgresql.sql"
+LIMIT_S = 30
 MISSED = os.environ["MISSED_MESSAGE"]
 WRITE_COUNT = 100
 RERUN_COUNT = 10
@@ -99,13 +106,13 @@ def transaction(page):
 
 
 def sync(page, inbox, after):
-    reply = page.app.test_client().get(f"/{inbox}?after={after}").json
-    return int(reply["upTo"]), reply["messages"]
+    reply = page.app.test_client().get(f"/{inbox}?cursor={after}").json
+    return int(reply["cursor"]), {row["id"]: row["body"] for row in reply["rows"]}
 
 
 def test_first_examples(capsys):
-    asyncio.run(run_sections("seqsvr for Python", "High availability", "asyncio").main())
-    assert capsys.readouterr().out == "['hello', 'again']\nread above 0 up to 1\n"
+    run_sections("seqsvr for Python", "High availability")
+    assert capsys.readouterr().out == "['hello', 'again']\n"
 
 
 def test_first_example_prints_both_records_when_run_again(capsys):
@@ -242,7 +249,7 @@ def test_overtaken_edit_and_delete_reach_a_device(page):
 
         def execute_after_another_edit(statement):
             pool.submit(edit, "quick").result()
-            assert sync(page, inbox, 0) == (1, {key: "quick"}), MISSED
+            assert pool.submit(sync, page, inbox, 0).result() == (1, {key: "quick"}), MISSED
             session.execute(statement)
 
         page.edit(SimpleNamespace(execute=execute_after_another_edit), inbox, key, "slow")
@@ -272,3 +279,86 @@ def test_late_record_reaches_a_reader_that_has_passed_it(page):
     for counter, _ in caught.value.late:
         page.renumber(counter, key)
     assert sync(page, inbox, 1) == (2, {key: None}), MISSED
+
+
+@pytest.fixture
+def marked(page):
+    """Yields a connection, while the table has the mark and commits without a delay."""
+    with psycopg.connect(autocommit=True) as admin:
+        admin.execute(MARK.read_text())
+        admin.execute("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')")
+        admin.execute("ALTER TABLE messages DISABLE TRIGGER at_commit")
+        yield admin
+        admin.execute("ALTER TABLE messages ENABLE TRIGGER at_commit")
+        admin.execute("CALL seqsvr_mark.unprotect('inboxes', 'messages')")
+
+
+@pytest.fixture
+def site(marked, monkeypatch):
+    monkeypatch.setattr(settings, "DEBUG", False)  # As under Django's test runner.
+    site = run_sections("Django", "A sync view", Message=DjangoMessage)
+    site.get = lambda inbox, **query: json.loads(
+        site.sync(test.RequestFactory().get("/", query), inbox).content
+    )
+    with site.client:
+        yield site
+
+
+@pytest.fixture(params=["Django", "asyncio"])
+def get_page(request, site):
+    if request.param == "Django":
+        yield site.get
+    else:
+        with TestClient(run_sections("SQLAlchemy", "FastAPI", "asyncio").app) as web:
+            yield lambda inbox, **query: web.get(f"/{inbox}", params=query).json()
+
+
+def test_sync_endpoint_returns_pages_and_raises_the_mark(marked, site, get_page):
+    inbox, ids = new_id(), [new_id() for _ in range(501)]
+    for key in ids:
+        site.send(inbox, key, "hello")
+    first = get_page(inbox)
+    second = get_page(inbox, cursor=first["cursor"])
+    assert [(it["cursor"], it["more"]) for it in (first, second)] == [("500", True), ("501", False)]
+    assert [row["id"] for row in first["rows"] + second["rows"]] == ids, MISSED
+    with pytest.raises(psycopg.errors.SerializationFailure):
+        marked.execute("INSERT INTO messages (id, inbox, seq) VALUES ('late', %s, 501)", [inbox])
+
+
+def test_sync_view_works_in_a_test_case_without_another_connection(marked, site):
+    inbox, result = new_id(), unittest.TestResult()
+
+    class Case(test.TestCase):
+        def runTest(self):
+            sessions = sessions_of(marked)
+            site.send(inbox, inbox, "hello")
+            row = {"id": inbox, "inbox": inbox, "seq": 1, "body": "hello"}
+            assert site.get(inbox) == {"rows": [row], "cursor": "1", "more": False}
+            assert sessions_of(marked) <= sessions
+
+    unittest.TestSuite([Case()]).run(result)
+    assert (result.testsRun, result.errors, result.failures) == (1, [], [])
+
+
+def sessions_of(admin):
+    return set(admin.execute("SELECT pid FROM pg_stat_activity WHERE client_port IS NOT NULL"))
+
+
+def test_follow_replaces_a_broken_connection_and_closes_an_idle_one(site, monkeypatch):
+    monkeypatch.setitem(django_connection.settings_dict, "CONN_MAX_AGE", None)
+    inbox, pages, errors, used = new_id(), queue.Queue(), [], []
+
+    def read(*request):
+        with django_connection.cursor() as cursor:
+            used.append((threading.current_thread(), django_connection.connection))
+            if len(used) == 1:
+                cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+        return site.read(*request)
+
+    site.send(inbox, inbox, "hello")
+    feed = site.client.feed(read, site.raise_marks, on_error=lambda error, id: errors.append(id))
+    with feed.follow(inbox, None, pages.put):
+        assert (len(pages.get(timeout=LIMIT_S).rows), errors) == (1, [inbox])
+        for thread, connection in used:
+            thread.join(LIMIT_S)
+            assert connection.closed
