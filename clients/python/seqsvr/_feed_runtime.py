@@ -65,7 +65,7 @@ class LoopRuntime(Runtime):
     def __init__(self, commands: Commands) -> None:
         super().__init__(commands)
         self.wait = commands.io.wait
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
         self._loop = asyncio.get_running_loop()
 
     @property
@@ -73,9 +73,7 @@ class LoopRuntime(Runtime):
         return self._is_closed or self._loop.is_closed()
 
     def spawn(self, work: Work[None]) -> None:
-        task = Context().run(asyncio.create_task, work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        Context().run(self._start_task, work)
 
     def start(self, job: Job[object], *, owns_connection: bool) -> Future:
         async def work() -> object:
@@ -85,7 +83,14 @@ class LoopRuntime(Runtime):
                 if owns_connection:
                     await _django.release_async_connections()
 
-        return asyncio.create_task(work())
+        return self._start_task(work())
+
+    def _start_task(self, work: Work[object]) -> Future:
+        """A loop holds tasks weakly, and a read that is collected would never free its place."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
 
 class ThreadRuntime(Runtime):

@@ -211,3 +211,26 @@ async def test_closing_the_client_ends_follows_and_long_polls(gateway, async_cli
     with pytest.raises(seqsvr.SeqError, match="closed"):
         await poll
     assert await anext(follow, None) is None
+
+
+async def test_cancelled_read_is_not_collected_before_it_frees_its_place(async_client):
+    cleanups, entered = weakref.WeakSet(), asyncio.Event()
+
+    async def hang(*request):
+        try:
+            entered.set()
+            await asyncio.Future()
+        finally:
+            cleanups.add(cleanup := asyncio.Future())  # A stream also holds its reader weakly.
+            await cleanup
+
+    reads = [read, hang]
+    feed = async_client.feed(lambda *request: reads.pop()(*request), concurrency=1)
+    caller = asyncio.create_task(feed.sync("a"))
+    await entered.wait()
+    caller.cancel()
+    del caller
+    await eventually(lambda: cleanups)
+    gc.collect()
+    cleanups.pop().set_result(None)
+    assert await feed.sync("a") == PAGE
