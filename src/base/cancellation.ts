@@ -1,4 +1,5 @@
 import { setMaxListeners } from 'node:events';
+import { hasCode } from './errors.js';
 
 /** The subset of AbortSignal that this program uses. Both AbortSignal and Canceller implement it. */
 export interface CancelSignal {
@@ -55,13 +56,22 @@ export class Canceller implements CancelSignal {
 /** Calls `listener` when one of the signals is aborted from now on. Returns a function that detaches it from all. */
 export function onAbort(signals: readonly (CancelSignal | undefined)[], listener: () => void): () => void {
   for (const signal of signals) {
-    // Many calls may share one signal, so disable Node's listener leak warning.
-    if (signal instanceof AbortSignal) setMaxListeners(0, signal);
+    if (signal instanceof AbortSignal) allowManyListeners(signal);
     signal?.addEventListener('abort', listener);
   }
   return () => {
     for (const signal of signals) signal?.removeEventListener('abort', listener);
   };
+}
+
+/** Disables Node's warning of a listener leak, for a signal that many calls share. */
+export function allowManyListeners(signal: AbortSignal): void {
+  try {
+    setMaxListeners(0, signal);
+  } catch (error) {
+    // A test environment such as jsdom replaces the global class with one that has no such warning.
+    if (!hasCode(error, 'ERR_INVALID_ARG_TYPE')) throw error;
+  }
 }
 
 /** Work that a SharedAbort can end. */

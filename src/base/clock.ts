@@ -60,6 +60,8 @@ export const systemClock: Clock = {
 /** Defers on the real event loop. Use it for work driven by real sockets, which continues under a fake clock. */
 export const nextTurn: Clock['defer'] = (fire) => void startImmediate(fire);
 
+export const nodeSetImmediate = setImmediate;
+
 /** For measuring the real event loop. Its timers take at most TIMER_MAX_MS, and do not keep the process alive. */
 export const backgroundClock = {
   nowMs: (): number => performance.now(),

@@ -1,4 +1,5 @@
 import { Canceller, type CancelSignal } from '../base/cancellation.js';
+import { systemClock } from '../base/clock.js';
 import type { SeqError } from '../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import type { Operation, OperationOf, OperationType, Result, Results } from '../model/operation.js';
@@ -9,6 +10,7 @@ import { Calls } from './calls.js';
 import { type Counter, CounterHandle, type CounterHost } from './counter.js';
 import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEvents } from './events.js';
+import { IdleTimer } from './idle-timer.js';
 import { ClientStats, type SeqClientMetrics } from './metrics.js';
 import type { CallTerms, ClientConfig, WaitListener } from './options.js';
 import { SetConnections } from './routing/set.js';
@@ -45,13 +47,20 @@ export class ClientCore implements CounterHost {
   /** Carries the last settles while close() waits for running writes. */
   readonly #closingCalls: Calls;
   readonly #closing = new Canceller();
+  readonly #idle = new IdleTimer({
+    isBusy: () => Object.values(this.underWay).some((count) => count > 0),
+    disconnect: () => this.sets.all.forEach((connection) => connection.disconnect()),
+  });
   #closed: Promise<void> | undefined;
 
   constructor(config: ClientConfig, isVisible?: VisibilityCheck) {
     this.#isVisible = isVisible;
     this.config = config;
     this.#warning = new StartupWarning(config.clock, config.onWarning);
+    // A gateway keeps its connections, and a simulated client must not depend on real time.
+    const mayDisconnect = !config.isShared && config.clock === systemClock;
     const events = {
+      onUse: () => mayDisconnect && this.#idle.noteUse(),
       onTable: ({ version }: RoutingTable, previous: Version) => {
         this.#warning.cancel();
         this.subscriptions.onTable();
@@ -153,6 +162,7 @@ export class ClientCore implements CounterHost {
     if (this.isClosed) return this.#closed ?? Promise.resolve();
     this.events.emit('closed', { callsCutCount: this.calls.inFlightCount });
     this.calls.close();
+    this.#idle.stop();
     this.#warning.cancel();
     this.#closing.abort(closedError());
     this.subscriptions.close();

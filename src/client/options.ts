@@ -450,7 +450,9 @@ export function checkFunction(value: unknown, what: string): void {
 }
 
 export function checkSignal(signal: unknown): void {
-  if (signal !== undefined && !(signal instanceof AbortSignal))
+  if (signal === undefined || signal instanceof AbortSignal) return;
+  // Under jsdom, Node's own signals are no instances of the global class.
+  if (Object.prototype.toString.call(signal) !== '[object AbortSignal]')
     throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
 }
 

@@ -114,10 +114,11 @@ interface ProcessScopes<Write> {
 /** Raise its number with any change to the public members of WriteScope, WorkAttempt or the held writes. */
 const PROCESS_SCOPES = Symbol.for('seqsvr.scopes.1');
 
+/** The innermost scope of each client. Before Node 24, every storage that has been used slows all promises. */
+const byClient = new AsyncLocalStorage<ReadonlyMap<object, Scope>>();
+
 /** The scopes of one client, and which of them the running code has inherited. */
 export class Scopes<Write> {
-  /** Before Node 24 this slows every promise of the process, but only from the first scope on. */
-  readonly #context = new AsyncLocalStorage<WriteScope<Write>>();
   readonly #own = new WeakSet<Scope>();
   readonly #process = processScopes<Write>();
 
@@ -128,7 +129,7 @@ export class Scopes<Write> {
 
   get inherited(): WriteScope<Write> | undefined {
     const { innermost } = this;
-    return innermost?.isShared ? innermost : this.#context.getStore();
+    return innermost?.isShared ? innermost : (byClient.getStore()?.get(this) as WriteScope<Write> | undefined);
   }
 
   /** Returns the scope that the options select. Throws INVALID_ARGUMENT unless this client can join it. */
@@ -148,13 +149,9 @@ export class Scopes<Write> {
 
   /** Calls `work` so that the writes inside it inherit the scope. */
   within<Result>(scope: WriteScope<Write>, work: () => Result | PromiseLike<Result>): Promise<Result> {
+    const inherited = new Map(byClient.getStore()).set(this, scope);
     // A query builder starts its work only when it is awaited, so that must happen inside too.
-    return this.#process.innermost.run(scope, () => this.#context.run(scope, async () => await work()));
-  }
-
-  /** Stops the inheritance. While writes can begin, it must last, so that they notice a scope that has ended. */
-  close(): void {
-    this.#context.disable();
+    return this.#process.innermost.run(scope, () => byClient.run(inherited, async () => await work()));
   }
 }
 

@@ -1,5 +1,4 @@
-import { setMaxListeners } from 'node:events';
-import { type CancelSignal, onAbort } from '../base/cancellation.js';
+import { allowManyListeners, type CancelSignal, onAbort } from '../base/cancellation.js';
 import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 
@@ -28,7 +27,7 @@ export class StoreDeadline {
   ) {
     const controller = new AbortController();
     this.signal = controller.signal;
-    setMaxListeners(0, this.signal);
+    allowManyListeners(this.signal);
     // Half of the slack admits writes whose deadline is slightly earlier than this one.
     this.#atMs = atMs - DEADLINE_SLACK_MS / 2;
     this.#callerSignal = callerSignal;

@@ -68,7 +68,12 @@ export class Transaction<Tx, Result> {
   /** Rejects with a RolledBack only if the transaction certainly did not commit. */
   async #begin(begin: Begin<Tx, Result>, scope: ClientScope): Promise<Result> {
     try {
-      await begin((tx) => this.#attempt(tx, scope));
+      await begin((tx) => {
+        const running = this.#attempt(tx, scope);
+        // If `begin` drops this promise, the caller gets the error below, and the process must live on.
+        running.catch(() => undefined);
+        return running;
+      });
     } catch (error) {
       const isRolledBack = provesRollback(error, this.#last?.failure);
       this.#endLast(isRolledBack ? 'rolledBack' : 'failed');
@@ -83,6 +88,8 @@ export class Transaction<Tx, Result> {
   }
 
   async #attempt(tx: Tx, outer: ClientScope): Promise<Result> {
+    // A synchronous driver has ended within these two microtasks. None of the work may run outside its transaction.
+    await Promise.resolve().then();
     if (this.#hasEnded) throw unawaitedRunError();
     // If work that succeeded runs again, its COMMIT has failed, and may still take effect.
     this.#endLast(this.#last?.failure === undefined ? 'failed' : 'rolledBack');
@@ -91,7 +98,7 @@ export class Transaction<Tx, Result> {
     const run: Run<Result> = { attempt, scope: scopes.open(outer, attempt) };
     this.#last = run;
     try {
-      const result = await scopes.within(run.scope, () => this.#work(tx));
+      const result = await scopes.within(run.scope, () => withItemsAwaited(this.#work(tx)));
       await attempt.awaitWrites();
       if (canFlush(tx)) {
         await scopes.within(run.scope, () => tx.flush());
@@ -165,11 +172,17 @@ function reportOf(error: unknown): unknown {
   return new SeqError('ABORTED', 'the transaction failed, because another one inside it committed late', { cause });
 }
 
+/** postgres.js runs the queries of an array that its callback returns, but it sees only the promise of `run`. */
+function withItemsAwaited<Result>(result: Result | PromiseLike<Result>): Result | PromiseLike<Result> {
+  return Array.isArray(result) ? Promise.all(result).then(() => result) : result;
+}
+
 function canFlush(tx: unknown): tx is { flush(): unknown } {
   return typeof (tx as { flush?: unknown } | undefined)?.flush === 'function';
 }
 
 function unawaitedRunError(): SeqError {
   const rule = 'begin must call run, and end only after it, as in (run) => db.transaction(run)';
-  return new SeqError('INVALID_ARGUMENT', `${rule}. To roll back, throw from the work`, { definite: false });
+  const advice = 'To roll back, throw from the work. With a synchronous driver, run its transaction inside write()';
+  return new SeqError('INVALID_ARGUMENT', `${rule}. ${advice}`, { definite: false });
 }

@@ -158,7 +158,7 @@ export class WriteLimiter {
       this.#lateScore = Math.max(0, this.#lateScore - 1);
       if (permit !== undefined && isCurrent) this.#widen(permit, storeMs);
     }
-    if (run.isTracked && this.#trackedCount === 0 && !this.isLimiting) this.#context.disable();
+    if (run.isTracked && this.#trackedCount === 0) this.#context.disable();
     this.release(permit);
   }
 

@@ -202,15 +202,11 @@ export class Writer<Handle> {
 
   /** Calls `onDrained` as soon as no write is running, possibly at once, and at the latest after CLOSE_GRACE_MS. */
   drain(onDrained: () => void): void {
-    const onIdle = (): void => {
-      this.scopes.close();
-      onDrained();
-    };
-    if (this.#busyCount === 0) return onIdle();
+    if (this.#busyCount === 0) return onDrained();
     this.#onIdle = () => {
       this.#onIdle = undefined;
       cancelTimer();
-      onIdle();
+      onDrained();
     };
     const cancelTimer = this.#options.clock.after(CLOSE_GRACE_MS, this.#onIdle);
   }

@@ -121,7 +121,12 @@ export class MemorySeqServer {
     const clock = options.clock ?? systemClock;
     const memory = new MemorySeqServer(geometry, clock, options);
     for (const injection of options.faults ?? []) memory.inject(injection);
-    const server = await GrpcServer.start({ address: '127.0.0.1:0', services: memory.#services(), clock });
+    const server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      services: memory.#services(),
+      clock,
+      keepsIdleConnections: true,
+    });
     memory.#server = server;
     const alloc = { id: parseAllocId('memory'), address: server.address, zone: '' };
     memory.setTable({

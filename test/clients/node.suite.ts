@@ -1,17 +1,19 @@
 import { once } from 'node:events';
-import { readdirSync } from 'node:fs';
+import { cpSync, readdirSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
+import { SeqClient } from '../../src/client/client.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { untilReady } from '../harness/cluster/fronted-clusters.js';
 import { run } from '../harness/processes/run.js';
+import { startSqlServer } from '../harness/processes/sql-server.js';
 import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
 import { until } from '../harness/until.js';
-import { FETCH_LIMIT_MS } from './languages/language.js';
+import { FETCH_LIMIT_MS, HERE } from './languages/language.js';
 import { node, NODE_FOLDER } from './languages/node.js';
 
 const LIMIT_MS = 60_000;
@@ -46,6 +48,39 @@ describe('JavaScript applications', function () {
       expect(await outcomes.finally(() => server.close())).to.deep.equal(Array(5).fill('TIMEOUT'));
     });
   }
+
+  for (const [runner, ...flags] of [
+    ['vitest', 'run', '--globals', '--environment=jsdom'],
+    ['jest', '--env=jsdom', '--transform={}'],
+  ])
+    it(`the client works in ${runner}'s jsdom environment`, async () => {
+      const files = ['client', 'testing'].map((name) => join(projectRoot, `dist/src/client/${name}.js`));
+      writeFileSync(join(NODE_FOLDER, 'client.mjs'), files.map((file) => `export * from '${file}';`).join('\n'));
+      cpSync(join(HERE, 'node/web-test.mjs'), join(NODE_FOLDER, 'web.spec.mjs'));
+      const env = { NODE_OPTIONS: '--experimental-vm-modules' };
+      await run([join(NODE_FOLDER, 'node_modules/.bin', runner!), ...flags], { cwd: NODE_FOLDER, env });
+    });
+
+  it('a transaction of postgres.js commits all queries of an array that its work returns, or none', async function () {
+    const { address, stop } = (await startSqlServer('PostgreSQL')) ?? skip(this, 'PostgreSQL is not installed');
+    const loaded = createRequire(join(NODE_FOLDER, 'package.json'))('postgres');
+    const sql = (loaded.default ?? loaded)(`postgres://${address.user}@127.0.0.1:${address.port}/${address.database}`);
+    await using client = await SeqClient.connect({ endpoints: cluster.endpoints });
+    const insert = (tx: typeof sql, id: number) => tx`INSERT INTO orders VALUES (${id})`;
+    const commit = (first: number) =>
+      client.transaction(
+        (attempt) => sql.begin(attempt),
+        (tx) => [insert(tx, first), insert(tx, 0), client.key('orders').write(() => insert(tx, -first))],
+      );
+    try {
+      await sql`CREATE TABLE orders (id int PRIMARY KEY)`;
+      await commit(1);
+      expect(await commit(2).catch(String)).to.include('duplicate key');
+      expect(await sql`SELECT id FROM orders`).to.have.length(3);
+    } finally {
+      await sql.end().finally(stop);
+    }
+  });
 
   it('node-redis gets the first state of 5,000 channels that another connection follows already', async () => {
     const { createClient } = createRequire(join(NODE_FOLDER, 'package.json'))('redis');

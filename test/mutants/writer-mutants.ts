@@ -241,8 +241,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-cut-by-close', {
     rule: 'close() settles a store that ends within the grace',
     file: 'client/writer.ts',
-    from: 'if (this.#busyCount === 0) return onIdle();',
-    to: 'return onIdle();',
+    from: 'if (this.#busyCount === 0) return onDrained();',
+    to: 'return onDrained();',
     test: [
       'client/writer.test.ts',
       'rejects other calls immediately, and settles a write that ends within CLOSE_GRACE_MS',

@@ -36,6 +36,8 @@ interface SetEvents {
   onTable(table: RoutingTable, previous: Version): void;
   onSets(sets: SetMap): void;
   onEndpoint(address: string, error: SeqError | undefined): void;
+  /** Called after every reply and every failed attempt. */
+  onUse(): void;
 }
 
 /**
@@ -282,6 +284,7 @@ export class SetConnection {
       onOutcome: (address: string, error: SeqError | undefined) => {
         this.health.record(address, error);
         options.vote.recheckIfDue();
+        options.events.onUse();
       },
       explain: (address: string, error: SeqError) =>
         this.health.hasEverAnswered(address) ? error : options.onNeverReached(address, error),
@@ -325,6 +328,11 @@ export class SetConnection {
   follow(entry: SetEntry): void {
     this.#seeds = entry.seeds;
     if (entry.isConfirmed === true && this.cache.expect(entry.clusterId, foundingOf(entry))) this.#keepOnly(new Set());
+  }
+
+  /** Closes the connections. A later call opens new ones. */
+  disconnect(): void {
+    this.#keepOnly(new Set());
   }
 
   /** Fetches a table and set map with every change that was committed before this call. Resolves like refresh(). */

@@ -1,5 +1,6 @@
 import type { ClientDuplexStream, MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
 import { InvariantError } from '../../base/assert.js';
+import { restoreMissingGlobals } from '../../base/globals.js';
 import { invalid, SeqError } from '../../base/errors.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import type * as common from '../gen/seqsvr/v1/common.js';
@@ -22,6 +23,9 @@ import {
   WireWriter,
 } from './protobuf.js';
 import { checkTags, tableField } from './seq-service.js';
+
+// This module already decodes a message while it loads.
+restoreMissingGlobals();
 
 /**
  * A hand-written codec for the Exchange stream. It produces the same bytes as the generated code (tests compare them)

@@ -60,6 +60,8 @@ export interface ServeOptions extends PortOptions {
   readonly services: readonly Service[];
   /** The largest accepted message. Defaults to REQUEST_BYTES_MAX. */
   readonly maxRequestBytes?: number;
+  /** Turns off the idle timer of grpc-js, which fails with the timers of Jest's jsdom environment. */
+  readonly keepsIdleConnections?: boolean;
   /** `undefined` for plaintext without access control. */
   readonly security?: ServerSecurity | undefined;
   /** Receives an event for every administrative call. */
@@ -152,6 +154,7 @@ export class GrpcServer implements RpcServer {
     this.#server = new Server({
       ...SERVER_OPTIONS,
       ...(isPublicApiOnly ? FALLBACK_OPTIONS : {}),
+      ...(options.keepsIdleConnections && { 'grpc.max_connection_idle_ms': Number.POSITIVE_INFINITY }),
       'grpc.max_receive_message_length': maxRequestBytes,
       interceptors: [this.#calls.interceptor],
     });

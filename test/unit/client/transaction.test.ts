@@ -42,6 +42,25 @@ describe('client/transaction', () => {
     expect([...statements, ...cluster.ended]).to.deep.equal(['INSERT', 'flush', 'COMMIT', 'settle 1']);
   });
 
+  it('runs the lazy queries of an array that the work returns, and rolls back if one fails', async () => {
+    // oxlint-disable-next-line no-thenable -- A query of postgres.js starts when it is awaited.
+    const query = { then: (done: (count: number) => void) => done(statements.push('QUERY')) };
+    await cluster.after(transaction(() => [query, insert()]));
+    expect(await cluster.after(transaction(() => [query, fail()]))).to.equal(failure);
+    expect(statements).to.deep.equal(['QUERY', 'INSERT', 'COMMIT', 'QUERY', 'ROLLBACK']);
+  });
+
+  it('runs no work and leaves no rejection unhandled with a synchronous driver', async () => {
+    const commits = (run: Parameters<Begin<object>>[0]) => void run(session);
+    const throws = (run: Parameters<Begin<object>>[0]) => (commits(run), expect.fail('cannot return a promise'));
+    for (const driver of [commits, throws])
+      for (const begin of [driver as unknown as Begin<object>, async (run: never) => driver(run)]) {
+        const error = await cluster.after(transaction(() => (statements.push('UPDATE'), insert()), begin as never));
+        expect(String(error)).to.include(driver === commits ? 'synchronous driver' : 'cannot return a promise');
+      }
+    expect([...statements, ...cluster.ops]).to.deep.equal([]);
+  });
+
   it('rolls back if a write fails after the work has returned', async () => {
     expect(await cluster.after(transaction(() => void caught(cluster.write(fail))))).to.equal(failure);
     expect([...statements, ...cluster.ended]).to.deep.equal(['ROLLBACK', 'cancel 1']);

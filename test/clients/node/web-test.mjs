@@ -1,0 +1,22 @@
+// A web project's test, which node.suite.ts runs under jsdom. `client.mjs` exports the built client.
+import { transferableAbortController } from 'node:util';
+import { MemorySeqServer, SeqClient } from './client.mjs';
+
+const { test, expect } = globalThis;
+
+test("writes and syncs with jsdom's signals and with Node's", async () => {
+  const server = await MemorySeqServer.start();
+  const client = await SeqClient.connect({ endpoints: [server.address] });
+  const feed = client.feed({ read: () => [] });
+  for (const controller of [new AbortController(), transferableAbortController()]) {
+    const { signal } = controller;
+    const write = () => client.key('é').write(() => undefined, { signal });
+    const cursor = String(await client.transaction((run) => run(), write));
+    expect((await feed.follow('é', 0, { signal }).next()).value.cursor).toBe(cursor);
+    const waiting = feed.sync('é', cursor, { waitMs: 60_000, signal });
+    controller.abort();
+    await expect(waiting).rejects.toMatchObject({ code: 'ABORTED' });
+  }
+  await client.close();
+  await server.close();
+}, 30_000);
