@@ -113,7 +113,9 @@ const SCENARIOS = {
     const attempts = [5n, 0n].map((seq) =>
       transaction(async (tx) => insert(tx, { ...message, seq })).catch(isRetryable),
     );
-    return Promise.all(attempts).finally(() => pool.query("CALL seqsvr_mark.unprotect('inboxes', 'messages')"));
+    const verdicts = await Promise.all(attempts);
+    await pool.query("CALL seqsvr_mark.unprotect('inboxes', 'messages')");
+    return verdicts;
   },
 
   secondClient: () => deliver(50, (message) => transaction((tx) => order(tx, message, unchecked))),

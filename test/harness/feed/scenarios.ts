@@ -66,7 +66,7 @@ const PAGES: Scenarios = {
   async 'keeps every digit of a cursor above 2^53'({ a, open, write }) {
     const id = `large/${a}`;
     const [first, second] = [await write(id, 'first'), await write(id, 'second')];
-    const page = await (await open()).sync(id, first);
+    const page = await (await open()).sync(id, first, { waitMs: 8_000 });
     expect([BigInt(first) > 2n ** 53n, namesOf(page), page.cursor]).to.deep.equal([true, ['second'], second]);
   },
 };
