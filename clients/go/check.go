@@ -22,14 +22,23 @@ var (
 )
 
 // send sends a command, and returns an error unless INFO has identified the connection of its reply.
-func (n *nodes) send(r *request, via processor, isChecked bool) error {
+func (n *nodes) send(r *request, via processor, isChecked bool) (err error) {
+	it := r.route.node
+	if err := it.recovery.admit(); err != nil {
+		return err
+	}
+	defer func() {
+		if it.recovery.note(err); isBroken(err) {
+			it.recovery.closeIdle(it.redis)
+		}
+	}()
 	if err := n.confirm(r.ctx, r.route, via); err != nil {
 		return err
 	}
 	if isChecked {
 		return via.Process(r.ctx, sentOnce{r.cmd})
 	}
-	_, err := n.check(r.ctx, r.route.node, via, r.cmd)
+	_, err = n.check(r.ctx, it, via, r.cmd)
 	return cmp.Or(err, r.cmd.Err())
 }
 

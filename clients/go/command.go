@@ -15,6 +15,8 @@ import (
 const (
 	resendEvery = 200 * time.Millisecond
 	resendFor   = 30 * time.Second
+	// reconnectAfter is the pause after a call's first connection has failed, which may only have been stale.
+	reconnectAfter = 10 * time.Millisecond
 	// wrongNodeFor is how long a refused identity is retried, because a load balancer may have only one wrong backend.
 	wrongNodeFor = 2 * time.Second
 	// parallelMax bounds the concurrent visibility checks and settles of one write or scope.
@@ -42,14 +44,19 @@ func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
 	defer stop()
 	var lastErr error
 	var wrongNode wrongNodeTimer
-	for ; limited.Err() == nil; sleep(limited, resendEvery) {
+	for limited.Err() == nil {
 		reply := c.attempt(limited, cmd)
 		if err := reply.Err(); wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
 			return reply
 		}
+		pause := resendEvery
+		if lastErr == nil && isBroken(reply.Err()) {
+			pause = reconnectAfter
+		}
 		if limited.Err() == nil {
 			lastErr = reply.Err()
 		}
+		sleep(limited, pause)
 	}
 	switch lastErr = c.nodes.explain(lastErr); {
 	case ctx.Err() == nil:
@@ -85,7 +92,7 @@ func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
 		return redis.NewCmdResult(nil, route.err)
 	}
 	reply, done := redis.NewCmd(ctx, cmd.args...), make(chan struct{})
-	if err := c.nodes.submit(&request{ctx, route, reply, done}); err != nil {
+	if err := c.nodes.submit(&request{patientContext{ctx}, route, reply, done}); err != nil {
 		return redis.NewCmdResult(nil, err)
 	}
 	select {

@@ -150,6 +150,13 @@ func isTransient(err error) bool {
 	return err != nil && !errors.Is(err, redis.ErrClosed) && Code(err) != "PROTOCOL"
 }
 
+// isBroken reports whether a connection has failed, or could not be made.
+func isBroken(err error) bool {
+	_, isNetwork := errors.AsType[*net.OpError](err)
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return isNetwork || isUntrusted || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
 // isRefusal reports whether a new connection would fail in the same way, as with a wrong token or certificate.
 func isRefusal(err error) bool {
 	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)

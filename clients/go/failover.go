@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -45,14 +46,23 @@ func (config Config) NewFailover(options *redis.Options, addresses ...string) (*
 		return nil, err
 	}
 	options = cmp.Or(options, &redis.Options{})
+	var owned []*redis.Client
 	for _, it := range c.nodes.listed {
 		checked := optionsFor(it.address, *options)
 		c.nodes.checkOnConnect(it, checked)
 		it.connectThrough(redis.NewClient(checked))
 		checker := newChecker(c.follower.ctx, optionsFor(it.address, *options))
-		c.owned = append(c.owned, it.redis, checker)
+		owned = append(owned, it.redis, checker)
 		go c.nodes.monitor(c.follower.ctx, it, checker)
 	}
+	stop := c.follower.stop
+	c.release = sync.OnceFunc(func() {
+		stop()
+		for _, rdb := range owned {
+			rdb.Close()
+		}
+	})
+	c.closeWhenDropped()
 	return c, nil
 }
 

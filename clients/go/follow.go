@@ -48,6 +48,7 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(c.follower.ctx, func() { end(ErrClosed) })()
+	c.closeWhenDropped()
 	channel, leave := c.follower.join("early:" + counter.kind + ":" + counter.name)
 	defer leave()
 	for isChecked := false; ctx.Err() == nil; {

@@ -40,6 +40,7 @@ type node struct {
 	// Idle senders receive from requests, and senders has an item for each one that runs.
 	requests chan *request
 	senders  chan struct{}
+	recovery recovery
 	// The lock of nodes guards the other fields.
 	rank                 rank
 	isChecked, isFailing bool

@@ -2,8 +2,6 @@ package seqsvr
 
 import (
 	"context"
-	"errors"
-	"net"
 	"runtime"
 	"time"
 
@@ -26,6 +24,15 @@ type request struct {
 	route route
 	cmd   *redis.Cmd
 	done  chan struct{}
+}
+
+// patientContext has a later deadline for sockets. With ContextTimeoutEnabled, go-redis would otherwise drop a
+// handshake when its caller's time ends, so that calls with a short timeout could never connect.
+type patientContext struct{ context.Context }
+
+func (c patientContext) Deadline() (time.Time, bool) {
+	deadline, isSet := c.Context.Deadline()
+	return deadline.Add(silenceMax), isSet
 }
 
 // processor is a pool of go-redis, or one of its connections. Both run the application's hooks.
@@ -62,17 +69,10 @@ func (n *nodes) submit(r *request) error {
 	return nil
 }
 
-// runSender keeps its slot for a while after a failed connection, so that a crowd does not spin on a dead node.
-func (n *nodes) runSender(it *node, r *request) {
-	if _, isNetwork := errors.AsType[*net.OpError](n.sendAll(it, r)); isNetwork {
-		time.Sleep(resendEvery)
-	}
-	<-it.senders
-}
-
-// sendAll sends requests one at a time, until one fails or none follows. If the pool may hold unchecked connections,
+// runSender sends requests one at a time, until one fails or none follows. If the pool may hold unchecked connections,
 // it keeps to one of them, which go-redis never replaces, so that one INFO covers all these requests.
-func (n *nodes) sendAll(it *node, r *request) error {
+func (n *nodes) runSender(it *node, r *request) {
+	defer func() { <-it.senders }()
 	var via processor = it.redis
 	// At MaxActiveConns, the application's commands fail instead of waiting. In go-redis 9.20, a Conn cannot use
 	// streaming credentials.
@@ -91,7 +91,7 @@ func (n *nodes) sendAll(it *node, r *request) error {
 		r.cmd.SetErr(err)
 		close(r.done)
 		if err != nil || time.Since(start) >= senderAgeMax {
-			return err
+			return
 		}
 		if keepsConnection {
 			checkedFor = r.route.usable
@@ -100,7 +100,7 @@ func (n *nodes) sendAll(it *node, r *request) error {
 		select {
 		case r = <-it.requests:
 		case <-idle.C:
-			return nil
+			return
 		}
 	}
 }

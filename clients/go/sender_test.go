@@ -89,15 +89,45 @@ func (l *refusingLimiter) Allow() error {
 
 func (*refusingLimiter) ReportResult(error) {}
 
-func TestACrowdRetriesADeadNodeOnlyOnceForEachConnection(t *testing.T) {
+func TestACrowdRetriesADeadNodeFiveTimesASecondAndEveryCallerLearnsWhy(t *testing.T) {
 	var limiter refusingLimiter
 	testWith(t, redis.Options{Limiter: &limiter}, func(t *testing.T, g *gateway) {
-		ctx, poolSize := within(t, 100*time.Millisecond), g.rdb.Options().PoolSize
-		var callers sync.WaitGroup
-		for range 2 * poolSize {
-			callers.Go(func() { g.client.Next(ctx, inbox) })
+		g.client.Next(within(t, 100*time.Millisecond), inbox)
+		equal(t, limiter.count.Swap(0), 2)
+		ctx, results := within(t, 1100*time.Millisecond), make(chan error, 2000)
+		for range cap(results) {
+			go func() { results <- errorOf(g.client.Next(ctx, inbox)) }()
 		}
-		callers.Wait()
-		equal(t, limiter.count.Load(), int64(poolSize))
+		for range cap(results) {
+			is(t, <-results, net.ErrClosed)
+		}
+		equal(t, limiter.count.Load(), 5)
 	})
+}
+
+func TestAHandshakeOutlivesItsCall(t *testing.T) {
+	testWith(t, redis.Options{ContextTimeoutEnabled: true}, func(t *testing.T, g *gateway) {
+		g.on("HELLO", rule{delay: time.Second})
+		is(t, errorOf(g.client.Next(within(t, 100*time.Millisecond), inbox)), context.DeadlineExceeded)
+		time.Sleep(time.Second)
+		is(t, errorOf(g.client.Next(within(t, 100*time.Millisecond), inbox)), nil)
+		equal(t, len(g.sent("HELLO")), 1)
+	})
+}
+
+// The garbage collector works outside of synctest, so this test waits in real time.
+func TestADroppedClientLeavesNoGoroutineOrConnection(t *testing.T) {
+	g := &gateway{stable: 1} // It has goroutines for each open connection.
+	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: g.dial, PoolSize: 1})
+	defer rdb.Close()
+	is(t, rdb.Ping(t.Context()).Err(), nil)
+	before := runtime.NumGoroutine()
+	for range 10 {
+		failover, _ := seqsvr.NewFailover(&redis.Options{Dialer: g.dial}, "127.0.0.1:1")
+		is(t, errorOf(failover.Next(t.Context(), inbox)), nil)
+		is(t, errorOf(seqsvr.New(rdb).WaitStable(t.Context(), inbox, 0, time.Minute)), nil)
+	}
+	for ctx := within(t, 30*time.Second); runtime.NumGoroutine() > before; runtime.GC() {
+		is(t, ctx.Err(), nil)
+	}
 }

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -45,8 +47,9 @@ type Client struct {
 	nodes    *nodes
 	follower *follower
 	limiter  limiter
-	// owned has the Redis clients that NewFailover has created.
-	owned []*redis.Client
+	// release does the work of Close. It must not refer to the Client, which could then never be collected.
+	release func()
+	cleanup sync.Once
 }
 
 // New returns a Client on top of rdb. All its Follow and WaitStable calls share one further connection.
@@ -88,17 +91,18 @@ func (config Config) newClient(addresses ...string) (*Client, error) {
 		return nil, invalid("a cluster id must have 32 hex digits, got %.80q", config.Cluster)
 	}
 	nodes := newNodes(id, addresses...)
-	return &Client{config: config, nodes: nodes, follower: newFollower(nodes)}, nil
+	follower := newFollower(nodes)
+	return &Client{config: config, nodes: nodes, follower: follower, release: follower.stop}, nil
 }
 
 // Close ends all Follow calls, and the waits of WaitStable, with ErrClosed. It leaves the Redis client of New open.
 // After NewFailover, it also ends the health checks and closes all connections, so that calls fail with CLOSED.
-// It neither waits for open writes and scopes, nor settles them.
-func (c *Client) Close() {
-	c.follower.stop()
-	for _, rdb := range c.owned {
-		rdb.Close()
-	}
+// It neither waits for open writes and scopes, nor settles them. The garbage collector closes a dropped Client.
+func (c *Client) Close() { c.release() }
+
+// closeWhenDropped must be called when the Client starts a lasting goroutine.
+func (c *Client) closeWhenDropped() {
+	c.cleanup.Do(func() { runtime.AddCleanup(c, func(release func()) { go release() }, c.release) })
 }
 
 // Next returns a number above all earlier ones of the counter. Numbers have gaps. Use Write if the counter has readers.

@@ -18,12 +18,15 @@ const FILES_MAX = 128;
 const CLOSE_LIMIT_MS = 5_000;
 /** Every connection of a pool may try once, before the first failure is known. */
 const OUTAGE_ATTEMPTS_MAX = 64 + (25 * OUTAGE_MS) / 1_000;
+const ATTEMPTS_PER_SECOND_MAX = 40;
 const COLUMNS = ['library', 'fault', 'TLS', 'failed calls', 'attempts', 'dead connections used', 'files', 'seconds'];
 
 interface Outcome {
   readonly failedCount: number;
   /** The attempts to connect. For a restart, only those during the outage count. */
   readonly attemptCount: number;
+  /** Their rate in the second after OUTAGE_MS, when the client knows of the outage. */
+  readonly attemptsPerSecond?: number;
 }
 
 interface Fault {
@@ -69,14 +72,16 @@ describe('connections after a burst (long)', function () {
   async function check(client: ProxiedClient, fault: Fault): Promise<void> {
     await client.burst();
     const startMs = performance.now();
-    const { failedCount, attemptCount } = await fault.run(client);
+    const { failedCount, attemptCount, attemptsPerSecond } = await fault.run(client);
     const tookMs = performance.now() - startMs;
     const deadCount = client.deadConnectionsUsed;
+    const dialCount = attemptsPerSecond !== undefined ? (client.library.dialCount ?? 1) : 1;
     const tls = client.node.hasTls ? 'on' : 'off';
     const counts = [failedCount, attemptCount, deadCount, client.addedFileCount];
     rows.push([client.library.name, fault.name, tls, ...counts.map(String), showFixed(tookMs / 1_000, 1)]);
     expect(failedCount, `TLS ${tls}: failed calls\n${client.errorText}`).to.be.at.most(fault.failedMax ?? 0);
-    expect(attemptCount, `TLS ${tls}: attempts to connect`).to.be.within(1, fault.attemptsMax);
+    expect(attemptCount, `TLS ${tls}: attempts to connect`).to.be.within(1, fault.attemptsMax * dialCount);
+    expect(attemptsPerSecond ?? 0, `TLS ${tls}: attempts a second`).to.be.at.most(ATTEMPTS_PER_SECOND_MAX);
     expect(deadCount, `TLS ${tls}: dead connections that got a call`).to.be.at.most(1);
     expect(tookMs, `TLS ${tls}: milliseconds`).to.be.below(fault.limitMs);
     await until(`TLS ${tls}: files are closed`, CLOSE_LIMIT_MS, () => client.addedFileCount <= FILES_MAX || undefined);
@@ -128,24 +133,26 @@ async function restartUnderReaders(client: ProxiedClient): Promise<Outcome> {
   const first = await Promise.race([readers, client.untilConnected()]);
   expect(first, 'the readers have ended before the restart').to.equal(undefined);
   await client.node.crash();
-  const attemptCount = await attemptsUntilRestart(client);
+  const attempts = await attemptsUntilRestart(client);
   await client.wakeReaders(CROWD_SIZE);
-  return { failedCount: await readers, attemptCount };
+  return { failedCount: await readers, ...attempts };
 }
 
 async function restartUnderCalls(client: ProxiedClient): Promise<Outcome> {
   await client.node.crash();
   const calls = client.run('next', { callerCount: CROWD_SIZE });
-  const attemptCount = await attemptsUntilRestart(client);
-  return { failedCount: await calls, attemptCount };
+  const attempts = await attemptsUntilRestart(client);
+  return { failedCount: await calls, ...attempts };
 }
 
-async function attemptsUntilRestart({ proxy, node }: ProxiedClient): Promise<number> {
+async function attemptsUntilRestart({ proxy, node }: ProxiedClient): Promise<Omit<Outcome, 'failedCount'>> {
   const before = proxy.acceptedCount;
   await pause(OUTAGE_MS);
-  const count = proxy.acceptedCount - before;
+  const attemptCount = proxy.acceptedCount - before;
+  await pause(1_000);
+  const attemptsPerSecond = proxy.acceptedCount - before - attemptCount;
   await node.serve();
-  return count;
+  return { attemptCount, attemptsPerSecond };
 }
 
 /** Counts the failures among 10 calls, after 10 others that may fail while the client connects. */

@@ -45,7 +45,12 @@ export function go(): Language {
     transactions: { Go: [binary('transactions')] },
     feeds: { Go: [binary('feed')] },
     connections: [
-      { name: 'Go New', command: ['env', 'GOMAXPROCS=8', binary('burst')] },
+      { name: 'Go New', dialCount: 5, command: ['env', 'GOMAXPROCS=8', binary('burst')] },
+      {
+        name: 'Go New with a tuned pool',
+        dialCount: 5,
+        command: ['env', 'GOMAXPROCS=8', 'IS_TUNED=1', binary('burst')],
+      },
       { name: 'Go NewFailover', command: ['env', 'GOMAXPROCS=8', 'CLIENT=failover', binary('burst')] },
     ],
     example: [binary('example')],

@@ -52,6 +52,8 @@ export interface ConnectingLibrary {
   readonly command: Command;
   /** Runs after the language's own `fetch` and `build`. */
   readonly build?: () => Promise<void>;
+  /** How often the application's own pool dials a stopped node before it reports a failure. Default 1. */
+  readonly dialCount?: number;
   readonly usesGrpc?: boolean;
 }
 

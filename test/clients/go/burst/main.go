@@ -82,6 +82,9 @@ func connect(ctx context.Context) (*seqsvr.Client, func(key string) (int64, erro
 		own := must(tls.LoadX509KeyPair(folder+"/client.crt", folder+"/client.key"))
 		options.TLSConfig = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}
 	}
+	if os.Getenv("IS_TUNED") != "" {
+		options.ContextTimeoutEnabled, options.MaxActiveConns, options.PoolFIFO = true, 100, true
+	}
 	var client *seqsvr.Client
 	switch os.Getenv("CLIENT") {
 	case "plain":
