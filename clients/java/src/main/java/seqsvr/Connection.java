@@ -40,6 +40,9 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   /** What INFO has shown on this socket. */
   volatile Health report;
 
+  /** How long that INFO took, or 0 once a command has succeeded. */
+  volatile long roundTripNs;
+
   /** The calls that use it. The lock of its pool guards this. */
   int borrowerCount;
 

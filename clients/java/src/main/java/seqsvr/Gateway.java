@@ -3,6 +3,7 @@ package seqsvr;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisCommandExecutionException;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.api.StatefulRedisConnection;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
@@ -24,6 +25,9 @@ import seqsvr.Connection.Command;
 /** Connects to the Redis port of the chosen node and sends commands, each within its deadline. */
 final class Gateway {
   static final long RESEND_EVERY_MS = 200;
+
+  /** The pause after a call's first connection has failed, which may only have been stale. */
+  private static final long RECONNECT_AFTER_MS = 10;
 
   /** A wrong cluster is retried for this long, because a balancer may have one wrong backend. */
   static final long REFUSAL_MAX_MS = 2_000;
@@ -107,7 +111,8 @@ final class Gateway {
       } catch (RedisException error) {
         if (!Errors.isTransient(error)) throw error;
         end = error instanceof Errors.WrongCluster ? end.atMostMs(REFUSAL_MAX_MS) : deadline;
-        end.atMostMs(RESEND_EVERY_MS).sleep();
+        boolean mayBeStale = reported == null && error instanceof Errors.Failed;
+        end.atMostMs(mayBeStale ? RECONNECT_AFTER_MS : RESEND_EVERY_MS).sleep();
         // An attempt that only waited for a connection says less than the one before it.
         boolean hasOnlyWaited =
             error instanceof Errors.NotConnected it && it.code().equals("TIMEOUT");
@@ -142,6 +147,7 @@ final class Gateway {
       nodes.requireAccepted(node, connection.report);
       List<?> reply =
           node.await(connection.send(command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
+      connection.roundTripNs = 0;
       nodes.requireAccepted(node, connection.report);
       return reply;
     } catch (CompletionException | RedisException error) {
@@ -149,9 +155,8 @@ final class Gateway {
       // One caller's invalid argument must not cost the others a handshake.
       if (!(coded instanceof Errors.Refused refusal) || refusal.code().equals("UNAUTHENTICATED"))
         connection.hasFailed = true;
-      // The other connections probably lead to the same silent or refused node.
-      boolean isUnusable = node.isAbandoned || error instanceof Errors.WrongCluster;
-      if (isUnusable || error.getCause() instanceof TimeoutException) closeIdle(node);
+      // Unless the node has replied, its idle connections probably have the same fault.
+      if (!(coded instanceof RedisCommandExecutionException)) closeIdle(node);
       throw coded;
     } finally {
       pool.giveBack(connection);
@@ -188,6 +193,13 @@ final class Gateway {
     nodes.listed.forEach(this::closeIdle);
   }
 
+  /** Closes for good, once the application has dropped the client. */
+  void discard() {
+    close();
+    commandPools.values().forEach(Pool::discard);
+    pollPools.values().forEach(Pool::discard);
+  }
+
   private void closeIdle(Node node) {
     commandPools.get(node).closeIdle();
     pollPools.get(node).closeIdle();
@@ -200,7 +212,11 @@ final class Gateway {
   private Connection<?> take(Node node, Pool pool, Deadline deadline) {
     var turn = pool.take();
     try {
-      return node.await(turn, deadline.firstShare(QUEUE_SHARE));
+      if (turn.isDone()) return turn.join();
+      Connection<?> connection = node.await(turn, deadline.firstShare(QUEUE_SHARE));
+      // A command whose reply cannot arrive in time would waste the handshake.
+      if (deadline.leftNs() > connection.roundTripNs) return connection;
+      throw new CompletionException(new TimeoutException());
     } catch (CompletionException error) {
       pool.withdraw(turn);
       if (error.getCause() instanceof TimeoutException cause)
@@ -221,7 +237,9 @@ final class Gateway {
           Connection<Redis> connection = null;
           try {
             connection = new Connection<>(connect.get());
+            long startNs = System.nanoTime();
             connection.report = Deadline.inMs(REPLY_MAX_MS).await(connection.checkHealth());
+            connection.roundTripNs = System.nanoTime() - startNs;
             nodes.admit(node, connection.report);
             return connection;
           } catch (RuntimeException error) {

@@ -58,7 +58,10 @@ final class Pool {
   private Deadline pauseEnd = Deadline.inMs(0);
   private boolean isCheckScheduled;
   private int quietChecks;
-  private Deadline failureEnd = Deadline.inMs(0);
+  private int idleMax = REUSED_MAX;
+
+  /** After a failed handshake, one runs at a time, and even a stalled pool keeps to its pause. */
+  private boolean isFailing;
 
   Pool(Limits limits, Supplier<CompletableFuture<? extends Connection<?>>> connect) {
     this.limits = limits;
@@ -94,8 +97,14 @@ final class Pool {
     idle.clear();
   }
 
+  /** Also closes the connections that are still lent or connecting, once they are free. */
+  synchronized void discard() {
+    idleMax = 0;
+    closeIdle();
+  }
+
   private void offer(Connection<?> connection) {
-    if (!connection.isReusable() || idle.size() == REUSED_MAX) {
+    if (!connection.isReusable() || (waiting.isEmpty() && idle.size() == idleMax)) {
       connection.close();
       size--;
       grow();
@@ -116,9 +125,9 @@ final class Pool {
 
   private void grow() {
     while (size < limits.connectionsMax
-        && handshakeCount < Math.min(waiting.size(), limits.handshakesMax)) {
-      boolean isUrgent = size == 0 || quietChecks >= STALL_CHECKS;
-      if (!failureEnd.hasPassed() || (!isUrgent && !pauseEnd.hasPassed())) {
+        && handshakeCount < Math.min(waiting.size(), isFailing ? 1 : limits.handshakesMax)) {
+      boolean isUrgent = !isFailing && (size == 0 || quietChecks >= STALL_CHECKS);
+      if (!isUrgent && !pauseEnd.hasPassed()) {
         if (!isCheckScheduled) STALL_TIMER.execute(this::checkForStall);
         isCheckScheduled = true;
         return;
@@ -152,11 +161,12 @@ final class Pool {
 
   private synchronized void endHandshake(long tookNs, Throwable error) {
     handshakeCount--;
+    isFailing = error != null;
     if (error == null) {
       pauseEnd =
           new Deadline(System.nanoTime() + limits.pauseFactor * tookNs).atMostMs(PAUSE_MAX_MS);
     } else {
-      failureEnd = Deadline.inMs(PAUSE_AFTER_FAILURE_MS);
+      pauseEnd = Deadline.inMs(PAUSE_AFTER_FAILURE_MS);
       for (int count = Math.min(waiting.size(), REUSED_MAX); count > 0; count--)
         waiting.poll().completeExceptionally(error);
     }

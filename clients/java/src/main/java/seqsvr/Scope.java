@@ -119,6 +119,16 @@ final class Scope {
     else Pending.settleAll(due, result);
   }
 
+  /** Settles what a commit has covered, and stays open for the writes of that commit's hooks. */
+  void settleHeld(Object result) {
+    var committed = new Scope(client, parent);
+    synchronized (this) {
+      committed.held.addAll(held);
+      held.clear();
+    }
+    Pending.settleAll(committed.end(Outcome.SUCCEEDED), result);
+  }
+
   private synchronized List<Pending> end(Outcome ended) {
     outcome = ended;
     if (ended == Outcome.ROLLED_BACK) held.replaceAll(it -> new Pending(it.reservation(), ended));

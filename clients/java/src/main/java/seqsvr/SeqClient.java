@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisURI;
 import java.io.Serializable;
+import java.lang.ref.Cleaner;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -149,6 +150,11 @@ public final class SeqClient implements AutoCloseable {
   /** Consecutive numbers, including {@code first} and {@code last}. */
   public record SeqRange(long first, long last) {}
 
+  private static final Cleaner CLEANER = Cleaner.create();
+
+  /** The client that created the gateway. Its copies keep it from being collected. */
+  private final SeqClient owner;
+
   final Gateway gateway;
   final Clock clock;
   final WriteLimiter limiter;
@@ -187,6 +193,8 @@ public final class SeqClient implements AutoCloseable {
     this.scope = null;
     this.visibility = null;
     this.timeoutMs = DEFAULT_TIMEOUT_MS;
+    this.owner = this;
+    CLEANER.register(this, gateway::discard);
   }
 
   private SeqClient(
@@ -203,6 +211,8 @@ public final class SeqClient implements AutoCloseable {
     this.scope = scope;
     this.visibility = visibility;
     this.timeoutMs = timeoutMs;
+    this.owner = gateway == shared.gateway ? shared.owner : this;
+    if (owner == this) CLEANER.register(this, gateway::discard);
   }
 
   /**

@@ -57,6 +57,12 @@ final class Spring {
     return callers().indexOf(hook) == 0;
   }
 
+  /** Returns whether the innermost scope has entered several transactions that are still open. */
+  static boolean isNestedInScope() {
+    var inScope = callers().stream().takeWhile(it -> !it.equals("within"));
+    return inScope.filter(Set.of("execute", "invokeWithinTransaction")::contains).count() > 1;
+  }
+
   static boolean isInListener() {
     return callers().contains("invokeAfterCompletion");
   }

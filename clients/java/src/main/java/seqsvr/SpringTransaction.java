@@ -30,6 +30,7 @@ final class SpringTransaction implements TransactionSynchronization {
   /** The calls of settle(). Their records may be committed elsewhere, so they fail no commit. */
   private final List<Pending> settles = new ArrayList<>();
 
+  private final List<Runnable> commitSteps = new ArrayList<>();
   private RuntimeException failure;
   private boolean isCompleting;
   private boolean isCommitReported;
@@ -43,6 +44,11 @@ final class SpringTransaction implements TransactionSynchronization {
   static void holdSettle(Pending settle) {
     if (isSynchronizationActive()) current().settles.add(settle);
     else Pending.warnOfExpiry(UNOBSERVED);
+  }
+
+  /** Runs a step before the application's hooks, if Spring reports a commit beyond doubt. */
+  static void atCommit(Runnable step) {
+    if (isSynchronizationActive()) current().commitSteps.add(step);
   }
 
   /** Spring suspends synchronizations with their transaction, so REQUIRES_NEW gets its own. */
@@ -99,7 +105,9 @@ final class SpringTransaction implements TransactionSynchronization {
     // reports.
     boolean isObserved = hasEnded() && status != STATUS_UNKNOWN && Spring.databaseCount() <= 1;
     if (!isObserved) {
-      if (isCommitReported || status == STATUS_COMMITTED) Pending.warnOfExpiry(UNOBSERVED);
+      boolean holdsAny = !writes.isEmpty() || !settles.isEmpty();
+      if (holdsAny && (isCommitReported || status == STATUS_COMMITTED))
+        Pending.warnOfExpiry(UNOBSERVED);
     } else if (status == STATUS_ROLLED_BACK) {
       Pending.settleAll(writes.stream().filter(Pending::isRolledBack).toList(), null);
     } else if (!isSettled) {
@@ -121,6 +129,7 @@ final class SpringTransaction implements TransactionSynchronization {
 
   private void settleAll() {
     isSettled = true;
+    commitSteps.forEach(Runnable::run);
     try {
       Pending.settleAll(writes, null);
     } catch (RuntimeException error) {

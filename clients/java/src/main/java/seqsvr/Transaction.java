@@ -4,8 +4,6 @@ import java.io.Flushable;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.sql.SQLException;
-import java.util.Arrays;
-import java.util.Optional;
 import java.util.Set;
 import seqsvr.Pending.Outcome;
 import seqsvr.SeqClient.Begin;
@@ -23,18 +21,6 @@ final class Transaction<Tx, Result, Failure extends Exception> {
 
   private static final String UNAWAITED = "begin must call run, and return only after it";
 
-  /** JPA's sessions have a method flush, but are not Flushable. */
-  private static final ClassValue<Optional<Method>> FLUSH =
-      new ClassValue<>() {
-        @Override
-        protected Optional<Method> computeValue(Class<?> type) {
-          return Arrays.stream(type.getMethods())
-              .filter(it -> it.getName().equals("flush") && it.getParameterCount() == 0)
-              .filter(Method::trySetAccessible)
-              .findAny();
-        }
-      };
-
   /** Carries a checked exception through begin, because Spring would commit after one. */
   private static final class Unchecked extends RuntimeException {
     private static final long serialVersionUID = 1;
@@ -46,12 +32,15 @@ final class Transaction<Tx, Result, Failure extends Exception> {
 
   private final Scope outer;
   private final TxWork<Tx, Result, Failure> work;
+  private final boolean waitsForSpring;
+  private volatile RuntimeException settleError;
   private volatile Run last;
   private volatile boolean hasEnded;
 
   Transaction(SeqClient client, TxWork<Tx, Result, Failure> work) {
     this.outer = new Scope(client);
     this.work = work;
+    this.waitsForSpring = client.waitsForSpring();
   }
 
   Result run(Begin<Tx, Failure> begin) throws Failure, InterruptedException {
@@ -67,6 +56,7 @@ final class Transaction<Tx, Result, Failure extends Exception> {
     if (last != null && last.error != null) throw fail(Outcome.FAILED, last.error);
     if (last == null || !last.hasSucceeded) throw fail(Outcome.FAILED, Errors.invalid(UNAWAITED));
     end(Outcome.SUCCEEDED, last.result);
+    if (settleError != null) throw settleError;
     return last.result;
   }
 
@@ -76,6 +66,9 @@ final class Transaction<Tx, Result, Failure extends Exception> {
     if (last != null) last.end(last.error == null ? Outcome.FAILED : Outcome.ROLLED_BACK);
     Run run = new Run();
     last = run;
+    // A Connection may have a transaction of its own, which commits after that of Spring.
+    if (!waitsForSpring && Spring.isInTransaction() && !(tx instanceof java.sql.Connection))
+      SpringTransaction.atCommit(run::settle);
     run.perform(tx);
   }
 
@@ -89,6 +82,10 @@ final class Transaction<Tx, Result, Failure extends Exception> {
   private RuntimeException fail(Outcome outcome, Throwable error) {
     if (error instanceof RolledBack rolledBack) rolledBack.isClaimed.set(true);
     end(outcome, null);
+    if (settleError != null) { // A hook's error must not hide a late commit.
+      settleError.addSuppressed(error);
+      throw settleError;
+    }
     // The error of an independent transaction would claim that this one has committed.
     if (error instanceof LateCommitException)
       throw new Errors.Failed("ABORTED", "another transaction in this one committed late", error);
@@ -111,11 +108,16 @@ final class Transaction<Tx, Result, Failure extends Exception> {
     return false;
   }
 
+  /** JPA's sessions have a method flush, but are not Flushable. */
   private static void flush(Object tx) throws Throwable {
-    Optional<Method> method = tx == null ? Optional.empty() : FLUSH.get(tx.getClass());
     try {
       if (tx instanceof Flushable session) session.flush();
-      else if (method.isPresent()) method.get().invoke(tx);
+      else if (tx != null) {
+        Method method = tx.getClass().getMethod("flush");
+        if (method.trySetAccessible()) method.invoke(tx);
+      }
+    } catch (NoSuchMethodException nothingToFlush) {
+      return;
     } catch (InvocationTargetException error) {
       throw error.getCause();
     }
@@ -133,6 +135,7 @@ final class Transaction<Tx, Result, Failure extends Exception> {
     Result result;
     int suppressedCount;
     volatile boolean hasSucceeded;
+    volatile boolean isSettled;
     volatile Throwable error;
 
     void perform(Tx tx) {
@@ -156,7 +159,19 @@ final class Transaction<Tx, Result, Failure extends Exception> {
       }
     }
 
+    void settle() {
+      if (hasEnded || this != last || !hasSucceeded || Spring.isNestedInScope()) return;
+      end(Outcome.SUCCEEDED);
+      isSettled = true;
+      try {
+        outer.settleHeld(result);
+      } catch (RuntimeException error) {
+        settleError = error;
+      }
+    }
+
     void end(Outcome outcome) {
+      if (isSettled) return;
       if (outcome != Outcome.SUCCEEDED) attempt.stop();
       scope.finish(outcome, null);
     }

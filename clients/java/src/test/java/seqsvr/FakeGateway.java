@@ -51,6 +51,10 @@ final class FakeGateway {
     return "127.0.0.1:" + server.getLocalPort();
   }
 
+  long openCount() {
+    return sockets.stream().filter(it -> !it.isClosed()).count();
+  }
+
   /** Sets the next replies to a command. The normal replies follow them. */
   void script(String command, String... replies) {
     scripts.put(command, new ArrayDeque<>(List.of(replies)));

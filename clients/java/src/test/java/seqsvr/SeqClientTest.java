@@ -16,6 +16,7 @@ import io.lettuce.core.RedisCommandExecutionException;
 import io.lettuce.core.RedisConnectionException;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisLoadingException;
+import io.lettuce.core.RedisURI;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
@@ -28,6 +29,25 @@ import seqsvr.SeqClient.LateException;
 
 class SeqClientTest extends ClientFixture {
   private static final Duration SHORT = Duration.ofMillis(200);
+
+  @Test
+  void droppedClientClosesItsConnectionsUnlessACopyIsInUse() throws Exception {
+    client = client.independent();
+    client.next(A);
+    new SeqClient(redis).next(A);
+    client.withCluster(null).next(A);
+    var other = new FakeGateway();
+    new SeqClient(redis, new RedisURI(), gateway.address(), other.address()).next(A);
+    until(
+        () -> {
+          System.gc();
+          return gateway.openCount() + other.openCount() <= 1;
+        });
+    other.stop();
+    int checkCount = count("INFO");
+    client.next(A);
+    assertEquals(checkCount, count("INFO"));
+  }
 
   @Test
   void nextResendsAfterTransientErrorsAndLostConnections() {

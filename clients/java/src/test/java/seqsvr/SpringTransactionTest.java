@@ -26,6 +26,8 @@ import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
 
 class SpringTransactionTest extends ClientFixture {
@@ -155,6 +157,74 @@ class SpringTransactionTest extends ClientFixture {
     manager.commit(transaction);
     assertEquals(1, count("SEQ.SETTLE") + count("SEQ.CANCEL"));
     assertEquals(List.of(1L, 2L), rows());
+  }
+
+  @Test
+  void transactionSettlesBeforeASlowHook() throws Exception {
+    transactionWithHook(
+        () -> {
+          assertEnded(1, 0);
+          nowMs.set(2 * LASTS_MS);
+        });
+    assertEnded(1, 0);
+    assertEquals(List.of(), warnings);
+  }
+
+  @Test
+  void transactionSettlesBeforeAFailingHook() {
+    assertThrows(SeqClient.RolledBack.class, () -> transactionWithHook(ClientFixture::rollBack));
+    assertEnded(1, 0);
+  }
+
+  @Test
+  void transactionSettlesTheWriteOfAHookWhenItReturns() throws Exception {
+    transactionWithHook(() -> assertDoesNotThrow(() -> client.write(B, this::insert)));
+    assertEnded(2, 0);
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void transactionReportsALateCommitAfterItsHooks(boolean hookFails) {
+    gateway.script("SEQ.SETTLE", array("a"));
+    Runnable hook = hookFails ? ClientFixture::rollBack : () -> {};
+    var late = assertThrows(LateCommitException.class, () -> transactionWithHook(hook));
+    assertEquals(1L, late.result());
+    assertEquals(hookFails ? 1 : 0, late.getSuppressed().length);
+  }
+
+  @Test
+  void transactionWaitsForAScopeAroundIt() throws Exception {
+    client.scope(() -> transactionWithHook(() -> assertEnded(0, 0)));
+    assertEnded(1, 0);
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void transactionWaitsForBothCommitsOfItsBegin(boolean isSameDatabase) throws Exception {
+    var inner =
+        new TransactionTemplate(
+            isSameDatabase ? manager : new DataSourceTransactionManager(newDatabase()));
+    inner.setPropagationBehavior(PROPAGATION_REQUIRES_NEW);
+    var outer = new TransactionTemplate(manager);
+    SeqClient.Begin<TransactionStatus, RuntimeException> both =
+        run ->
+            outer.executeWithoutResult(
+                status -> {
+                  inner.executeWithoutResult(run);
+                  assertEnded(0, 0);
+                });
+    client.transaction(both, status -> client.write(A, this::insert));
+    assertEnded(1, 0);
+    assertEquals(List.of(), warnings);
+  }
+
+  private long transactionWithHook(Runnable hook) throws InterruptedException {
+    return client.transaction(
+        new TransactionTemplate(manager)::executeWithoutResult,
+        status -> {
+          onCommit(hook);
+          return client.write(A, this::insert);
+        });
   }
 
   private TransactionStatus begin(int propagation) {
