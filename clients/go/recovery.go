@@ -42,7 +42,7 @@ func (r *recovery) note(err error) {
 	if _, isReply := err.(redis.Error); err == nil || isReply {
 		r.lastErr, r.nextAt = nil, time.Time{}
 	} else if isBroken(err) && Code(err) != "TIMEOUT" { // A timeout may concern only one counter's owner.
-		if r.lastErr != nil && r.nextAt.IsZero() {
+		if r.lastErr != nil {
 			r.nextAt = time.Now().Add(resendEvery)
 		}
 		r.lastErr = err
