@@ -12,6 +12,9 @@ import (
 // closeIdleFor bounds closeIdle, because go-redis dials if it finds that the idle connections are closed already.
 const closeIdleFor = 20 * time.Millisecond
 
+// probeFor is how long an unfinished attempt on a failing node is the only one. go-redis dials repeatedly meanwhile.
+const probeFor = 500 * time.Millisecond
+
 // recovery limits the attempts on a node whose connections keep failing to one in each resendEvery.
 type recovery struct {
 	closing sync.Mutex
@@ -31,7 +34,7 @@ func (r *recovery) admit() error {
 	if time.Now().Before(r.nextAt) {
 		return r.lastErr
 	}
-	r.nextAt = time.Now().Add(resendEvery)
+	r.nextAt = time.Now().Add(probeFor)
 	return nil
 }
 
