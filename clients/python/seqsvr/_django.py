@@ -31,6 +31,15 @@ def atomic_databases() -> list[Database]:
     return [database for database in _databases() if _is_atomic(database)]
 
 
+def committed_by(block: object) -> Database:
+    """Returns the database of an entered `atomic()` that is the outermost block, or else None."""
+    module = sys.modules.get("django.db.transaction")
+    if module is None or not isinstance(block, module.Atomic):
+        return None
+    database = module.get_connection(block.using)
+    return None if database.savepoint_ids else database
+
+
 def close_broken_connections() -> None:
     """Django does this between requests, so a reader's thread would never connect again."""
     for database in _databases():
@@ -62,6 +71,13 @@ def close_connections() -> None:
         database.close()
 
 
+def call_first_at_commit(database: Database, hook: object) -> None:
+    """Ours goes first, because a slow hook would make it late and a failing one skips it."""
+    database.on_commit(hook)
+    # It belongs to no savepoint, because it also serves the writes outside the current one.
+    database.run_on_commit.insert(0, (set(), *database.run_on_commit.pop()[1:]))
+
+
 class CommitHook:
     """Django calls a subclass's instance after the outermost commit of one transaction."""
 
@@ -74,10 +90,7 @@ class CommitHook:
     def of(cls: type[Hook], database: Database) -> Hook:
         hooks = database.run_on_commit
         if not hooks or not isinstance(hooks[0][1], cls):
-            database.on_commit(cls(database))
-            # Ours goes first, because a slow hook would make it late and a failing one skips it.
-            # It belongs to no savepoint, because it also serves the writes outside this one.
-            hooks.insert(0, (set(), *hooks.pop()[1:]))
+            call_first_at_commit(database, cls(database))
         hook: Hook = hooks[0][1]
         hook._hooks, hook._entry = hooks, hooks[0]
         return hook

@@ -1,11 +1,15 @@
 """Runs a transaction of the application's database library inside a scope."""
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from . import _django
 from ._attempt import Attempt
+from ._blocking_io import run
+from ._cancellation import despite_cancellation
 from ._commands import Commands
-from ._errors import AbortedError, LateCommitError, RolledBack, UsageError
+from ._errors import AbortedError, LateCommitError, RolledBack, SeqError, UsageError
 from ._scope import BaseScope
 
 ROLLBACK_STATES = ("40001", "40P01")
@@ -30,10 +34,12 @@ class BaseTransaction(BaseScope):
         if hasattr(type(begin), "begin") and hasattr(type(begin), "close"):
             # As a context manager, such a session or connection closes without a commit.
             raise UsageError(f"begin must be a transaction, such as its .begin(), got {begin!r}")
+        self._can_await = can_await
         self._manager: Any = begin
         self._attempt = Attempt(commands)
         self._is_independent = independent
         self._session: object = None
+        self._settle_error: SeqError | None = None
 
     async def _begin(self) -> object:
         self._enter()
@@ -43,17 +49,38 @@ class BaseTransaction(BaseScope):
         except BaseException as error:
             await self._exit(error)
             raise
+        try:
+            if _is_savepoint(self._session) and not await self._is_surrounded():
+                raise UsageError(
+                    f"begin must commit, got the savepoint {self._session!r}: pass the outermost "
+                    "transaction, or put client.scope() around that"
+                )
+        except BaseException as error:
+            await self._end(error)
+            raise
         return self._session
+
+    async def _is_surrounded(self) -> bool:
+        if self._is_independent:
+            return False
+        return len(self._chain) > 1 or await self._commands.io.in_django_thread(
+            lambda: _django.is_in_transaction() or _django.is_in_test()
+        )
 
     async def _end(self, raised: BaseException | None) -> None:
         """Commits or rolls back. It returns normally if the block's own error should go on."""
-        work_error = await self._prepare(raised)
-        error = work_error
-        try:
-            is_swallowed = await self._exit_manager(work_error)
-            is_rolled_back = not is_swallowed
-        except BaseException as failure:
-            error, is_rolled_back = failure, _proves_rollback(failure, work_error)
+        work_error = raised if raised is not None else await self._prepare()
+        ending = self._commit_or_roll_back(work_error)
+        if self._can_await and isinstance(work_error, asyncio.CancelledError):
+            ending = despite_cancellation(ending)
+        error, is_rolled_back = await ending
+        if self._attempt.has_ended:  # Django has committed, so `error` is that of a hook.
+            self._claim_rollback(error)
+            if self._settle_error:
+                raise self._settle_error from error or self._settle_error.__cause__
+            if error is not None:
+                raise error
+            return None
         self._attempt.is_stopped, self._attempt.has_ended = error is not None, True
         if error is None:
             return await self._exit(None)
@@ -65,27 +92,58 @@ class BaseTransaction(BaseScope):
         if error is not raised:
             raise error
 
-    async def _prepare(self, error: BaseException | None) -> BaseException | None:
+    async def _prepare(self) -> BaseException | None:
         """Returns the error with which the transaction must roll back, if any."""
-        if error is None:
-            try:
-                await self._attempt.await_writes()
-                if flush := _flush_of(self._session):
-                    await self._commands.io.resolve(flush(), self._commands.timeout_s)
-                    await self._attempt.await_writes()
-                return None
-            except BaseException as failure:
-                error = failure
         try:
-            await self._attempt.stop()
-        except BaseException as interruption:
-            return interruption
-        return error
+            await self._attempt.await_writes()
+            if flush := _flush_of(self._session):
+                await self._commands.io.resolve(flush(), self._commands.timeout_s)
+                await self._attempt.await_writes()
+            if not self._can_await and (database := _django.committed_by(self._manager)):
+                _django.call_first_at_commit(database, self._settle_at_commit)
+        except BaseException as error:
+            return error
+        return None
+
+    def _settle_at_commit(self) -> None:
+        self._attempt.has_ended = True
+        try:
+            run(self._exit(None))
+        except SeqError as error:
+            self._settle_error = error  # Raising it here would skip the application's hooks.
+
+    async def _commit_or_roll_back(
+        self, error: BaseException | None
+    ) -> tuple[BaseException | None, bool]:
+        """Returns the final error, and whether a rollback is certain after it."""
+        if error is not None:
+            try:
+                await self._attempt.stop()
+            except BaseException as interruption:
+                error = interruption
+        try:
+            is_swallowed = await self._exit_manager(error)
+        except BaseException as failure:
+            return failure, _proves_rollback(failure, error)
+        return error, not is_swallowed
 
     async def _exit_manager(self, error: BaseException | None) -> object:
         info = (None, None, None) if error is None else (type(error), error, error.__traceback__)
         manager = self._manager
         return await manager.__aexit__(*info) if self._is_async else manager.__exit__(*info)
+
+
+def _is_savepoint(entered: object) -> bool:
+    """Recognises the objects of psycopg and SQLAlchemy, without importing either."""
+    packages = {it.__module__.partition(".")[0] for it in type(entered).__mro__}
+    if "psycopg" in packages and getattr(entered, "savepoint_name", None):
+        # An outermost transaction may have a name too, which only this private member reveals.
+        return not getattr(entered, "_outer_transaction", False)
+    if "sqlalchemy" in packages:
+        for it in entered, getattr(entered, "session", None), getattr(entered, "connection", None):
+            if it is not None and hasattr(it, "in_nested_transaction"):
+                return bool(it.in_nested_transaction())
+    return False
 
 
 def _flush_of(session: object) -> Callable[[], object] | None:

@@ -136,6 +136,35 @@ def test_write_settles_although_an_earlier_hook_fails(client, settles):
     assert len(settles) == 1
 
 
+def test_transaction_settles_before_slow_and_failing_hooks(gateway, client, expire):
+    seen = []
+    with pytest.raises(KeyError), client.transaction(atomic()):
+        transaction.on_commit(lambda: seen.append(gateway.ended()))
+        transaction.on_commit(lambda: client.feed(lambda *_: []).sync("a"))
+        transaction.on_commit(expire)
+        transaction.on_commit(lambda: client.write("a", str))
+        transaction.on_commit(fail(KeyError()))
+        client.write("a", str)
+    assert (seen, gateway.ended()) == ([{1: "settled"}], {1: "settled", 2: "settled"})
+
+
+def test_failing_hook_does_not_hide_a_late_commit(gateway, client):
+    gateway.script["SEQ.SETTLE"] = [["a"]]
+    with pytest.raises(seqsvr.LateCommitError) as caught, client.transaction(atomic()):
+        transaction.on_commit(fail(KeyError()))
+        client.write("a", str)
+    assert isinstance(caught.value.__cause__, KeyError)
+
+
+@pytest.mark.parametrize("outer", ["default", "other", "scope"])
+def test_transaction_waits_for_what_is_open_around_it(client, settles, outer):
+    with client.scope() if outer == "scope" else atomic(outer):
+        with client.transaction(atomic()):
+            client.write("a", str)
+        assert settles == []
+    assert len(settles) == 1
+
+
 def test_write_rejects_a_manual_transaction_unless_store_commits(client, settles):
     transaction.set_autocommit(False)
     try:

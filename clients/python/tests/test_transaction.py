@@ -4,6 +4,7 @@ import asyncio
 import sqlite3
 from contextlib import asynccontextmanager, closing, nullcontext
 
+import anyio
 import pytest
 import redis.asyncio
 
@@ -97,3 +98,55 @@ async def test_gather_stores_nothing_after_a_sibling_has_failed(gateway, async_c
         with pytest.raises(seqsvr.SeqError, match="nothing was stored"):
             await task
     assert (rows_of(db), gateway.ended()) == ([], {1: "cancelled"})
+
+
+@pytest.mark.parametrize("place", ["store", "block", "end"])
+async def test_request_that_anyio_cancels_rolls_back_and_frees_its_numbers(
+    gateway, async_client, db, place
+):
+    @asynccontextmanager
+    async def begin():
+        with anyio.CancelScope():  # It must end in the same task, and in order.
+            try:
+                yield
+            finally:
+                await asyncio.sleep(0)
+                await asyncio.to_thread(int)
+                db.rollback()
+
+    async def cancel_at(here):
+        if here == place:
+            request.cancel()
+            await anyio.sleep_forever()
+
+    async with async_client:
+        with anyio.CancelScope() as request:
+            async with async_client.transaction(begin()):
+                await async_client.write(
+                    "a", lambda seq: [insert_into(db)(seq), cancel_at("store")]
+                )
+                await cancel_at("block")
+                request.cancel()
+    assert (request.cancelled_caught, rows_of(db), gateway.ended()) == (True, [], {1: "cancelled"})
+
+
+@pytest.mark.parametrize(
+    ("hang", "limit_s"), [(anyio.sleep_forever, 0.01), (lambda: anyio.Lock().acquire(), 1000)]
+)
+async def test_rollback_that_hangs_is_cancelled_and_frees_nothing(
+    gateway, async_client, monkeypatch, hang, limit_s
+):
+    @asynccontextmanager
+    async def begin():
+        try:
+            yield
+        finally:
+            await hang()
+
+    monkeypatch.setattr("seqsvr._cancellation.DELAY_MAX_S", limit_s)
+    async with async_client:
+        with anyio.CancelScope() as request:
+            async with async_client.transaction(begin()):
+                await async_client.write("a", str)
+                request.cancel()
+    assert (request.cancelled_caught, gateway.ended()) == (True, {})
