@@ -7,21 +7,18 @@ import inspect
 import sys
 import threading
 import time
-from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 import redis
 
 from ._callbacks import resolve_async
-from ._errors import expecting_seqsvr, is_connection_failure, or_valkey
+from ._connections import CONNECTIONS_MAX, Call, Connections
+from ._errors import expecting_seqsvr
 from ._guard import Guard
 from ._io import (
-    CONNECT_PAUSE_S,
-    CONNECTIONS_MAX,
-    INFO,
-    QUEUE_SHARE,
     Connection,
     Io,
     Link,
@@ -33,14 +30,12 @@ from ._io import (
     Words,
     Work,
     address_of,
-    answer_limit_s,
     connection_options,
     connections_max,
-    info_from,
     waits_until,
 )
 from ._tls import share_async_context
-from ._waiting import NO_SLOT, Latch
+from ._waiting import Latch
 
 
 class AsyncIo:
@@ -50,11 +45,12 @@ class AsyncIo:
     """
 
     def __init__(self, pool: Pool, guard: Guard, target: Target | None = None) -> None:
-        self._guard = guard
+        self.guard = guard
         self._address = address_of(pool, target)
-        self._target = target
+        self.target = target
         self._pool = pool
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._handshakes: set[asyncio.Task[None]] = set()
         self._loops: dict[asyncio.AbstractEventLoop, _LoopState] = {}
         self._first_loop = PerProcess(asyncio.get_running_loop)
 
@@ -64,62 +60,36 @@ class AsyncIo:
         return await (work if is_first else _on_loop(_shared_loop.get().start(), work))
 
     async def _request(self, words: Words, limit_s: float, block_s: float) -> Reply:
-        state, end = await self._state(), time.monotonic() + limit_s
-        # Long polls take no slot, so they delay no write.
-        async with contextlib.nullcontext() if block_s else state.slot(QUEUE_SHARE * limit_s):
-            try:
-                answer_s = min(end - time.monotonic(), answer_limit_s(self._pool) + block_s)
-                return await _within(answer_s, self._send(state, words), self._target)
-            except Exception as error:
-                if is_connection_failure(error):
-                    await state.disconnect()  # The idle connections may lead to the same dead node.
-                raise
+        return await (await self._call(limit_s)).request(words, block_s)
 
-    async def _send(self, state: "_LoopState", words: Words) -> Reply:
+    async def _call(self, limit_s: float) -> Call:
+        return Call(self, self._pool, await self._state(), time.monotonic() + limit_s)
+
+    def start_handshake(self, work: Work[None]) -> None:
+        self._handshakes.add(task := asyncio.create_task(work))
+        task.add_done_callback(self._handshakes.discard)
+
+    async def connect(self, pool: Pool, end: float, *, is_link: bool) -> Connection:
+        connection = pool.connection_class(**connection_options(pool, self.target, None))
+        share_async_context(pool, connection)
         try:
-            connection = state.idle.pop() if state.idle else await self._connect()
-        except or_valkey(redis.ConnectionError):
-            if state.waiting:
-                await asyncio.sleep(CONNECT_PAUSE_S)
-            raise
-        # After a cancellation the reply is still due, and the next command must NEVER get it.
-        is_usable = False
-        try:
-            if not self._guard.trusts(connection):
-                await self._check(connection)
-            await connection.send_command(*words)
-            reply = await connection.read_response()
-            self._guard.confirm(connection)
-            is_usable = True
-            return reply
-        except or_valkey(redis.ResponseError):
-            is_usable = True
-            raise
-        finally:
-            if is_usable and len(state.idle) < state.count:
-                state.idle.append(connection)
-            else:
-                await connection.disconnect(nowait=True)
-
-    async def _check(self, connection: Connection) -> None:
-        async def ask() -> Reply:
-            await connection.send_command(*INFO)
-            return await connection.read_response()
-
-        self._guard.admit(connection, self._address, await info_from(self._address, ask()))
-
-    async def _connect(self) -> Connection:
-        connection = self._pool.connection_class(
-            **connection_options(self._pool, self._target, None)
-        )
-        share_async_context(self._pool, connection)
-        try:
-            with expecting_seqsvr(self._address):
-                await connection.connect()
+            with expecting_seqsvr(self._address), _noticing_closed_transport():
+                await _within(end - time.monotonic(), connection.connect(), self.target)
         except BaseException:
-            await connection.disconnect(nowait=True)
+            await self.disconnect(connection)
             raise
         return connection
+
+    async def exchange(self, connection: Connection, words: Words, end: float) -> Reply:
+        async def ask() -> Reply:
+            with _noticing_closed_transport():
+                await connection.send_command(*words)
+            return await connection.read_response()
+
+        return await _within(end - time.monotonic(), ask(), self.target)
+
+    async def disconnect(self, connection: Connection) -> None:
+        await connection.disconnect(nowait=True)
 
     async def _state(self) -> "_LoopState":
         loop = asyncio.get_running_loop()
@@ -135,10 +105,14 @@ class AsyncIo:
             await asyncio.wait(tasks, timeout=limit_s)
         for owner, state in self._loops.copy().items():
             if owner in (loop, _shared_loop.get().loop):
-                await _on_loop(owner, state.disconnect())
+                await _on_loop(owner, state.close(self))
+        if tasks := [task for task in self._handshakes.copy() if task.get_loop() is loop]:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks, timeout=limit_s)
 
     async def open_link(self, limit_s: float) -> Link:
-        connection = await _within(limit_s, self._connect(), self._target)
+        connection = await (await self._call(limit_s)).open(is_link=True)
         return _AsyncLink(connection, self._address, limit_s)
 
     async def sleep(self, seconds: float) -> None:
@@ -231,54 +205,27 @@ def forget_closed_loops(by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:
             by_loop.pop(loop, None)
 
 
-class _LoopState:
+class _LoopState(Connections):
     """Holds the connections of one event loop, because no other loop can use them."""
 
     def __init__(self, count: int) -> None:
-        self.count = count
-        self.idle = _idle_by_state.setdefault(self, [])
-        self.waiting: OrderedDict[asyncio.Future[None], None] = OrderedDict()
-        self._busy_count = 0
-        self.lifetime = self._disconnect_at_shutdown()
+        super().__init__(count)
+        _idle_by_state[self] = self.idle
+        self.lifetime = _disconnect_at_shutdown(self.idle)
 
-    @contextlib.asynccontextmanager
-    async def slot(self, wait_s: float) -> AsyncIterator[None]:
-        """Unlike a Semaphore, this needs no task to limit the wait."""
-        turn = asyncio.get_running_loop().create_future()
-        self.waiting[turn] = None
-        self._admit()
-        try:
-            if not turn.done():
-                await asyncio.wait([turn], timeout=wait_s)
-            if not turn.done():
-                raise redis.TimeoutError(NO_SLOT)
-            yield
-        finally:
-            self.waiting.pop(turn, None)
-            if turn.done():
-                self._busy_count -= 1
-                self._admit()
 
-    def _admit(self) -> None:
-        if self.waiting and self._busy_count < self.count:
-            self._busy_count += 1
-            self.waiting.popitem(last=False)[0].set_result(None)
-
-    async def disconnect(self) -> None:
-        while self.idle:
-            await self.idle.pop().disconnect(nowait=True)
-
-    async def _disconnect_at_shutdown(self) -> AsyncIterator[None]:
-        """A loop has no shutdown hook, but it closes the generators that it has started."""
-        try:
-            yield
-        finally:
-            await self.disconnect()
+async def _disconnect_at_shutdown(idle: deque[Connection]) -> AsyncIterator[None]:
+    """A loop has no shutdown hook, but it closes its generators then, or once they are dropped."""
+    try:
+        yield
+    finally:
+        while idle:
+            await idle.pop().disconnect(nowait=True)
 
 
 # The garbage collector would close the sockets of a dropped client before its loop does. The loop
 # would then stop reading from whichever new sockets have their descriptors.
-_idle_by_state: WeakKeyDictionary[_LoopState, list[Connection]] = WeakKeyDictionary()
+_idle_by_state: WeakKeyDictionary[_LoopState, deque[Connection]] = WeakKeyDictionary()
 
 
 class _AsyncLink:
@@ -296,7 +243,8 @@ class _AsyncLink:
         # After a failed read, redis-py would connect again without our subscriptions.
         # The next `receive` raises the error of that read.
         if self._connection.is_connected:
-            await self._connection.send_command(*words)
+            with _noticing_closed_transport():
+                await self._connection.send_command(*words)
 
     async def receive(self, limit_s: float) -> Reply:
         # The read outlives this call, because cancelling it could lose a part of a message.
@@ -319,6 +267,15 @@ class _AsyncLink:
         if self._reading is not None:
             _abandon(self._reading)
         await self._connection.disconnect(nowait=True)
+
+
+@contextlib.contextmanager
+def _noticing_closed_transport() -> Iterator[None]:
+    """A write after a reset raises no OSError in uvloop, nor in some versions of asyncio."""
+    try:
+        yield
+    except (RuntimeError, AttributeError, TypeError) as error:
+        raise redis.ConnectionError(f"the connection was lost: {error!r}") from error
 
 
 async def _within(limit_s: float, work: Work[T], target: Target | None = None) -> T:

@@ -6,21 +6,18 @@ import queue
 import socket
 import threading
 import time
-from collections import deque
 from collections.abc import Callable
 from typing import Any, cast
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, proxy
 
 import redis
 
 from ._callbacks import resolve_blocking
-from ._errors import UsageError, expecting_seqsvr, is_connection_failure, or_valkey
+from ._connections import CONNECTIONS_MAX, Call, Connections
+from ._errors import UsageError, expecting_seqsvr, or_valkey
 from ._guard import Guard
 from ._io import (
-    CONNECT_PAUSE_S,
-    CONNECTIONS_MAX,
     INFO,
-    QUEUE_SHARE,
     Connection,
     Io,
     Link,
@@ -32,32 +29,18 @@ from ._io import (
     Words,
     Work,
     address_of,
-    answer_limit_s,
-    check_not_abandoned,
     connection_options,
     connections_max,
-    info_from,
     waits_until,
 )
 from ._tls import open_socket
-from ._waiting import Latch, Slots
+from ._waiting import Latch
 
 POLL_S = 0.02
 """A connection of redis-py belongs to one thread, which looks for new readers this often."""
 
-
-class _Connections:
-    """Holds our connections to one address."""
-
-    def __init__(self, pool: Pool) -> None:
-        self.idle: deque[Connection] = deque()
-        self.slots = Slots(connections_max(pool, CONNECTIONS_MAX))
-        self.connecting: set[Connection] = set()
-        """Each has a thread, which outlives its caller if DNS hangs."""
-
-
 # Clients of one pool share their connections, so a client for each request stays cheap.
-_by_pool: PerProcess[WeakKeyDictionary[Pool | Target, _Connections]] = PerProcess(WeakKeyDictionary)
+_by_pool: PerProcess[WeakKeyDictionary[Pool | Target, Connections]] = PerProcess(WeakKeyDictionary)
 
 
 def run(work: Work[T]) -> T:
@@ -78,82 +61,81 @@ class BlockingIo:
     def __init__(
         self, get_redis: Callable[[], redis.Redis], guard: Guard, target: Target | None = None
     ) -> None:
-        self._guard = guard
-        self._target = target
+        self.guard = guard
+        self.target = target
         self._get_redis = get_redis
 
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
-        # A proxy, such as Flask's or Django's, hands out the methods of the real client.
+        if client := self._real_client():
+            return await self._call(client.connection_pool, limit_s).request(words, block_s)
         execute: Callable[..., Reply] = self._get_redis().execute_command
-        client = getattr(execute, "__self__", None)
-        if not isinstance(client, or_valkey(redis.Redis)):
-            if self._guard.cluster:
-                raise UsageError(f"a client with `cluster` must get a redis.Redis, got {execute!r}")
-            return execute(*words)  # A wrapper or a mock manages its own connections.
-        pool = client.connection_pool
-        connections, now = _connections_of(pool, self._target), time.monotonic()
-
-        def send() -> Reply:
-            end = min(now + limit_s, time.monotonic() + answer_limit_s(pool) + block_s)
-            return self._send(client, connections, words, end)
-
-        if block_s:
-            return send()  # Long polls take no slot, so they delay no write.
-        return connections.slots.run(send, QUEUE_SHARE * limit_s)
-
-    def _send(
-        self, client: redis.Redis, connections: _Connections, words: Words, end: float
-    ) -> Reply:
-        pool, idle = client.connection_pool, connections.idle
-        check_not_abandoned(self._target)
-        left_s = max(0, end - time.monotonic())
-        try:
-            connection = _take(idle) or _connect(pool, self._target, left_s, end=end)
-        except or_valkey(redis.ConnectionError):
-            if connections.slots.has_queue and end - time.monotonic() > CONNECT_PAUSE_S:
-                time.sleep(CONNECT_PAUSE_S)
-            raise
-        is_usable = False
-        try:
-            connection._sock.end = end
-            if not self._guard.trusts(connection):
-                self._check(connection, address_of(pool, self._target))
-            reply = _execute(client, connection, words)
-            self._guard.confirm(connection)
-            is_usable = True
-            return reply
-        except Exception as error:
-            is_usable = isinstance(error, or_valkey(redis.ResponseError))
-            if is_connection_failure(error):
-                self.close()  # The idle connections may lead to the same dead node.
-            raise
-        finally:
-            if is_usable and connection._sock and len(idle) < connections.slots.count:
-                idle.append(connection)
-            else:
-                connection.disconnect()
-
-    def _check(self, connection: Connection, address: str) -> None:
-        async def ask() -> Reply:
-            connection.send_command(*INFO)
-            return connection.read_response()
-
-        self._guard.admit(connection, address, run(info_from(address, ask())))
-
-    def close(self) -> None:
-        idle = _connections_of(self._get_redis().connection_pool, self._target).idle
-        while connection := _take(idle):
-            connection.disconnect()
+        if self.guard.cluster:
+            raise UsageError(f"a client with `cluster` must get a redis.Redis, got {execute!r}")
+        return execute(*words)  # A wrapper or a mock manages its own connections.
 
     async def open_link(self, limit_s: float) -> Link:
         pool = self._get_redis().connection_pool
-        return _BlockingLink(_connect(pool, self._target, limit_s), address_of(pool, self._target))
+        connection = await self._call(pool, limit_s).open(is_link=True)
+        return _BlockingLink(connection, address_of(pool, self.target))
+
+    def close(self) -> None:
+        if connections := _by_pool.get().get(self.target or self._get_redis().connection_pool):
+            run(connections.close(self))
+
+    def _real_client(self) -> redis.Redis | None:
+        """A proxy, such as Flask's or Django's, hands out the methods of the real client."""
+        client = getattr(self._get_redis().execute_command, "__self__", None)
+        return client if isinstance(client, or_valkey(redis.Redis)) else None
+
+    def _call(self, pool: Pool, limit_s: float) -> Call:
+        by_pool, key = _by_pool.get(), self.target or pool
+        if key not in by_pool:
+            by_pool.setdefault(key, Connections(connections_max(pool, CONNECTIONS_MAX)))
+        return Call(self, pool, by_pool[key], time.monotonic() + limit_s)
+
+    def start_handshake(self, work: Work[None]) -> None:
+        try:
+            threading.Thread(target=run, args=[work], name="seqsvr-connect", daemon=True).start()
+        except RuntimeError:  # Python starts no thread while it exits.
+            run(work)
+
+    async def connect(self, pool: Pool, end: float, *, is_link: bool) -> Connection:
+        options = connection_options(pool, self.target, end - time.monotonic())
+        connection = pool.connection_class(**options)
+
+        def open_limited() -> object:
+            inner = open_socket(pool, connection)
+            return inner if is_link else _DeadlineSocket(inner, end, self.target)
+
+        connection._connect = open_limited
+        try:
+            with expecting_seqsvr(address_of(pool, self.target)):
+                connection.connect()
+        finally:
+            connection._connect = _refuse_reconnect
+        return connection
+
+    async def exchange(self, connection: Connection, words: Words, end: float) -> Reply:
+        if not connection._sock:
+            _refuse_reconnect()
+        connection._sock.end = end
+        if words is not INFO and (client := self._real_client()):
+            return _execute(client, connection, words)
+        connection.send_command(*words)
+        return connection.read_response()
+
+    async def disconnect(self, connection: Connection) -> None:
+        connection.disconnect()
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
     async def wait(self, latch: Latch[Any], limit_s: float) -> None:
-        _wait(latch, limit_s)
+        news: queue.SimpleQueue[None] = queue.SimpleQueue()
+        latch.wakers.add(wake := lambda: news.put(None))
+        with contextlib.suppress(queue.Empty):
+            news.get(block=not latch.is_set, timeout=limit_s)
+        latch.wakers.discard(wake)
 
     resolve = staticmethod(resolve_blocking)
 
@@ -218,7 +200,7 @@ class _DeadlineSocket:
 
     def __init__(self, inner: socket.socket, end: float, target: Target | None) -> None:
         self._inner = inner
-        self._target = target
+        self._target = target and proxy(target)  # A value of _by_pool must not keep its key alive.
         self.end = end
 
     def __getattr__(self, name: str) -> object:
@@ -243,71 +225,6 @@ class _DeadlineSocket:
             with contextlib.suppress(TimeoutError):
                 return receive(*args)
         raise TimeoutError
-
-
-def _wait(latch: Latch[Any], limit_s: float) -> bool:
-    news: queue.SimpleQueue[None] = queue.SimpleQueue()
-    latch.wakers.add(wake := lambda: news.put(None))
-    with contextlib.suppress(queue.Empty):
-        news.get(block=not latch.is_set, timeout=limit_s)
-    latch.wakers.discard(wake)
-    return latch.is_set
-
-
-def _connections_of(pool: Pool, target: Target | None) -> _Connections:
-    by_pool, key = _by_pool.get(), target or pool
-    return by_pool.get(key) or by_pool.setdefault(key, _Connections(pool))
-
-
-def _take(idle: deque[Connection]) -> Connection:
-    with contextlib.suppress(IndexError):
-        return idle.pop()
-    return None
-
-
-def _connect(
-    pool: Pool, target: Target | None, limit_s: float, *, end: float | None = None
-) -> Connection:
-    """Connects in a thread, because no socket timeout covers DNS or the sum of the handshakes."""
-    connections = _connections_of(pool, target)
-    if len(connections.connecting) > max(CONNECTIONS_MAX, connections.slots.count):
-        raise redis.TimeoutError("too many attempts to connect are still waiting")
-    connection = pool.connection_class(**connection_options(pool, target, limit_s))
-    failure: Latch[Exception | None] = Latch()
-
-    def open_limited() -> object:
-        inner = open_socket(pool, connection)
-        return inner if end is None else _DeadlineSocket(inner, end, target)
-
-    def connect() -> None:
-        connections.connecting.add(connection)
-        connection._connect = open_limited
-        outcome = None
-        try:
-            connection.connect()
-        except Exception as error:
-            outcome = error
-        connection._connect = _refuse_reconnect
-        connections.connecting.discard(connection)
-        failure.set(outcome)
-
-    try:
-        threading.Thread(target=connect, name="seqsvr-connect", daemon=True).start()
-    except RuntimeError:  # Python starts no thread while it exits.
-        connect()
-    try:
-        waits = waits_until(time.monotonic() + limit_s, target)
-        if not any(_wait(failure, wait_s) for wait_s in waits):
-            raise redis.TimeoutError(f"no connection within {limit_s:.3g} s")
-    except BaseException:
-        failure.wakers.add(connection.disconnect)
-        if failure.is_set:
-            connection.disconnect()
-        raise
-    if failure.value:
-        with expecting_seqsvr(address_of(pool, target)):
-            raise failure.value
-    return connection
 
 
 def _refuse_reconnect() -> None:

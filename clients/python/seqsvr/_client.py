@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Generic, cast, overload
@@ -60,15 +61,20 @@ class Client:
             raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
         self.redis = connection
         guard = Guard(cluster)
-        self._io = BlockingIo(lambda: self.redis, guard)
+        client = weakref.ref(self)  # The health checks must not keep a dropped client alive.
+
+        def get_redis() -> Redis:
+            nonlocal connection
+            connection = getattr(client(), "redis", connection)
+            return connection
+
+        self._io = BlockingIo(get_redis, guard)
         self._failover = None
         if nodes is not None:
-            self._failover = Failover(
-                nodes, guard, lambda target: BlockingIo(lambda: self.redis, guard, target)
-            )
-        self._commands = Commands(self._io, guard, timeout_s, self._failover)
+            self._failover = Failover(nodes, guard, lambda node: BlockingIo(get_redis, guard, node))
+        self._commands = commands = Commands(self._io, guard, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
-        self._runtime = PerProcess(lambda: ThreadRuntime(self._commands))
+        self._runtime = PerProcess(lambda: ThreadRuntime(commands))
         self._check = None
         if is_visible is not None:
             check_callback("is_visible", is_visible)
@@ -158,6 +164,7 @@ class Client:
         LateCommitError if the COMMIT itself was late: do NOT repeat the transaction then.
 
         It joins a transaction or scope around it, unless `independent`. It has a scope's limits.
+        Without one, it raises TypeError if `begin` is a savepoint of psycopg or SQLAlchemy.
         """
         return Transaction(self._commands, begin, independent=independent, can_await=False)
 

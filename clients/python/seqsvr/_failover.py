@@ -2,6 +2,7 @@
 
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
@@ -30,6 +31,8 @@ class Failover(Generic[NodeIo]):
         guard.listed_count = len(addresses)
         self._io_of = io_of
         self._state = PerProcess(lambda: _State(Nodes(addresses, guard), io_of))
+        self._monitors: weakref.WeakSet[Monitor] = weakref.WeakSet()
+        weakref.finalize(self, _abandon_all, self._monitors).atexit = False
 
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
         state, end = self._state.get(), time.monotonic() + limit_s
@@ -63,6 +66,7 @@ class Failover(Generic[NodeIo]):
     def _running_monitor(self, state: "_State[NodeIo]") -> Monitor:
         if state.monitor is None or state.monitor.is_stopped:
             state.monitor = Monitor(state.nodes, state.lock, self._io_of)
+            self._monitors.add(state.monitor)
         state.monitor.used_at = time.monotonic()
         return state.monitor
 
@@ -82,6 +86,11 @@ class _State(Generic[NodeIo]):
                 with self.lock:
                     self.nodes.note_unavailable(node)
             raise
+
+
+def _abandon_all(monitors: Iterable[Monitor]) -> None:
+    for monitor in monitors:
+        monitor.abandon()
 
 
 class _NodeLink(Generic[NodeIo]):

@@ -4,13 +4,14 @@ The logic of this library consists of coroutines that await only an `Io`. The bl
 suspends, so the blocking client runs the same coroutines without an event loop.
 """
 
+import functools
 import os
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
-import redis
+import redis.asyncio
 
 from ._errors import expecting_seqsvr, is_unsupported, or_valkey
 from ._identity import WITHOUT_INFO
@@ -25,18 +26,6 @@ Pool = Any
 """A blocking or asyncio connection pool of redis-py."""
 
 INFO = ("INFO", "seqsvr")
-CONNECTIONS_MAX = 60
-"""With the health check and a few followers, a client stays within 64 connections to a node."""
-POOL_DEFAULTS = (100, 2**31)
-"""The values of `max_connections` that the versions of redis-py choose by themselves."""
-QUEUE_SHARE = 0.8
-"""The part of its time for which an attempt waits for a slot. Without time left for the reply,
-each caller in a long queue would close the connection that it got."""
-CONNECT_PAUSE_S = 0.2
-"""While others wait, a command keeps its slot this long after it has failed to connect. A crowd of
-callers would otherwise spend all CPU time on a dead node."""
-ANSWER_MAX_S = 6
-"""Replaces a missing `socket_timeout`. A node holds a command for 4.5 s at most."""
 ABANDON_POLL_S = 0.25
 """How often a waiting command checks whether its node has been abandoned."""
 
@@ -49,6 +38,8 @@ class Target:
     port: int
     is_abandoned: bool = False
     """Ends all waits for this address."""
+    is_replaced: bool = False
+    """The client has chosen another node, so no caller waits for this one to come back."""
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -76,7 +67,10 @@ class Link(Protocol):
 
 class Transport(Protocol):
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
-        """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll."""
+        """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll.
+
+        The third word of a long poll is that time in ms, and shrinks by the time spent connecting.
+        """
 
     async def open_link(self, limit_s: float) -> Link: ...
 
@@ -171,13 +165,19 @@ def connection_options(
     }
 
 
-def answer_limit_s(pool: Pool) -> float:
-    """Returns after how long a silent node counts as frozen."""
-    return float(pool.connection_kwargs.get("socket_timeout") or ANSWER_MAX_S)
-
-
 def connections_max(pool: Pool, default: int) -> int:
-    return default if pool.max_connections in POOL_DEFAULTS else int(pool.max_connections)
+    """A pool does not record whether its limit was chosen, so its driver's default means no."""
+    is_default = pool.max_connections == _default_limit(pool.__class__)
+    return default if is_default else int(pool.max_connections)
+
+
+@functools.cache
+def _default_limit(kind: type) -> int | None:
+    plain: tuple[type, ...] = or_valkey(redis.ConnectionPool, redis.asyncio.ConnectionPool)
+    waiting = or_valkey(redis.BlockingConnectionPool, redis.asyncio.BlockingConnectionPool)
+    if issubclass(kind, waiting):
+        return None
+    return next((it().max_connections for it in plain if issubclass(kind, it)), None)
 
 
 class PerProcess(Generic[T]):

@@ -19,7 +19,7 @@ IDLE_MAX_S = 120
 
 
 class Monitor:
-    """Runs once, from the first use of a client until it is closed or idle."""
+    """Runs once, from the first use of a client until it is closed, dropped or idle."""
 
     def __init__(
         self, nodes: Nodes, lock: "threading.RLock", io_of: Callable[[Target], Io]
@@ -52,13 +52,17 @@ class Monitor:
         for checker in self._checkers:
             await checker.io.wait(checker.ended, CHECK_LIMIT_MAX_S)
 
+    def abandon(self) -> None:
+        """Ends the checks without a lock, because the garbage collector calls it in any thread."""
+        self.is_stopped = True
+        self.started.set(None)
+        for checker in self._checkers:
+            checker.target.is_abandoned = True
+        self._stopped.set(None)
+
     def _stop(self) -> None:
         with self._lock:
-            self.is_stopped = True
-            self.started.set(None)
-            for checker in self._checkers:
-                checker.target.is_abandoned = True
-            self._stopped.set(None)
+            self.abandon()
 
     async def _run(self, node: Node, checker: "_Checker") -> None:
         try:

@@ -85,6 +85,7 @@ class Nodes:
         self.current = best
         self._refusal = self.guard.conflict or refusals.get(str(best), "")
         for node in self.listed:
+            node.is_replaced = node is not best
             # Without a working alternative, a slow reply is still worth waiting for.
             node.is_abandoned = str(node) in refusals or (
                 node.is_failing and best.rank >= Rank.LEGACY

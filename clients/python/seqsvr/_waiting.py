@@ -7,13 +7,10 @@ in Python code, so it can leave them locked forever.
 import contextlib
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar
 
-import redis
-
 T = TypeVar("T")
-NO_SLOT = "all max_connections stayed in use"
 
 
 class Latch(Generic[T]):
@@ -33,26 +30,22 @@ class Latch(Generic[T]):
 
 
 class Slots:
-    """Lets `count` threads work at once, in order of arrival."""
+    """Lets `count` callers work at once, in order of arrival."""
 
     def __init__(self, count: int) -> None:
         self.count = count
         self._lock = threading.RLock()
-        self._turns: deque[threading.Lock] = deque()  # The first `count` have a slot.
+        self._turns: deque[Latch[None]] = deque()  # The first `count` have a slot.
 
-    @property
-    def has_queue(self) -> bool:
-        return len(self._turns) > self.count
-
-    def run(self, work: Callable[[], T], wait_s: float) -> T:
-        """Raises redis.TimeoutError if no slot becomes free within `wait_s`."""
-        turn = threading.Lock()
-        turn.acquire()
+    async def run(
+        self, work: Callable[[], Awaitable[T]], wait: Callable[[Latch[None]], Awaitable[None]]
+    ) -> T:
+        """Calls `wait` if no slot is free. That must raise an error unless its latch gets set."""
+        turn: Latch[None] = Latch()
         try:
-            has_slot = with_lock(self._lock, self._join, turn)
-            if not has_slot and not turn.acquire(timeout=wait_s):
-                raise redis.TimeoutError(NO_SLOT)
-            return work()
+            if not with_lock(self._lock, self._join, turn):
+                await wait(turn)
+            return await work()
         finally:
             try:
                 with_lock(self._lock, self._leave, turn)
@@ -60,16 +53,16 @@ class Slots:
                 with_lock(self._lock, self._leave, turn)
                 raise
 
-    def _join(self, turn: threading.Lock) -> bool:
+    def _join(self, turn: Latch[None]) -> bool:
         self._turns.append(turn)
-        return not self.has_queue
+        return len(self._turns) <= self.count
 
-    def _leave(self, turn: threading.Lock) -> None:
+    def _leave(self, turn: Latch[None]) -> None:
         """May be interrupted at any point, and then be repeated."""
         turns = self._turns
         if turn in turns:
-            if turns.index(turn) < self.count < len(turns) and turns[self.count].locked():
-                turns[self.count].release()
+            if turns.index(turn) < self.count < len(turns):
+                turns[self.count].set(None)
             turns.remove(turn)
 
 

@@ -8,17 +8,19 @@ import socket
 import ssl
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock
 
 import pytest
 import redis.asyncio
 import trustme
+import truststore
 import valkey.asyncio
-from support import LIMIT_S, SILENCE, until
+from support import LIMIT_S, SILENCE, eventually, until
 
 import seqsvr.asyncio
-from seqsvr._io import CONNECTIONS_MAX
+from seqsvr._connections import CONNECT_PAUSE_S, CONNECTING_POLLS_MAX, CONNECTIONS_MAX
 
 
 @pytest.fixture(params=[redis.Redis, redis.asyncio.Redis, valkey.Valkey, valkey.asyncio.Valkey])
@@ -84,10 +86,11 @@ def test_hanging_dns_holds_a_bounded_number_of_threads(client, monkeypatch):
     assert lookup.call_count < 100
 
 
-def test_connections_share_a_tls_context_until_its_files_change(
-    gateway, connect, tmp_path, monkeypatch
-):
-    authority, trusted = trustme.CA(), str(tmp_path / "ca.crt")
+@pytest.fixture
+def trusted(gateway, tmp_path):
+    """Turns TLS on, and returns the file of the root certificate."""
+    authority, path = trustme.CA(), tmp_path / "ca.crt"
+    authority.cert_pem.write_to_path(path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("127.0.0.1").configure_cert(context)
 
@@ -96,18 +99,109 @@ def test_connections_share_a_tls_context_until_its_files_change(
         return context.wrap_socket(plain, server_side=True), address
 
     gateway.get_request = accept
+    return path
+
+
+def test_connections_share_a_tls_context_until_its_files_change(
+    gateway, connect, trusted, monkeypatch
+):
     monkeypatch.setattr(
         ssl, "create_default_context", build := Mock(wraps=ssl.create_default_context)
     )
-    client = connect(ssl=True, ssl_ca_certs=trusted)
-    trustme.CA().cert_pem.write_to_path(trusted)
-    with pytest.raises(redis.ConnectionError):
-        client.next("a", timeout_s=2)
-    authority.cert_pem.write_to_path(trusted)
+    client, root = connect(ssl=True, ssl_ca_certs=str(trusted)), trusted.read_bytes()
     for _ in range(3):
         client.next("a")
         gateway.hang_up()
-    assert build.call_count == 2
+    assert build.call_count == 1
+    trustme.CA().cert_pem.write_to_path(trusted)
+    with pytest.raises(redis.ConnectionError):
+        client.next("a", timeout_s=2)
+    trusted.write_bytes(root)
+    assert client.next("a") > 3
+
+
+def test_truststore_checks_every_connection(gateway, connect, trusted, monkeypatch):
+    monkeypatch.setattr(ssl, "SSLContext", truststore.SSLContext)
+    monkeypatch.setattr(sys.modules["truststore._api"], "_verify_peercerts_impl", verify := Mock())
+    client = connect(ssl=True, ssl_ca_certs=str(trusted))
+    for count in 1, 2:
+        client.next("a")
+        assert verify.call_count == count
+        gateway.hang_up()
+
+
+def has_closed_all(gateway):
+    gc.collect()
+    return all(it.rfile.closed for it in gateway.sessions)
+
+
+@pytest.fixture(params=["one address", "a list"])
+def nodes(request, gateway):
+    return "{host}:{port}".format(**gateway.address) if request.param == "a list" else None
+
+
+def test_client_that_is_dropped_with_its_loop_leaves_no_connection(gateway, nodes):
+    async def task():
+        client = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address), nodes=nodes)
+        await client.next("a")
+        await anext(client.feed(lambda *_: []).follow("a"))
+
+    for _ in range(3):
+        asyncio.run(task())
+    until(lambda: has_closed_all(gateway))
+
+
+async def test_client_that_is_dropped_in_a_running_loop_leaves_no_connection(gateway, nodes):
+    await seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address), nodes=nodes).next("a")
+    await eventually(lambda: has_closed_all(gateway))
+
+
+def test_dropped_blocking_client_and_feed_leave_no_connection_or_thread(gateway, nodes):
+    before, pages = set(threading.enumerate()), []
+    feed = seqsvr.Client(redis.Redis(**gateway.address), nodes=nodes).feed(lambda *_: [])
+    feed.sync("a")
+    with feed.follow("a", None, pages.append):
+        until(lambda: pages)
+    del feed
+    until(lambda: has_closed_all(gateway) and set(threading.enumerate()) <= before)
+
+
+def test_handshake_outlives_its_call_and_serves_the_next(gateway, connect):
+    client, released = connect(), threading.Event()
+    client.next("a")  # The calls of later loops run in the shared one.
+    gateway.hang_up()
+    gateway.script["INFO"] = [lambda: released.wait(LIMIT_S) and gateway.info.encode()]
+    with pytest.raises(redis.RedisError):
+        client.next("a", timeout_s=1)
+    gateway.script["INFO"] += [SILENCE] * 100
+    released.set()
+
+    def succeeds():
+        with contextlib.suppress(redis.TimeoutError):
+            return client.next("a", timeout_s=1)
+
+    until(succeeds)
+
+
+async def test_crowd_of_long_polls_connects_at_the_pace_of_one(gateway):
+    client = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+    gateway.verify_request = refuse = Mock(return_value=False)
+    started_at = time.monotonic()
+    polls = asyncio.gather(*(client.stable("a", 0, wait_s=60) for _ in range(300)))
+    await eventually(lambda: refuse.call_count >= CONNECTING_POLLS_MAX + 5)
+    paced_count = 1 + (time.monotonic() - started_at) / CONNECT_PAUSE_S
+    assert refuse.call_count <= CONNECTING_POLLS_MAX + paced_count
+    refuse.return_value = True
+    assert await polls == [0] * 300
+    assert max(int(words[1]) for words in gateway.got["SEQ.STABLE"]) < 59_900
+
+
+def test_explicit_limit_of_100_connections_applies(gateway):
+    pool = redis.BlockingConnectionPool(**gateway.address, max_connections=100, socket_timeout=1000)
+    client, together = seqsvr.Client(redis.Redis(connection_pool=pool)), threading.Barrier(100)
+    gateway.script["SEQ.NEXT"] = [lambda: together.wait(LIMIT_S)] * 100
+    with ThreadPoolExecutor(100) as threads:
+        assert sorted(threads.map(client.next, ["a"] * 100)) == list(range(100))
 
 
 class TimeLimit(Exception):

@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import {
   type Application,
+  type ConnectingLibrary,
   EXAMPLES,
   FETCH_LIMIT_MS,
   filesIn,
@@ -48,10 +49,7 @@ export function python(): Language {
       Python: pythonCommand(join(HERE, 'python/transactions.py')),
       asyncio: pythonCommand(join(HERE, 'python/transactions.py'), 'asyncio'),
     },
-    connections: [
-      { name: 'Python blocking', command: pythonCommand(join(HERE, 'python/burst.py')) },
-      { name: 'Python asyncio', command: pythonCommand(join(HERE, 'python/burst.py'), 'asyncio') },
-    ],
+    connections: connectingLibraries(),
     feeds: {
       Python: pythonCommand(join(HERE, 'python/feed.py')),
       'Python with asyncio': pythonCommand(join(HERE, 'python/feed_asyncio.py')),
@@ -64,6 +62,23 @@ export function python(): Language {
 /** Returns a command that runs with the installed library and its tools. */
 export function pythonCommand(...args: string[]): Command {
   return ['env', `PYTHONPATH=${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
+}
+
+function connectingLibraries(): ConnectingLibrary[] {
+  const driver = join(HERE, 'python/burst.py');
+  const onUvloop = 'import runpy, sys, uvloop; uvloop.install(); runpy.run_path(sys.argv.pop(1))';
+  const withPackage = (name: string, pinFile: string, args: readonly string[]) => {
+    const [folder, pins] = [join(WORK, `python-with-${name}`), join(HERE, 'python', pinFile)];
+    const command: Command = ['env', `PYTHONPATH=${folder}:${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
+    return { command, build: () => installOnce(folder, [pins], () => pip(folder, ['-c', pins, name])) };
+  };
+  return [
+    { name: 'Python blocking', command: pythonCommand(driver) },
+    { name: 'Python asyncio', command: pythonCommand(driver, 'asyncio') },
+    { name: 'Python on uvloop', ...withPackage('uvloop', 'uvloop.txt', ['-c', onUvloop, driver, 'asyncio']) },
+    { name: 'Python with the oldest redis-py, blocking', ...withPackage('redis', 'oldest.txt', [driver]) },
+    { name: 'Python with the oldest redis-py, asyncio', ...withPackage('redis', 'oldest.txt', [driver, 'asyncio']) },
+  ];
 }
 
 function fastApi(): Application {
