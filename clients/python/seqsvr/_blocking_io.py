@@ -33,7 +33,7 @@ from ._io import (
     connections_max,
     waits_until,
 )
-from ._tls import open_socket
+from ._tls import clear_thread_errors, open_socket
 from ._waiting import Latch
 
 POLL_S = 0.02
@@ -126,6 +126,7 @@ class BlockingIo:
 
     async def disconnect(self, connection: Connection) -> None:
         connection.disconnect()
+        clear_thread_errors(connection)
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -190,6 +191,7 @@ class _BlockingLink:
 
     async def close(self) -> None:
         self._connection.disconnect()
+        clear_thread_errors(self._connection)
 
 
 class _DeadlineSocket:

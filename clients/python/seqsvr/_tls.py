@@ -57,6 +57,17 @@ def open_socket(pool: Pool, connection: Connection) -> socket.socket:
         return context.wrap_socket(plain, server_hostname=connection.host)
 
 
+def clear_thread_errors(connection: Connection) -> None:
+    """Python can leave a broken pipe in OpenSSL's queue, where it fails the thread's later reads.
+
+    A handshake would clear that queue, but ours run in other threads. A refused setting does too.
+    """
+    if isinstance(connection, or_valkey(redis.SSLConnection)):
+        ssl = sys.modules["ssl"]
+        with contextlib.suppress(ssl.SSLError):
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers("")
+
+
 def _has_own_checks(pool: Pool) -> bool:
     """OCSP checks certificates outside a socket's context, and so does the class of truststore."""
     has_ocsp = any("ocsp" in key and it for key, it in pool.connection_kwargs.items())

@@ -120,6 +120,14 @@ def test_connections_share_a_tls_context_until_its_files_change(
     assert client.next("a") > 3
 
 
+def test_broken_tls_connection_does_not_fail_the_next_one(gateway, connect, trusted):
+    client = connect(ssl=True, ssl_ca_certs=str(trusted))
+    for count in range(1, 10):
+        client.next("a")
+        assert len(gateway.sessions) == count
+        gateway.hang_up()
+
+
 def test_truststore_checks_every_connection(gateway, connect, trusted, monkeypatch):
     monkeypatch.setattr(ssl, "SSLContext", truststore.SSLContext)
     monkeypatch.setattr(sys.modules["truststore._api"], "_verify_peercerts_impl", verify := Mock())
