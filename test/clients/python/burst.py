@@ -8,12 +8,12 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import ModuleType
-from typing import Any
 
 import redis.asyncio
 
 import seqsvr.asyncio
 
+Client = seqsvr.Client | seqsvr.asyncio.Client
 ADDRESS, FOLDER, CLIENT = (os.environ[name] for name in ("ADDRESS", "TLS_FOLDER", "CLIENT"))
 KEYS = [f"burst/{at}" for at in range(int(os.environ["CALLERS"]))]
 PAUSE_AFTER_ERROR_S = 0.2
@@ -21,7 +21,7 @@ CROWD_MAX = 1000
 succeeded, failed = dict.fromkeys(KEYS, 0), dict.fromkeys(KEYS, 0)
 
 
-def connect(driver: ModuleType, library: ModuleType) -> tuple[Any, Callable]:
+def connect(driver: ModuleType, library: ModuleType) -> tuple[Client | None, Callable]:
     url = f"rediss://{ADDRESS}" if FOLDER else f"redis://{ADDRESS}"
     files = {"ssl_ca_certs": "ca.crt", "ssl_certfile": "client.crt", "ssl_keyfile": "client.key"}
     tls = {option: f"{FOLDER}/{name}" for option, name in files.items() if FOLDER}
@@ -32,7 +32,7 @@ def connect(driver: ModuleType, library: ModuleType) -> tuple[Any, Callable]:
     return client, client.next
 
 
-def report(client: Any, start_caller: Callable) -> None:
+def report(client: Client, start_caller: Callable) -> None:
     for line in sys.stdin:
         if line.strip():
             print(run_crowd(client, start_caller, line), flush=True)
@@ -41,7 +41,7 @@ def report(client: Any, start_caller: Callable) -> None:
     os._exit(0)
 
 
-def run_crowd(client: Any, start_caller: Callable, line: str) -> int:
+def run_crowd(client: Client, start_caller: Callable, line: str) -> int:
     """`start_caller` runs the calls of a generator in turn, and returns a future."""
     verb, prefix, caller_count, call_count, timeout_ms = line.split()
     timeout_s = int(timeout_ms) / 1000
