@@ -406,10 +406,10 @@ export function checkStabilityQueries(queries: readonly object[], options: objec
 }
 
 /** Throws INVALID_ARGUMENT unless the value is a SeqLike. */
-export function parseCursor(value: unknown): bigint {
+export function parseCursor(value: unknown, what = 'after'): bigint {
   const cursor = cursorOf(value);
   if (cursor === undefined)
-    throw invalid(`after must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
+    throw invalid(`${what} must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
   return cursor;
 }
 

@@ -330,7 +330,8 @@ function warningOf(restore: {
     `RESTORE of cluster ${header.clusterId}, as it was at index ${header.index}, as the new cluster ${clusterId}.`,
     `  Every section is raised by ${bump}: ` +
       'no section of the old cluster may have grown by that much since the snapshot.',
-    '  The estimate excludes imports, advances and restores since the snapshot: add them to the bump (--bump N)',
+    '  The estimate excludes imports, advances and restores since the snapshot: add them to the bump (--bump N), ' +
+      'unless this restore replaces readable data that has them',
     '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY: ' +
       'two clusters would allocate the same numbers',
   ].join('\n');

@@ -121,7 +121,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       key,
       signal,
       counter: new CounterHandle(this.#core, counter === undefined ? parseKey(id) : targetOf(counter(id))),
-      cursor: parseCursor(cursor ?? 0n),
+      cursor: parseCursor(cursor ?? 0n, 'a cursor'),
       read: (after, limit, ended) => this.#reads.run({ id, key, after, limit, context }, ended),
     });
   }
