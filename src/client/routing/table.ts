@@ -117,6 +117,19 @@ export class RoutingCache {
     return this.#index.ownerOf(locate(this.#index.table.geometry, target).section);
   }
 
+  /** Returns the section of a counter, or -1 if there is no table. Throws like pick(). */
+  sectionOf(target: Target): number {
+    if (this.#index === undefined) return -1;
+    if (typeof target === 'string') return this.sectionOfSlot(this.slotOf(target), this.#keySlotsVersion);
+    return locate(this.#index.table.geometry, target).section;
+  }
+
+  /** Returns the address of a section's owner, or `undefined` if the section is -1 or has no owner. */
+  addressOf(section: number): string | undefined {
+    const alloc = this.allocOf(section);
+    return alloc < 0 ? undefined : this.table?.allocs[alloc]?.address;
+  }
+
   /** Hashes a key, only to route and check calls. Needs a table. Throws INVALID_ARGUMENT if the set serves no keys. */
   slotOf(key: string): number {
     assert(this.#index !== undefined, 'a key is hashed only after a table has arrived');

@@ -183,9 +183,17 @@ export class OwnerFeed {
     if (this.#ids.size > 0) this.#expectResponse();
     else if (response.events.length === 0) this.close();
     this.#setAnswering(response.events.length === 0 || response.events.some(({ error }) => error === undefined));
+    // The counters of a section are refused together, and an error costs more than the rest of their move.
+    let failure: SeqError | undefined;
     for (const event of response.events) {
       const subscriber = this.#subscribers.get(event.watchId);
       if (subscriber === undefined) continue;
+      if (event.error !== undefined) {
+        if (failure?.code !== event.error.code || failure.message !== event.error.message)
+          failure = asRemote(errorFromDetail(event.error));
+        this.#options.onFailure(subscriber, failure);
+        continue;
+      }
       try {
         subscriber.onStability(stabilityOf(event));
       } catch (error) {
@@ -249,9 +257,8 @@ export class OwnerFeed {
   }
 }
 
-/** Throws the event's error, or PROTOCOL if its numbers are impossible. */
-function stabilityOf({ stable, latest, latestStableInMs, token, epoch, error }: WatchEvent): StabilityResult {
-  if (error !== undefined) throw asRemote(errorFromDetail(error));
+/** Throws PROTOCOL if the event's numbers are impossible. */
+function stabilityOf({ stable, latest, latestStableInMs, token, epoch }: WatchEvent): StabilityResult {
   if (latest > SEQ_MAX || (stable ?? 0n) > latest)
     throw protocolError(`a watch must have stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
   return {

@@ -10,6 +10,7 @@ import { ATTEMPT_MAX_MS, CallScope } from '../retry.js';
 import type { SetConnection, SetConnections } from '../routing/set.js';
 import { showTarget } from '../routing/table.js';
 import { firstOf, OwnerFeed, type Subscriber } from './owner-feed.js';
+import { Routes } from './routes.js';
 
 /** A client warns at most this often that its watches are refused. */
 const WARN_EVERY_MS = 60_000;
@@ -40,7 +41,7 @@ export class Subscriptions {
   #warnedAtMs = Number.NEGATIVE_INFINITY;
   /** A subscriber is in exactly one of these three. */
   readonly #new = new Set<Subscriber>();
-  readonly #routed = new Map<Subscriber, OwnerFeed>();
+  readonly #routed: Routes;
   readonly #backlogs: Backlogs<Subscriber, Backlog<Subscriber, Destination>>;
   /** The version of the set map when the last search for unknown counters began, if that search got no answer. */
   #unansweredSearch: number | undefined;
@@ -52,6 +53,7 @@ export class Subscriptions {
 
   constructor(sets: SetConnections, { clock, random, onWarning, isShared, watchLocally }: ClientConfig) {
     this.#sets = sets;
+    this.#routed = new Routes(sets);
     this.#clock = clock;
     this.#backlogs = new Backlogs({ clock, resumedPerTurn: MOVED_PER_TURN, resume: (due) => this.#move(due) });
     this.#random = random;
@@ -82,7 +84,8 @@ export class Subscriptions {
   /** Moves subscriptions to their new owners, after the reply that brought the table has been processed. */
   onTable(): void {
     if (this.#count === 0) return;
-    this.#backlogs.resumeSoon([...this.#backlogs.byWaiter.keys(), ...this.#routed.keys()]);
+    for (const subscribers of [this.#backlogs.byWaiter.keys(), ...this.#routed.outdated()])
+      this.#backlogs.resumeSoon(subscribers);
     inMicrotask(() => this.#retryBacklogs());
   }
 
@@ -111,20 +114,31 @@ export class Subscriptions {
     for (const subscriber of subscribers) {
       try {
         const connection = this.#sets.find(subscriber.target);
-        const address = connection?.cache.pick(subscriber.target);
+        const section = connection?.cache.sectionOf(subscriber.target) ?? -1;
+        const address = connection?.cache.addressOf(section);
         const failed = areProbes ? undefined : this.#backlogs.byWaiter.get(subscriber)?.cause;
         if (failed && isSameDestination(failed, { connection, address }) && !this.#isAnswering(failed)) continue;
         if (connection === undefined || address === undefined)
           this.#retry(subscriber, NO_OWNER, { connection, address });
-        else if (this.#routed.get(subscriber)?.address !== address && this.#remove(subscriber)) {
-          const feed = this.#feedOf(connection, address);
-          this.#routed.set(subscriber, feed);
-          feed.add(subscriber);
-        }
+        else this.#assign(subscriber, connection, { address, section });
       } catch (error) {
         this.#onFailure(subscriber, error);
       }
     }
+  }
+
+  #assign(
+    subscriber: Subscriber,
+    connection: SetConnection,
+    { address, section }: { readonly address: string; readonly section: number },
+  ): void {
+    let feed = this.#routed.get(subscriber);
+    if (feed?.address !== address) {
+      if (!this.#remove(subscriber)) return;
+      feed = this.#feedOf(connection, address);
+      feed.add(subscriber);
+    }
+    this.#routed.set(subscriber, feed, section);
   }
 
   #isAnswering({ connection, address = '' }: Destination): boolean {
@@ -146,7 +160,10 @@ export class Subscriptions {
         address,
         clock: this.#clock,
         localStream: this.#watchLocally?.(address),
-        onFailure: (subscriber, error) => this.#onFailure(subscriber, error),
+        onFailure: (subscriber, error) => {
+          if (SeqError.is(error, 'NOT_OWNER') && this.#routed.hasMoved(subscriber)) this.#route([subscriber]);
+          else this.#onFailure(subscriber, error);
+        },
         onFirstAnswer: () => this.#backlogs.resumeSoon(this.#backlogAt({ connection, address })?.waiters ?? []),
         onClosed: (subscribers) => {
           feeds.delete(address);

@@ -3,6 +3,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { PROBES_MAX } from '../../../../src/client/transport/watch.js';
 import { sharedCore } from '../../../../src/gateway/backend.js';
 import { parseUid } from '../../../../src/model/ids.js';
+import { tableToWire } from '../../../../src/rpc/codec/model.js';
 import { errorToDetail } from '../../../../src/rpc/status.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { ScriptedCluster } from '../scripted-cluster.js';
@@ -75,5 +76,43 @@ describe('Subscriptions during an outage', () => {
     await clock.elapse(1_000);
     for (const stop of stops) stop();
     await expectIdle(core, clock);
+  });
+});
+
+describe('Subscriptions during a planned move', () => {
+  async function start() {
+    const cluster = Object.assign(new ScriptedCluster(), { table: tableOf(1, ['a:1', 'a:1']) });
+    const core = sharedCore({ ...cluster.options, onWarning: () => undefined });
+    const [visited, retried] = [new Set<number>(), new Set<number>()];
+    for (const uid of [1, 2, 101])
+      core.subscriptions.subscribe({
+        get target() {
+          visited.add(uid);
+          return parseUid(uid);
+        },
+        after: 0n,
+        onStability: () => undefined,
+        onError: ({ message }) => expect.fail(message),
+        onRetry: () => retried.add(uid),
+      });
+    await cluster.clock.elapse(100);
+    for (const uids of [visited, retried]) uids.clear();
+    cluster.table = tableOf(2, ['a:1', 'b:1']);
+    return { cluster, routing: tableToWire(cluster.table), visited, retried };
+  }
+
+  it('visits only the subscriptions of the sections that moved', async () => {
+    const { cluster, routing, visited } = await start();
+    cluster.watch.emit('data', { events: [], routing });
+    await cluster.clock.settle();
+    expect([[...visited], cluster.watches.map(({ watched }) => watched.size)]).to.deep.equal([[101], [2, 1]]);
+  });
+
+  it('follows NOT_OWNER without a retry only if the table names another owner', async () => {
+    const { cluster, routing, retried } = await start();
+    cluster.watch.tell({ error: errorToDetail(new SeqError('NOT_OWNER', 'moved')) }, routing);
+    await cluster.clock.elapse(600);
+    expect([...retried]).to.deep.equal([1, 2]);
+    expect(cluster.watches.map(({ watched }) => watched.size)).to.deep.equal([2, 1]);
   });
 });
