@@ -20,6 +20,7 @@ import {
   nextManyCall,
   withCheckedTags,
   withExactText,
+  withLateDecoding,
   withRoutingTable,
 } from '../rpc/codec/seq-service.js';
 import type * as common from '../rpc/gen/seqsvr/v1/common.js';
@@ -48,7 +49,7 @@ export const SEQ_SERVICE = {
   reserveMany: withExactText({ ...SERVICE.reserveMany, responseSerialize: asIs }, wire.ReserveManyRequest),
   settleMany: withExactText({ ...SERVICE.settleMany, responseSerialize: asIs }, wire.SettleManyRequest),
   stableMany: withExactText({ ...SERVICE.stableMany, responseSerialize: asIs }, wire.StableManyRequest),
-  watch: withExactText(withRoutingTable(SERVICE.watch, 2), wire.WatchCountersRequest),
+  watch: withLateDecoding(withExactText(withRoutingTable(SERVICE.watch, 2), wire.WatchCountersRequest)),
 };
 
 interface Requests {

@@ -1,4 +1,4 @@
-import type { WatchedNode } from '../alloc/api/watch.js';
+import type { WatchedNode } from '../alloc/api/watchers.js';
 import { SectionAllocator } from '../alloc/counters/section-allocator.js';
 import { Executor } from '../alloc/executor.js';
 import { addressOf, StabilityTracker } from '../alloc/readers/stability.js';

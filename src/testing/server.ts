@@ -1,11 +1,11 @@
 import type { EventEmitter } from 'node:events';
 import { locateName, NO_ROUTING_UPDATE, operationAt, type RoutingUpdate, SEQ_SERVICE } from '../service/codec.js';
-import { Watchers, WatchStream } from '../alloc/api/watch.js';
+import { WatchStream } from '../alloc/api/watch.js';
+import { Watchers } from '../alloc/api/watchers.js';
 import type { CounterLocation, LocatedOperation, WaitContext } from '../alloc/types.js';
 import { unreachable } from '../base/assert.js';
 import { type Clock, systemClock } from '../base/clock.js';
 import { type ErrorCode, optional, type Redirect, refusalOf, SeqError } from '../base/errors.js';
-import { FairQueue } from '../base/scheduler.js';
 import {
   checkGeometry,
   DEFAULT_GEOMETRY,
@@ -322,7 +322,6 @@ export class MemorySeqServer {
       watchers: this.#watchers,
       clock: this.#clock,
       handlers: this.#handlers,
-      workQueue: new FairQueue(this.#clock, { tasksPerTurn: 1 }),
       admit: (counter, known) => locateName(counter?.value, known, this.#node),
       routingUpdateFor: (known) => this.#routingUpdateFor(known),
       onClosed: () => undefined,

@@ -1057,7 +1057,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-watch-without-timer', {
     rule: 'a watch reports what ends by time',
-    file: 'alloc/api/watch.ts',
+    file: 'alloc/api/watchers.ts',
     from: 'this.#sweep();',
     to: '',
     test: ['alloc/api/readers.test.ts', 'reports an expiry without a further call'],

@@ -1,4 +1,4 @@
-import { UNSPREAD_WATCHES_MAX } from '../../src/alloc/api/watch.js';
+import { UNSPREAD_WATCHES_MAX } from '../../src/alloc/api/watchers.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
 import { optional, SeqError } from '../../src/base/errors.js';
 import type { ClientCoreOptions } from '../../src/client/options.js';

@@ -49,7 +49,8 @@ import { FrameServer } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
 import { LocalOwner } from './local.js';
 import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from './pending-operations.js';
-import { Watchers, WatchStream } from './watch.js';
+import { WatchStream } from './watch.js';
+import { Watchers } from './watchers.js';
 
 /** This limit is documented in admin.proto. */
 const SECTIONS_SHOWN_MAX = 100;
@@ -213,6 +214,7 @@ export class AllocService {
       versionWaiters: this.#tableWaiterCount,
       workQueue:
         this.#workQueue.waitingCount +
+        this.#watchers.turns.waitingCount +
         this.#frameQueue.waitingCount +
         this.#cooldownQueue.waitingCount +
         this.#unaryQueue.waitingCount,
@@ -252,7 +254,6 @@ export class AllocService {
       watchers: this.#watchers,
       clock: this.#clock,
       handlers,
-      workQueue: this.#workQueue,
       admit: (counter, known) => {
         this.charge(quotaKey, costOf({ type: 'stable' }));
         return locateName(counter?.value, known, this.#node);

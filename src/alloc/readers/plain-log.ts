@@ -1,5 +1,6 @@
 import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
+import type { CounterLocation } from '../types.js';
 import { type Bucket, LONG_AGO, type Timeline } from './timeline.js';
 
 /** A counter's entries are in the chain (section x SECTION_STRIDE + slot) & CHAIN_MASK. The heads take 1 MiB. */
@@ -109,6 +110,22 @@ export class PlainLog {
     }
     for (const slots of slotsByBucket.values()) for (const slot of slots) listed[slot >>> 3] = 0;
     return { slotsByBucket, omitted: LONG_AGO };
+  }
+
+  /** Returns the counters of the entries after the first `count`, or `undefined` if one has been overwritten. */
+  entriesAfter(count: number): CounterLocation[] | undefined {
+    if (this.#isOverwritten(count + 1)) return undefined;
+    const counters: CounterLocation[] = [];
+    const heads = this.#sectionHeads;
+    // The sections of keys come last.
+    for (let section = heads.length - 1; section >= 0 && count + counters.length < this.#count; section--) {
+      for (let entry = heads[section] ?? 0; entry > count; ) {
+        const at = this.#indexOf(entry);
+        counters.push({ section: section as SectionId, slot: (this.#words[at] ?? 0) as Slot });
+        entry -= this.#words[at + 2] ?? entry;
+      }
+    }
+    return counters;
   }
 
   /** Makes room for the newest entry, and notes if it is the first of its bucket. */

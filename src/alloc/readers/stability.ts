@@ -149,6 +149,11 @@ export class StabilityTracker {
     return this.#plain.count;
   }
 
+  /** Lists the stamps since `plainCount` had this value. Returns `undefined` if they are too many or too old. */
+  stampedSince(plainCount: number, countMax: number): CounterLocation[] | undefined {
+    return this.#plain.count - plainCount > countMax ? undefined : this.#plain.entriesAfter(plainCount);
+  }
+
   /**
    * Reserves the number that `take` hands out, or repeats the answer for a known id without calling it. Returns
    * `undefined` if `take` does.

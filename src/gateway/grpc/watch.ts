@@ -3,7 +3,7 @@ import { refusalOf, SeqError } from '../../base/errors.js';
 import type { Holder } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
 import { type Outcome, parseAfter, type StabilityResult } from '../../model/operation.js';
-import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
+import type { Undecoded, WatchServerStream } from '../../rpc/codec/seq-service.js';
 import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
 import type { Handlers } from '../../rpc/server/service.js';
@@ -42,7 +42,7 @@ export class WatchRelay {
     this.#stopHeartbeats = every(options.clock, WATCH_HEARTBEAT_EVERY_MS, () => {
       if (!this.#isFull && options.isReady()) this.#send([]);
     });
-    stream.on('data', (request: WatchCountersRequest | SeqError) => this.#onRequest(request));
+    stream.on('data', (decode: Undecoded<WatchCountersRequest>) => this.#onRequest(decode()));
     stream.on('drain', () => {
       this.#isFull = false;
       this.#flush();

@@ -13,7 +13,10 @@ import {
 import { KEYS_REQUEST_BYTES_MAX, UIDS_PER_REQUEST_MAX } from '../limits.js';
 import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.js';
 
-export type WatchServerStream = ServerDuplexStream<WatchCountersRequest | SeqError, WatchCountersResponse>;
+/** Decodes a message that has arrived. */
+export type Undecoded<Request> = () => Request | SeqError;
+
+export type WatchServerStream = ServerDuplexStream<Undecoded<WatchCountersRequest>, WatchCountersResponse>;
 
 /** A uid or floor takes at most ten bytes plus a tag. The remainder is for the versions. */
 const BATCH_BYTES_MAX = UIDS_PER_REQUEST_MAX * 2 * 11 + 256;
@@ -54,6 +57,19 @@ export function withExactText<Call, Request>(call: Call, type: { decode(reader: 
     }
   };
   return { ...call, requestDeserialize };
+}
+
+/** Lets a handler choose the turn in which a message is decoded, because gRPC reads ahead even on a paused stream. */
+export function withLateDecoding<Call extends Pick<MethodDefinition<unknown, unknown>, 'requestDeserialize'>>(
+  call: Call,
+) {
+  return {
+    ...call,
+    requestDeserialize:
+      (bytes: Buffer): Undecoded<unknown> =>
+      () =>
+        call.requestDeserialize(bytes),
+  };
 }
 
 /** Adapts a method whose request has no text for servers. */

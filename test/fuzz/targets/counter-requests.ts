@@ -229,7 +229,8 @@ class Caller {
 
   #watch(bytes: Buffer): void {
     const { definition, handle } = methodOf(this.#services, { service: 'SeqService', method: 'watch' });
-    const request = definition.requestDeserialize(bytes) as wire.WatchCountersRequest;
+    const decode = definition.requestDeserialize(bytes) as () => wire.WatchCountersRequest;
+    const request = decode();
     const write = ({ events }: wire.WatchCountersResponse): boolean => {
       for (const event of events) {
         const watched = request.add.findLast(({ watchId }) => watchId === event.watchId);
@@ -242,7 +243,7 @@ class Caller {
     const stream = Object.assign(new FakeStream(), { write });
     this.#streams.push(stream);
     handle(stream);
-    stream.emit('data', request);
+    stream.emit('data', decode);
   }
 
   #granted(grant: Grant): void {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
+import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
 import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { UNKNOWN } from '../../../harness/fixtures/fake-store.js';
 import {

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import { IDLE_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
+import { CHECKS_PER_TURN, FULL_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
+import { TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
 import { WATCHES_PER_STREAM_MAX } from '../../../../src/rpc/limits.js';
 import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
 
@@ -155,26 +156,91 @@ describe('thousands of idle watches', () => {
     return fixture.finish();
   });
 
-  it('are checked only after a plain number, and then twice a second', async () => {
+  /** Counts the checks of watchers from now on. Each takes `costMs`. */
+  function countChecks(costMs = 0) {
     const { executor } = fixture.node;
     const execute = executor.execute.bind(executor);
-    let checkCount = 0;
+    const checks = { count: 0 };
     executor.execute = (...args) => {
-      checkCount += 1;
+      if (args[1].type === 'stable') checks.count += 1;
+      fixture.clock.stall(costMs);
       return execute(...args);
     };
-    await fixture.clock.elapse(2 * IDLE_CHECK_EVERY_MAX_MS);
-    expect(checkCount).to.be.below(WATCH_COUNT);
-    for (let count = 0; count < 10; count++) {
-      await fixture.call('next', { uid: 7n });
-      await fixture.clock.elapse(IDLE_CHECK_EVERY_MAX_MS / 5);
-    }
-    expect(checkCount).to.be.within(WATCH_COUNT, 3 * WATCH_COUNT);
+    return checks;
+  }
+  const watchesFrom = (firstUid: number) =>
+    Array.from({ length: 1_000 }, (_, at) => ({
+      watchId: WATCH_COUNT + at,
+      counter: counterOf(BigInt(firstUid + at)),
+      after: 0n,
+      early: false,
+    }));
+
+  it('are not checked for a plain number or a move that concerns other counters', async () => {
+    const checks = countChecks();
+    await fixture.call('next', { uid: 1_007n });
+    fixture.store.assign('b', 1);
+    fixture.store.push();
+    await fixture.clock.elapse(2_000);
+    expect(checks.count).to.equal(0);
   });
 
-  it('report an unsettled reservation within IDLE_CHECK_EVERY_MAX_MS', async () => {
+  it('report a plain number of their own counter, without checking the others', async () => {
+    const checks = countChecks();
+    for (const uid of [7n, 1_007n, 8n]) await fixture.call('next', { uid });
+    await fixture.clock.elapse(350);
+    expect(stream.take()).to.have.length((2 * WATCH_COUNT) / 1_000);
+    expect(checks.count).to.be.below(100);
+  });
+
+  it('are all checked twice a second while there are too many plain numbers to look up', async () => {
+    const checks = countChecks();
+    await fixture.call('next', { uid: 7n });
+    for (let round = 0; round < 10; round++) {
+      for (let count = 0; count <= CHECKS_PER_TURN; count++) fixture.node.stability.stamp(1 as never, 0 as never);
+      await fixture.clock.elapse(FULL_CHECK_EVERY_MAX_MS / 5);
+    }
+    expect(stream.take()).to.include('7: 0 of 1');
+    expect(checks.count).to.be.within(WATCH_COUNT, 3 * WATCH_COUNT);
+  });
+
+  it('keep their counters tracked', async () => {
+    await fixture.clock.elapse(2 * TRACK_IDLE_MS);
+    expect(fixture.node.stabilityStats.trackedCount).to.equal(1_000);
+  });
+
+  it('learn of a new epoch at the same owner', async () => {
+    fixture.store.assign('a', 0);
+    fixture.store.push();
+    await fixture.clock.elapse(500);
+    expect(stream.take()).to.have.length(WATCH_COUNT);
+  });
+
+  it('are not checked while they wait for their turn after a takeover', async () => {
+    fixture.store.assign('a', 1);
+    fixture.store.push();
+    stream.send({ add: watchesFrom(1_000) });
+    const checks = countChecks();
+    await fixture.clock.elapse(500);
+    expect(checks.count).to.be.at.most(10 * UNSPREAD_WATCHES_MAX);
+  });
+
+  it('are started one large message in a turn, however many streams arrive together', async () => {
+    const checks = countChecks(0.005);
+    const streams = Array.from({ length: 20 }, () => fixture.watch());
+    for (const each of streams) each.send({ add: watchesFrom(0) });
+    expect([checks.count, streams.filter(({ isPaused }) => isPaused).length]).to.deep.equal([1_000, 19]);
+    streams.pop()!.emit('cancelled');
+    await fixture.clock.elapse(10);
+    expect(streams.map((each) => [each.take().length, each.isPaused])).to.deep.equal(streams.map(() => [1_000, false]));
+    for (const each of streams) each.emit('cancelled');
+    await fixture.clock.elapse(10);
+    expect(fixture.service.exchangeStats.watchCount).to.equal(WATCH_COUNT);
+  });
+
+  it('report an unsettled reservation within FULL_CHECK_EVERY_MAX_MS', async () => {
     await fixture.call('reserve', { counter: counterOf(7n), id: 'a' });
-    await fixture.clock.elapse(IDLE_CHECK_EVERY_MAX_MS);
+    await fixture.clock.elapse(FULL_CHECK_EVERY_MAX_MS);
     expect(stream.take()).to.have.length(WATCH_COUNT / 1_000);
   });
 
