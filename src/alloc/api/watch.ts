@@ -25,7 +25,7 @@ const LATEST_DELAY_MS = 250;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** The ports of this process send decoded messages. */
-type Message = WatchCountersRequest | Undecoded<WatchCountersRequest>;
+type WatchMessage = WatchCountersRequest | Undecoded<WatchCountersRequest>;
 
 interface WatchStreamOptions {
   readonly node: WatchedNode;
@@ -93,7 +93,7 @@ export class WatchStream {
       // Silence tells the caller to look for another owner.
       if (this.#maySendAt(options.clock.now())) this.#send();
     });
-    stream.on('data', (message: Message) => this.#onMessage(message));
+    stream.on('data', (message: WatchMessage) => this.#onMessage(message));
     stream.on('drain', () => {
       this.#isFull = false;
       options.watchers.wake(this.#skipped);
@@ -110,7 +110,7 @@ export class WatchStream {
     this.#options.handlers.refuse(this.#stream, error);
   }
 
-  #onMessage(message: Message): void {
+  #onMessage(message: WatchMessage): void {
     this.#stream.pause();
     this.#isWaiting = true;
     this.#options.watchers.turns.run(() => {
