@@ -127,6 +127,7 @@ export class AllocService {
     this.#stats = { ...counts, failedCounts, replies: new DurationCounts() };
     this.local = new LocalOwner({ ...options, stats: this.#stats });
     this.#watchers = new Watchers({ node: options.node, clock: options.clock, stats: this.#stats });
+    options.node.sender.watcherCountOf = (section) => this.#watchers.countIn(section);
     this.#workQueue = new FairQueue(options.clock, { tasksPerTurn: 1 });
     this.#frameQueue = new FairQueue(options.clock, { msPerTurn: FRAMES_TURN_MS });
     this.#cooldownQueue = new FairQueue(options.clock, { tasksPerTurn: 1 });

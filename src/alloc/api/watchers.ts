@@ -103,6 +103,7 @@ export class Watchers {
     const home = this.#sections.get(section) ?? new SectionWatchers();
     if (home.bySlot.size === 0) this.#sections.set(section, home);
     home.bySlot.set(slot, (home.bySlot.get(slot) ?? new Set<Watcher>()).add(watcher));
+    home.count += 1;
     this.#stats.watchCount += 1;
     watcher.due = UNSCHEDULED;
     this.#scheduleSweep();
@@ -115,6 +116,7 @@ export class Watchers {
     if (home === undefined || others?.delete(watcher) !== true) return;
     watcher.due?.watchers.delete(watcher);
     watcher.due = undefined;
+    home.count -= 1;
     this.#stats.watchCount -= 1;
     if (others.size === 0) home.bySlot.delete(slot);
     if (home.bySlot.size === 0) this.#sections.delete(section);
@@ -122,6 +124,10 @@ export class Watchers {
     this.#schedule.clear();
     this.#stopSweeping?.();
     this.#stopSweeping = undefined;
+  }
+
+  countIn(section: SectionId): number {
+    return this.#sections.get(section)?.count ?? 0;
   }
 
   /** Checks a watcher, and schedules its next check unless an earlier one is still to come. */
@@ -279,6 +285,7 @@ export class Watchers {
 
 class SectionWatchers implements Iterable<Watcher> {
   readonly bySlot = new Map<Slot, Set<Watcher>>();
+  count = 0;
   /** The epoch of which the watchers know, or are about to learn. `undefined` if this node did not serve it. */
   epoch: Epoch | undefined;
 

@@ -15,6 +15,12 @@ export const BATCH_SECTIONS_MIN = 32;
 /** A batch ends early at this many bytes of counters, because its sections pause while they may all be hashed again. */
 export const BATCH_BYTES = 1024 * 1024;
 /**
+ * A batch also ends at this many watchers, and the next one pauses for each of them. Their clients must subscribe
+ * again, and would be without news for seconds if all sections moved together. A full node takes 6 s.
+ */
+export const BATCH_WATCHERS = 8_192;
+export const PAUSE_MS_PER_WATCHER = 0.03;
+/**
  * How long a batch is sealed before the sections sealed so far are released. They pause from their seal on, so on a
  * busy machine they must not wait for the rest of the batch.
  */

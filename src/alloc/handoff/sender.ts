@@ -4,7 +4,15 @@ import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { keysIn, type OwnedSectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import { type SealedSection, sizeBytesOf } from './holds.js';
-import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS, SEALING_MAX_MS } from './limits.js';
+import {
+  BATCH_BYTES,
+  BATCH_SECTIONS_MAX,
+  BATCH_SECTIONS_MIN,
+  BATCH_WATCHERS,
+  PAUSE_MS_PER_WATCHER,
+  PULL_LIMIT_MS,
+  SEALING_MAX_MS,
+} from './limits.js';
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
@@ -93,6 +101,8 @@ interface HandoffSenderOptions {
  * while in case the successor's stream fails, and also offers the counters that a previous incarnation saved.
  */
 export class HandoffSender {
+  /** Counts the watches and long polls that move with a section. */
+  watcherCountOf: (section: SectionId) => number = () => 0;
   readonly #options: HandoffSenderOptions;
   readonly #turns: FairQueue;
   readonly #kept = new Map<SectionId, Kept>();
@@ -104,6 +114,8 @@ export class HandoffSender {
   /** Counts the sections that were fetched for the first time, to tell whether a successor is making progress. */
   #fetchedCount = 0;
   #openPullCount = 0;
+  /** The watchers of the batches since the last pause. */
+  #movedWatcherCount = 0;
   /** When a pull last began or ended. */
   #pulledAtMs = Number.NEGATIVE_INFINITY;
 
@@ -261,6 +273,10 @@ export class HandoffSender {
       for (const each of live)
         if (each.allocator.residentUidCount >= SLOW_COPY_COUNTERS_MIN) await this.#copySlowly(each, writer);
     for (let first = 0; first < live.length && !sink.isCancelled(); ) {
+      if (this.#movedWatcherCount >= BATCH_WATCHERS) {
+        await sleep(this.#options.clock, Math.ceil(this.#movedWatcherCount * PAUSE_MS_PER_WATCHER));
+        this.#movedWatcherCount = 0;
+      }
       await this.#options.waitForReleases?.();
       const batch = await this.#copyBatch(live.slice(first, first + BATCH_SECTIONS_MAX), writer);
       if (!sink.isCancelled()) await this.#sealBatch(batch, allocId, writer);
@@ -293,7 +309,9 @@ export class HandoffSender {
       if (batch.length >= BATCH_SECTIONS_MIN && sizeBytes >= BATCH_BYTES) break;
       sizeBytes += await writer.addPages(each.allocator.section, each.allocator.counters, each.sent);
       batch.push(each);
+      this.#movedWatcherCount += this.watcherCountOf(each.allocator.section);
       await this.#turns.admit();
+      if (this.#movedWatcherCount >= BATCH_WATCHERS) break;
     }
     await writer.flush();
     return batch;

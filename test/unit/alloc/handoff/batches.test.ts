@@ -1,6 +1,11 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from '../../../../src/alloc/handoff/limits.js';
+import {
+  BATCH_SECTIONS_MAX,
+  BATCH_SECTIONS_MIN,
+  BATCH_WATCHERS,
+  PAUSE_MS_PER_WATCHER,
+} from '../../../../src/alloc/handoff/limits.js';
 import { INSTALL_LIMIT_MS } from '../../../../src/alloc/handoff/receiver.js';
 import type { CounterChunk } from '../../../../src/alloc/handoff/sender.js';
 import { SeqError } from '../../../../src/base/errors.js';
@@ -59,6 +64,18 @@ describe('a handoff of many sections', () => {
     ]);
     expect(nextNumbersAt(b)).to.deep.equal([2n]);
     expect(unfinishedAt(a)).to.deep.equal([]);
+  });
+
+  it('pauses after a batch with many watchers, and serves the other sections meanwhile', async () => {
+    await start(10);
+    a.node.sender.watcherCountOf = () => BATCH_WATCHERS / 4;
+    const batches = () => eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount);
+    const pauseMs = Math.ceil(BATCH_WATCHERS * PAUSE_MS_PER_WATCHER);
+    moveAll();
+    await fixture.clock.elapse(pauseMs - 1);
+    expect([batches(), fixture.next(a, 4, { slot: 6 })]).to.deep.equal([[4], 4n]);
+    await fixture.clock.elapse(2 * pauseMs);
+    expect([batches(), nextNumbersAt(b), fixture.next(b, 4, { slot: 6 })]).to.deep.equal([[4, 4, 2], [2n], 5n]);
   });
 
   it('seals a large pull in smaller batches if its sections have many counters', async () => {
