@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { join } from 'node:path';
 import { NodeProcess } from '../../harness/cluster/node-process.js';
-import { freePorts } from '../../harness/ports.js';
+import { freeBasePort, freePorts } from '../../harness/ports.js';
 import type { Seqctl } from '../../harness/releases/seqctl.js';
 
 const HOST = '127.0.0.1';
@@ -63,7 +63,9 @@ export interface ClusterOptions {
 export async function startCluster(folder: string, options: ClusterOptions): Promise<Cluster> {
   const { seqctl, program, gatewayProgram } = options;
   const out = join(folder, 'config');
-  const [listen, peers, admin] = [await freePorts(3), await freePorts(3), await freePorts(3)];
+  // `init` refuses a store's default peer port as the address of another node.
+  const listen = await Promise.all(STORES.map(() => freeBasePort([PEER_PORT_OFFSET])));
+  const [peers, admin] = [await freePorts(3), await freePorts(3)];
   const [allocPorts, gatewayPorts] = [await freePorts(4), await freePorts(4)];
   const stores = STORES.map((name, at) => `${name}=${HOST}:${listen[at]}`).join();
   const places = `--out ${out} --data ${join(folder, 'data')}`;
