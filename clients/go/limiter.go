@@ -18,7 +18,7 @@ const (
 )
 
 // limiter keeps the repeats of late records from multiplying the load of a slow database. The algorithm is that of
-// src/client/write-limiter.ts.
+// src/client/writing/write-limiter.ts.
 type limiter struct {
 	lock sync.Mutex
 	// lateScore rises with each late store and falls with each timely one. The limit begins at lateScoreMax.

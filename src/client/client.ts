@@ -31,12 +31,12 @@ import {
   type UidCallOptions,
   type WriteManyOptions,
 } from './options.js';
-import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reader.js';
+import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reading/reader.js';
 import { ensureTable, retry } from './retry.js';
-import type { Scope } from './scope.js';
-import { type Begin, runScope, Transaction, type Work } from './transaction.js';
+import type { Scope } from './writing/scope.js';
+import { type Begin, runScope, Transaction, type Work } from './writing/transaction.js';
 import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.js';
-import { type Reservations, type StoreRecords } from './writer.js';
+import { type Reservations, type StoreRecords } from './writing/writer.js';
 
 export type { Clock } from '../base/clock.js';
 export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
@@ -47,11 +47,11 @@ export { Expired, RolledBack } from './errors.js';
 export type { Feed, SyncOptions } from './feed/feed.js';
 export type { FeedId, FeedOptions, RowsRequest } from './feed/options.js';
 export type { Page } from './feed/paging.js';
-export { LateCommit } from './late-commit.js';
-export type { Scope } from './scope.js';
-export type { Begin, Work } from './transaction.js';
-export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writer.js';
-export type { EarlyRange, StableRange, Subscription } from './reader.js';
+export { LateCommit } from './writing/late-commit.js';
+export type { Scope } from './writing/scope.js';
+export type { Begin, Work } from './writing/transaction.js';
+export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writing/writer.js';
+export type { EarlyRange, StableRange, Subscription } from './reading/reader.js';
 export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';

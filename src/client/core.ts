@@ -16,12 +16,12 @@ import type { CallTerms, ClientConfig, WaitListener } from './options.js';
 import { SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
 import { OrderChecker } from './order-checker.js';
-import { Reader } from './reader.js';
-import { withTracked } from './stable-tracker.js';
+import { Reader } from './reading/reader.js';
+import { withTracked } from './reading/stable-tracker.js';
 import { resultOp, stabilityOp } from './transport/operations.js';
 import type { Items } from './transport/request.js';
 import { Subscriptions } from './transport/watch.js';
-import { plainLastsMsOf, Writer } from './writer.js';
+import { plainLastsMsOf, Writer } from './writing/writer.js';
 
 /** The conditions of an operation. Its floor is part of the operation itself. */
 export type OperationTerms = Omit<CallTerms, 'floor' | 'span'>;

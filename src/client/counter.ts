@@ -17,7 +17,7 @@ import {
   type UidCallOptions,
   type WriteOptions,
 } from './options.js';
-import type { EarlyRange, Reader, StableRange } from './reader.js';
+import type { EarlyRange, Reader, StableRange } from './reading/reader.js';
 import type { Target } from './routing/table.js';
 import {
   CURRENT,
@@ -28,7 +28,7 @@ import {
   settleOp,
   type SettleOutcome,
 } from './transport/operations.js';
-import type { Reservation, StoreRecord, Writer } from './writer.js';
+import type { Reservation, StoreRecord, Writer } from './writing/writer.js';
 
 /** What the owner of a counter knows about the records that may still appear. */
 export interface Stability {

@@ -12,7 +12,7 @@ import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.js';
 import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.js';
 import type { CallerEnd } from '../rpc/local-stream.js';
 import type { Transport } from '../rpc/transport.js';
-import type { Scope } from './scope.js';
+import type { Scope } from './writing/scope.js';
 
 export interface RetryOptions {
   /** Maximum attempts per call, including the first and excluding redirects; in [1, 1000]. Default 32. */

@@ -9,7 +9,7 @@ import type { SetConnection } from '../client/routing/set.js';
 import type { Target } from '../client/routing/table.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../client/retry.js';
 import type { Items } from '../client/transport/request.js';
-import type { Reservations } from '../client/writer.js';
+import type { Reservations } from '../client/writing/writer.js';
 import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { SetMap } from '../model/sets.js';

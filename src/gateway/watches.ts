@@ -4,7 +4,7 @@ import { FairQueue } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import type { Target } from '../client/routing/table.js';
-import { StableTracker, track, withTracked } from '../client/stable-tracker.js';
+import { StableTracker, track, withTracked } from '../client/reading/stable-tracker.js';
 import type { Subscriptions } from '../client/transport/watch.js';
 import { shortestMs } from '../model/lease.js';
 import type { Outcome, StabilityResult } from '../model/operation.js';

@@ -169,7 +169,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/watch.ts',
     from: "if (error.code === 'RESOURCE_EXHAUSTED') this.#warnOfRefusal(",
     to: 'if (false) this.#warnOfRefusal(',
-    test: ['client/reader.test.ts', 'warns once and keeps retrying while the owner returns RESOURCE_EXHAUSTED'],
+    test: ['client/reading/reader.test.ts', 'warns once and keeps retrying while the owner returns RESOURCE_EXHAUSTED'],
   }),
   mutant('large-batch-keeps-its-turn', {
     rule: 'large batches take turns',

@@ -4,8 +4,8 @@ import { optional, SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { Counter } from '../counter.js';
 import { abortedError, closedError } from '../errors.js';
-import type { StableRange } from '../reader.js';
-import { higherOf } from '../stable-tracker.js';
+import type { StableRange } from '../reading/reader.js';
+import { higherOf } from '../reading/stable-tracker.js';
 import type { Marks } from './marks.js';
 import { type Page, Paging, type PagingOptions } from './paging.js';
 

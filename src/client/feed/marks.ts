@@ -1,7 +1,7 @@
 import type { CancelSignal } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { invalid, show } from '../../base/errors.js';
-import { higherOf } from '../stable-tracker.js';
+import { higherOf } from '../reading/stable-tracker.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 
 /** How often the busy counters are tried again. */

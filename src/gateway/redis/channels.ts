@@ -1,6 +1,6 @@
 import { invalid, refusalOf, SeqError, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
-import { higherOf } from '../../client/stable-tracker.js';
+import { higherOf } from '../../client/reading/stable-tracker.js';
 import { parseUid } from '../../model/ids.js';
 import { costOf, type Outcome } from '../../model/operation.js';
 import type { Backend, GatewayCall } from '../backend.js';

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { sleep } from '../../../src/base/clock.js';
 import type { MonotonicityViolation } from '../../../src/client/client.js';
-import { WRITE_ROUNDS_MAX } from '../../../src/client/writer.js';
+import { WRITE_ROUNDS_MAX } from '../../../src/client/writing/writer.js';
 import { toEpoch } from '../../../src/model/ids.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
 import type { RoutingTable } from '../../../src/model/routing.js';

@@ -1,25 +1,25 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
-import { sleep } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { Calls } from '../../../src/client/calls.js';
-import { type CallOptions, RolledBack, type SeqClient, type StoreRecords } from '../../../src/client/client.js';
-import { HOLD_MAX_MS } from '../../../src/client/transport/stream.js';
-import { CLOSE_GRACE_MS, Writer } from '../../../src/client/writer.js';
-import { makeKeySlots } from '../../../src/model/keys.js';
-import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../../harness/idle.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { type Result, ScriptedCluster, type SeenOp } from './scripted-cluster.js';
-import { ScriptedWrites } from './scripted-writes.js';
-import { tableOf } from './tables.js';
+import { Canceller } from '../../../../src/base/cancellation.js';
+import { sleep } from '../../../../src/base/clock.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { Calls } from '../../../../src/client/calls.js';
+import { type CallOptions, RolledBack, type SeqClient, type StoreRecords } from '../../../../src/client/client.js';
+import { HOLD_MAX_MS } from '../../../../src/client/transport/stream.js';
+import { CLOSE_GRACE_MS, Writer } from '../../../../src/client/writing/writer.js';
+import { makeKeySlots } from '../../../../src/model/keys.js';
+import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
+import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { errorToDetail } from '../../../../src/rpc/status.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { type Result, ScriptedCluster, type SeenOp } from '../scripted-cluster.js';
+import { ScriptedWrites } from '../scripted-writes.js';
+import { tableOf } from '../tables.js';
 
 /** Uids 1 and 2 belong to one owner, and this one to another. */
 const FAR = 101;
 
-describe('client/writer', () => {
+describe('client/writing/writer', () => {
   let cluster: ScriptedCluster;
   let client: SeqClient;
   let stored: bigint[][];
@@ -264,7 +264,7 @@ describe('client/writer', () => {
     });
 
     it('is recognised from another copy of the package', async () => {
-      const path = '../../../src/client/errors.js?copy';
+      const path = '../../../../src/client/errors.js?copy';
       const copy = (await import(path)) as { RolledBack: typeof RolledBack };
       expect(copy.RolledBack).not.to.equal(RolledBack);
       expect(await cluster.after(writeMany([1], () => Promise.reject(new copy.RolledBack(cause))))).to.equal(cause);

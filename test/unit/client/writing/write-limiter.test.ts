@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
-import { sleep, systemClock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { CallOptions, StoreRecord } from '../../../src/client/client.js';
+import { Canceller } from '../../../../src/base/cancellation.js';
+import { sleep, systemClock } from '../../../../src/base/clock.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { CallOptions, StoreRecord } from '../../../../src/client/client.js';
 import {
   FIRST_LIMIT,
   LATE_SCORE_MAX,
@@ -10,15 +10,15 @@ import {
   REPEAT_WAIT_MAX_MS,
   WAITING_MAX,
   WriteLimiter,
-} from '../../../src/client/write-limiter.js';
-import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ScriptedCluster } from './scripted-cluster.js';
+} from '../../../../src/client/writing/write-limiter.js';
+import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
+import { errorToDetail } from '../../../../src/rpc/status.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ScriptedCluster } from '../scripted-cluster.js';
 
 const TIMEOUT_MS = 10_000;
 
-describe('client/write-limiter', () => {
+describe('client/writing/write-limiter', () => {
   let cluster: ScriptedCluster;
   /** The commits that the database has not carried out yet. */
   let queue: (() => void)[];

@@ -1,12 +1,12 @@
-import type { CancelSignal } from '../base/cancellation.js';
-import type { Clock, Instant } from '../base/clock.js';
-import { messageOf, optional, SeqError } from '../base/errors.js';
-import type { Random } from '../base/random.js';
-import type { UnderWay } from '../base/under-way.js';
-import { longestMs } from '../model/lease.js';
-import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../model/stable.js';
-import type { Calls } from './calls.js';
-import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from './errors.js';
+import type { CancelSignal } from '../../base/cancellation.js';
+import type { Clock, Instant } from '../../base/clock.js';
+import { messageOf, optional, SeqError } from '../../base/errors.js';
+import type { Random } from '../../base/random.js';
+import type { UnderWay } from '../../base/under-way.js';
+import { longestMs } from '../../model/lease.js';
+import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
+import type { Calls } from '../calls.js';
+import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
 import {
   type CallOptions,
   checkFunction,
@@ -16,12 +16,12 @@ import {
   splitWriteOptions,
   type UidCallOptions,
   type WriteOptions,
-} from './options.js';
-import { showTarget, type Target } from './routing/table.js';
+} from '../options.js';
+import { showTarget, type Target } from '../routing/table.js';
 import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.js';
 import { StoreDeadline } from './store-deadline.js';
 import { pendingWorkOf } from './store-result.js';
-import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from './transport/operations.js';
+import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from '../transport/operations.js';
 import { checkVisible, type StoredRecord } from './visibility.js';
 import { type StoreTime, WatchedWrite } from './work-attempt.js';
 import { type Permit, WriteLimiter } from './write-limiter.js';

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { Counter } from '../../../src/client/client.js';
-import { VISIBILITY_CHECKS_MAX, VISIBILITY_TIMEOUT_MS } from '../../../src/client/visibility.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ScriptedWrites, WRITE_TIMEOUT_MS } from './scripted-writes.js';
+import type { Counter } from '../../../../src/client/client.js';
+import { VISIBILITY_CHECKS_MAX, VISIBILITY_TIMEOUT_MS } from '../../../../src/client/writing/visibility.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.js';
 
-describe('client/visibility', () => {
+describe('client/writing/visibility', () => {
   let cluster: ScriptedWrites;
   let answer: (seq: bigint) => unknown;
   let asked: string[];

@@ -7,16 +7,16 @@ import {
   type ScopeOptions,
   SeqClient,
   SeqError,
-} from '../../../src/client/client.js';
-import { SCOPE_RESERVATIONS_MAX } from '../../../src/client/scope.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { FIRST_LIMIT, LATE_SCORE_MAX } from '../../../src/client/write-limiter.js';
-import { CLOSE_GRACE_MS } from '../../../src/client/writer.js';
-import { expectIdle } from '../../harness/idle.js';
-import { violation } from '../../harness/violation.js';
-import { ScriptedWrites, WRITE_TIMEOUT_MS } from './scripted-writes.js';
+} from '../../../../src/client/client.js';
+import { SCOPE_RESERVATIONS_MAX } from '../../../../src/client/writing/scope.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import { FIRST_LIMIT, LATE_SCORE_MAX } from '../../../../src/client/writing/write-limiter.js';
+import { CLOSE_GRACE_MS } from '../../../../src/client/writing/writer.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { violation } from '../../../harness/violation.js';
+import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.js';
 
-describe('client/scope', () => {
+describe('client/writing/scope', () => {
   let cluster: ScriptedWrites;
   let client: SeqClient;
 

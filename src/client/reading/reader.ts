@@ -1,12 +1,12 @@
-import { assert } from '../base/assert.js';
-import { type CancelSignal, onAbort } from '../base/cancellation.js';
-import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { parseCount } from '../model/ids.js';
-import type { StabilityResult } from '../model/operation.js';
-import { WATCHES_PER_STREAM_MAX } from '../rpc/limits.js';
+import { assert } from '../../base/assert.js';
+import { type CancelSignal, onAbort } from '../../base/cancellation.js';
+import type { Clock } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import { parseCount } from '../../model/ids.js';
+import type { StabilityResult } from '../../model/operation.js';
+import { WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
 import { type CursorAhead, cursorAheadError, CursorChecks } from './cursor-checks.js';
-import { abortedError, closedError } from './errors.js';
+import { abortedError, closedError } from '../errors.js';
 import {
   type CallOptions,
   type CallTerms,
@@ -16,10 +16,10 @@ import {
   parseCursor,
   type SeqLike,
   type StableQuery,
-} from './options.js';
-import type { Target } from './routing/table.js';
+} from '../options.js';
+import type { Target } from '../routing/table.js';
 import { higherOf, StableTracker, track, type Tracking, withTracked } from './stable-tracker.js';
-import type { Subscriptions } from './transport/watch.js';
+import type { Subscriptions } from '../transport/watch.js';
 
 /** The numbers (after, upTo]. Every record that will ever have one of them in time is committed. */
 export interface StableRange {

@@ -1,9 +1,9 @@
-import { SeqError } from '../base/errors.js';
-import type { ClientCore } from './core.js';
-import type { Counter } from './counter.js';
-import { causeOf, closedError, RolledBack } from './errors.js';
+import { SeqError } from '../../base/errors.js';
+import type { ClientCore } from '../core.js';
+import type { Counter } from '../counter.js';
+import { causeOf, closedError, RolledBack } from '../errors.js';
 import { LateCommit } from './late-commit.js';
-import { checkFunction, parseScopeOptions, type ScopeOptions } from './options.js';
+import { checkFunction, parseScopeOptions, type ScopeOptions } from '../options.js';
 import { outcomeOf, type Scope, type WorkOutcome, type WriteScope } from './scope.js';
 import { WorkAttempt, type Failure } from './work-attempt.js';
 import type { ScopedWrite } from './writer.js';

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { invalid, SeqError, show } from '../base/errors.js';
-import { RolledBack } from './errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
+import { RolledBack } from '../errors.js';
 import type { WorkAttempt } from './work-attempt.js';
 
 /** The maximum number of reservations in a scope, including those of nested scopes. */

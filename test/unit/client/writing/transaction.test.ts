@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { type Begin, Expired, LateCommit, RolledBack, type Work } from '../../../src/client/client.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ScriptedWrites, WRITE_TIMEOUT_MS } from './scripted-writes.js';
+import { type Begin, Expired, LateCommit, RolledBack, type Work } from '../../../../src/client/client.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.js';
 
-describe('client/transaction', () => {
+describe('client/writing/transaction', () => {
   let cluster: ScriptedWrites;
   let other: ScriptedWrites;
   /** What the database has received. */
@@ -178,7 +178,7 @@ describe('client/transaction', () => {
     });
 
     it('is inherited in another copy of the package, as bundlers make', async () => {
-      const copy = await import(new URL('../../../src/client/scope.js?copy', import.meta.url).href);
+      const copy = await import(new URL('../../../../src/client/writing/scope.js?copy', import.meta.url).href);
       const scopes = new copy.Scopes();
       expect(await transaction(() => scopes.open(scopes.inherited, 'plain').attempts)).to.have.length(1);
     });

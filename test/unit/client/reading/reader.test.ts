@@ -1,18 +1,18 @@
 import { once } from 'node:events';
 import { expect } from 'chai';
-import { type EarlyRange, SeqError } from '../../../src/client/client.js';
-import { CURSOR_CHECKS_MAX } from '../../../src/client/cursor-checks.js';
-import { StableTracker, WAITING_MAX } from '../../../src/client/stable-tracker.js';
-import { POLL_EVERY_MS, POLLS_MAX } from '../../../src/client/transport/owner-feed.js';
-import { stableAfterMsOf } from '../../../src/model/stable.js';
-import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { WATCH_SILENCE_MAX_MS } from '../../../src/rpc/limits.js';
-import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../../harness/idle.js';
-import { violation } from '../../harness/violation.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { ScriptedCluster } from './scripted-cluster.js';
-import { tableOf } from './tables.js';
+import { type EarlyRange, SeqError } from '../../../../src/client/client.js';
+import { CURSOR_CHECKS_MAX } from '../../../../src/client/reading/cursor-checks.js';
+import { StableTracker, WAITING_MAX } from '../../../../src/client/reading/stable-tracker.js';
+import { POLL_EVERY_MS, POLLS_MAX } from '../../../../src/client/transport/owner-feed.js';
+import { stableAfterMsOf } from '../../../../src/model/stable.js';
+import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
+import { WATCH_SILENCE_MAX_MS } from '../../../../src/rpc/limits.js';
+import { errorToDetail } from '../../../../src/rpc/status.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { violation } from '../../../harness/violation.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { ScriptedCluster } from '../scripted-cluster.js';
+import { tableOf } from '../tables.js';
 
 const STRETCHED_MS = stableAfterMsOf({});
 
@@ -60,7 +60,7 @@ describe('StableTracker', () => {
   });
 });
 
-describe('client/reader', () => {
+describe('client/reading/reader', () => {
   let cluster: ScriptedCluster;
 
   beforeEach(() => {
