@@ -75,8 +75,7 @@ is never definite. Retrying \`next\` is safe after any error: a lost reply cause
 ${Object.entries(ERRORS)
   .map(
     ([code, { definite, retryable, doc }]) =>
-      `| <a id="${code.toLowerCase()}"></a>\`${code}\` | ` +
-      `${definite ? 'yes' : 'no'} | ${retryable ? 'yes' : 'no'} | ${doc} |`,
+      `| \`${code}\` | ${definite ? 'yes' : 'no'} | ${retryable ? 'yes' : 'no'} | ${doc} |`,
   )
   .join('\n')}
 `;

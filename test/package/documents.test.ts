@@ -20,6 +20,8 @@ const RUN = ['sh', 'ts', 'python'];
 const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini', 'sql', 'python'];
 /** Pages that speak to who has the repository; all others to who has the package. */
 const IN_REPOSITORY = ['README.md', 'CONTRIBUTING.md'];
+/** The quick start never ends. These tests run the same cluster from the package, and CI runs `npm test`. */
+const QUICK_START = /^npm start +#.*\nnpm test +#.*$/;
 
 /** `npx` finds the same programs in PATH; itself it is tried by tarball.test.ts, and costs a second each time. */
 const PRELUDE = 'set -e\nnpx() { "$@"; }\n';
@@ -53,7 +55,7 @@ describe('the code blocks in the documentation', function () {
   });
 
   for (const block of found) {
-    if (!RUN.includes(block.language) || block.reason !== undefined) continue;
+    if (!RUN.includes(block.language) || block.reason !== undefined || QUICK_START.test(block.text)) continue;
     it(`run without an error: the block at ${block.page}:${block.line}`, async function () {
       // Every other command of a block comes with the package, or with a shell.
       const tools = block.text.match(/(?<=^ *)(curl|redis-cli)(?= )/gm) ?? [];

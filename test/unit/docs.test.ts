@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
-import { hasCommit, isAtLeast, RELEASES } from '../harness/releases/released.js';
+import { hasCommit, RELEASES } from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';
 
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
@@ -14,7 +14,7 @@ const MORE = /^,\s+"([^"]+)"/;
 const CODE_BLOCK = /^ *```[\s\S]*?^ *```/gm;
 
 const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(folder));
-const BESIDE_CODE = ['deploy', 'clients', 'test', ...['examples', 'src', 'test'].flatMap((top) => foldersIn(top))];
+const BESIDE_CODE = ['deploy', 'clients', 'test', ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn)];
 const PAGES = [...MANUAL, ...BESIDE_CODE.flatMap((folder) => pagesIn(folder))];
 /** The references that scripts/docs.mjs generates are as wide as their tables. */
 const GENERATED = new Set(['commands', 'config', 'errors', 'events'].map((name) => `docs/reference/${name}.md`));
@@ -25,33 +25,6 @@ const RELEASED_PATHS = [
   'OPERATIONS.md',
   'SECURITY.md',
   ...['client', 'history-format', 'migration', 'runbooks', 'services'].map((name) => `docs/${name}.md`),
-];
-
-/** The anchors of OPERATIONS.md in release 0.1.0. Deployed alerts, unit files and bookmarks point to them. */
-const RELEASED_ANCHORS = [
-  'operations',
-  'a-cluster',
-  'sizing',
-  'config-files',
-  'is-the-machine-fit',
-  'tls-roles-tokens',
-  'stop-restart-upgrade',
-  'alarms',
-  'members-of-the-store-group',
-  'sections-and-allocsvrs',
-  'backup-and-restore',
-  'coming-from-another-system',
-  'several-sets',
-  'http-gateway',
-  'benchmark-of-the-log',
-  'metrics-and-probes',
-  'metrics-of-the-client',
-  'tracing',
-  'alerts-and-dashboard',
-  'install-as-a-service',
-  'is-it-fast-enough',
-  'checking-what-callers-saw',
-  'when-something-is-wrong',
 ];
 
 describe('documents', () => {
@@ -116,27 +89,25 @@ describe('documents', () => {
     expect(long).to.deep.equal([]);
   });
 
-  it('keeps every path and anchor that a release names', () => {
+  it('keeps every page that a release names', () => {
     expect(MANUAL).to.include.members(RELEASED_PATHS);
-    const anchors = headingsOf('OPERATIONS.md');
-    expect(RELEASED_ANCHORS.filter((anchor) => !anchors.includes(anchor))).to.deep.equal([]);
   });
 
-  // Release 0.4.0 reorganized the manual. The previous test covers the links that earlier releases print.
-  for (const { version, commit } of RELEASES.filter((release) => isAtLeast(release, '0.4.0')))
-    it(`keeps every page and anchor of release ${version}`, async function () {
-      this.timeout(60_000);
+  it('keeps the anchors whose links a release prints, and no other HTML anchor', async function () {
+    this.timeout(60_000);
+    for (const { version, commit } of RELEASES)
       if (!(await hasCommit('.', commit))) skip(this, `this clone lacks the history of ${version}`);
-      const pages = git('ls-tree', '-r', '--name-only', commit).match(/^.+\.md$/gm) ?? [];
-      expect(pages).to.include.members(RELEASED_PATHS);
-      const missing = pages.flatMap((page) => {
-        if (!existsSync(page)) return [page];
-        const current = headingsOf(page);
-        const released = anchorsIn(git('show', `${commit}:${page}`));
-        return released.filter((anchor) => !current.includes(anchor)).map((anchor) => `${page}#${anchor}`);
-      });
-      expect(missing, 'keep the anchor of a renamed heading with <a id="..."></a>').to.deep.equal([]);
-    });
+    const printed = new Set(RELEASES.flatMap(({ commit }) => linksPrintedBy(commit)));
+    expect(printed).to.include('docs/runbooks.md#seqsvrnoleader');
+
+    const working = PAGES.flatMap((page) => headingsOf(page).map((anchor) => `${page}#${anchor}`));
+    const broken = [...printed].filter((link) => !working.includes(link));
+    expect(broken, 'keep the anchor of a renamed heading with <a id="..."></a>').to.deep.equal([]);
+
+    const kept = PAGES.flatMap((page) => htmlAnchorsOf(page).map((anchor) => `${page}#${anchor}`));
+    const needless = kept.filter((link) => !printed.has(link));
+    expect(needless, 'link to the heading instead').to.deep.equal([]);
+  });
 
   it('has every page in the index', () => {
     const links = [...textOf('docs/README.md').matchAll(/\]\(([^)#]+)/g)].map(([, path]) => join('docs', path!));
@@ -159,8 +130,11 @@ describe('documents', () => {
   });
 });
 
-function git(...args: string[]): string {
-  return execFileSync('git', args, { encoding: 'utf8' });
+/** The links to headings in a release's programs, alerts, dashboards and configs. */
+function linksPrintedBy(commit: string): string[] {
+  const link = '(docs/[a-z/-]+|[A-Z]+)[.]md#[a-z0-9_-]+';
+  const found = execFileSync('git', ['grep', '-IhoE', link, commit, '--', ':!*.md', ':!test'], { encoding: 'utf8' });
+  return found.trim().split('\n');
 }
 
 function foldersIn(folder: string): string[] {
@@ -182,18 +156,17 @@ function textOf(page: string): string {
 
 /** What a link may say after its `#`: headings as GitHub spells them, and anchors. */
 function headingsOf(page: string): string[] {
-  return anchorsIn(readFileSync(page, 'utf8'));
-}
-
-function anchorsIn(markdown: string): string[] {
-  const text = markdown.replaceAll(CODE_BLOCK, '');
-  const headings = [...text.matchAll(/^#+ (.+)$/gm)].map(([, words = '']) =>
+  const headings = [...textOf(page).matchAll(/^#+ (.+)$/gm)].map(([, words = '']) =>
     words
       .toLowerCase()
       .replaceAll(/[^\w\- ]/g, '')
       .replaceAll(' ', '-'),
   );
-  return [...headings, ...[...text.matchAll(/id="([^"]+)"/g)].map(([, id = '']) => id)];
+  return [...headings, ...htmlAnchorsOf(page)];
+}
+
+function htmlAnchorsOf(page: string): string[] {
+  return [...textOf(page).matchAll(/<a id="([^"]+)"/g)].map(([, id = '']) => id);
 }
 
 function proofsIn(text: string): { readonly file: string; readonly name: string }[] {
