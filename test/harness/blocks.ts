@@ -5,11 +5,15 @@ export interface Block {
   /** What follows the fence: sh, ts, text, ... */
   readonly language: string;
   readonly text: string;
-  /** Why it is not run: what the comment `<!-- not run: REASON -->` in the line before says. Undefined: it is run. */
+  /**
+   * Why it is not run: what the comment `<!-- not run: REASON -->` in the line before says, or
+   * `<!-- none run: REASON -->` for the whole page. Undefined: it is run.
+   */
   readonly reason: string | undefined;
 }
 
 const NOT_RUN = /^<!-- not run: (.+) -->$/;
+const NONE_RUN = /^<!-- none run: (.+) -->$/m;
 
 /** Every fenced block of a page. Throws for a fence that does not end. */
 export function blocksOf(markdown: string): Block[] {
@@ -25,7 +29,7 @@ export function blocksOf(markdown: string): Block[] {
       fence = {
         line: at + 1,
         language: (mark[1] ?? '').trim(),
-        reason: NOT_RUN.exec(lines[at - 1] ?? '')?.[1],
+        reason: NOT_RUN.exec(lines[at - 1] ?? '')?.[1] ?? NONE_RUN.exec(markdown)?.[1],
         from: at + 1,
       };
       continue;

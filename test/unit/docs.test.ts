@@ -115,12 +115,14 @@ describe('documents', () => {
     expect(MANUAL.filter((page) => !links.includes(page))).to.have.members(['docs/README.md', 'docs/services.md']);
   });
 
-  it('names every script in CONTRIBUTING', () => {
-    const contributing = readFileSync('CONTRIBUTING.md', 'utf8');
+  it('names every script in the pages for contributors', () => {
+    const contributing = ['CONTRIBUTING.md', 'docs/internals/releasing.md']
+      .map((page) => readFileSync(page, 'utf8'))
+      .join('\n');
     const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
     // `npm start` is README's, and npm itself calls `prepack` and `prepare`.
     for (const script of Object.keys(scripts).filter((name) => !['start', 'test', 'prepack', 'prepare'].includes(name)))
-      expect(contributing, `CONTRIBUTING does not name npm run ${script}`).to.match(
+      expect(contributing, `neither page names npm run ${script}`).to.match(
         new RegExp(`npm run (--silent )?${script}(?![\\w:-])`),
       );
   });
