@@ -5,6 +5,9 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from './build.mjs';
 
+/** The version of Node that the manual recommends. The matrix covers the others. */
+const RELEASE_NODE_MAJOR = 24;
+
 const [task, ...args] = process.argv.slice(2);
 const TASKS = {
   build: () => undefined,
@@ -96,7 +99,11 @@ async function runRelease() {
     const code = await exitCodeOf(spawn('bash', ['.ci/install'], { stdio: 'inherit' }));
     if (code !== 0) console.error('.ci/install failed, so the tests that lack a tool are skipped');
   }
-  await runStages('release');
+  const { nodeOf, spawnStages } = await import('./node-version.mjs');
+  const runner = spawnStages(nodeOf(RELEASE_NODE_MAJOR), ['release', ...args]);
+  // An interrupted runner still stops its jobs and prints the table, so this process waits for it.
+  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => runner.kill(signal));
+  process.exitCode = await exitCodeOf(runner);
 }
 
 /** The unit tests under each Node that counts; see scripts/matrix.mjs. */

@@ -5,6 +5,7 @@ import { codeOf, MODULE } from './code.js';
 import type { Git } from './git.js';
 import { type Fingerprint, RECORD_FILE } from './ledger.js';
 import type { Inputs, Job, Stage } from './stage.js';
+import { PLANS } from './table.js';
 import { TEST_FILE, testFilesOf } from './test-files.js';
 
 /**
@@ -42,7 +43,9 @@ export class Tree {
 
   fingerprintOf(stage: Stage, job: Job): Fingerprint {
     const { readsSource } = { ...stage, ...job };
-    const command = JSON.stringify([job.type === 'script' && job.args, testFilesOf(job)]);
+    // The gate runs on any version of Node, and the release shows its results.
+    const nodeMajor = PLANS.gate.includes(stage) ? 'any' : Number.parseInt(process.versions.node, 10);
+    const command = JSON.stringify([nodeMajor, job.type === 'script' && job.args, testFilesOf(job)]);
     const [code, all] = [createHash('sha256'), createHash('sha256').update(command)];
     const isInput = this.inputsOf(stage, job);
     for (const [file, { hash, codeHash }] of this.#files) {

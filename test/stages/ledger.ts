@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Source } from './git.js';
-import { type Findings, findingsOf, type Result, verdictOf } from './result.js';
+import { type Findings, findingsOf, nodeVersionOf, type Result, verdictOf } from './result.js';
 import { UsageError } from './usage-error.js';
 
 /** The file is committed, so that another clone or machine can continue a release. No job depends on it. */
@@ -12,7 +12,7 @@ export const RECORD_FILE = 'test/stages/record.jsonl';
 export interface Fingerprint {
   /** Covers neither pages nor comments. A pass after a failure is a retry while this is unchanged. */
   readonly code: string;
-  /** Covers all that the job reads, and its command. A result counts while this is unchanged. */
+  /** Covers all that the job reads, its command and Node's major version. A result counts while this is unchanged. */
   readonly all: string;
 }
 
@@ -27,7 +27,7 @@ export interface Task {
 export interface Origin extends Source {
   /** The versions of the project and of Node. */
   readonly version?: string | undefined;
-  readonly node?: string;
+  readonly node?: string | undefined;
 }
 
 /** One run of a job. */
@@ -96,7 +96,9 @@ export class Ledger {
   }
 
   end(attempt: Attempt, result: Result | undefined): Attempt {
-    return this.update({ ...attempt, result, findings: findingsOf(readFileSync(this.logFileOf(attempt), 'utf8')) });
+    const output = readFileSync(this.logFileOf(attempt), 'utf8');
+    const node = nodeVersionOf(output) ?? attempt.node;
+    return this.update({ ...attempt, node, result, findings: findingsOf(output) });
   }
 
   update(attempt: Attempt): Attempt {

@@ -130,6 +130,19 @@ describe('the release record, with the built runner in a small clone', function 
     expectRun(['release', '--status'], 3, /long +\| not run/);
   });
 
+  it('counts a pass of the release only on the same major version of Node, and one of the gate on any', () => {
+    write('dist/version.cjs', "Object.defineProperty(process.versions, 'node', { value: process.env.VERSION });");
+    const env = { NODE_OPTIONS: '--require ./dist/version.cjs' };
+    for (const plan of ['gate', 'release']) expectRun([plan], 0, /quick +\| passed/, { ...env, VERSION: '20.19.0' });
+    expectRun(['release', '--status'], 0, /long +\| passed/, { ...env, VERSION: '20.20.0' });
+    expectRun(['release', '--status'], 3, /quick +\| passed.*\n\| long +\| not run/, { ...env, VERSION: '24.0.0' });
+  });
+
+  it('records the version of Node that a job of the matrix has used', () => {
+    write('job.js', "console.log('=== Node v99.1.2'); process.exitCode = 1;");
+    expectRun(['release'], 1, /job failed \(Node 99\.1\.2\)/);
+  });
+
   it('continues an interrupted stage in another clone, after its finished jobs', () => {
     writeTable('long', { serial: [script('job first'), script('job second')] });
     write('job.js', 'if (process.argv[2] === process.env.KILLS) process.kill(process.ppid, "SIGKILL");');

@@ -114,7 +114,7 @@ async function release(args: readonly string[]): Promise<number> {
   if (values.again && values.save) throw new UsageError('--save cannot be combined with --again');
   const isWhole = positionals.length === 0;
   const stages = isWhole ? PLANS.release : positionals.map(stageCalled);
-  console.log(`This clone's logs are in ${ledger.folder}`);
+  console.log(`The release runs on Node ${process.versions.node}. This clone's logs are in ${ledger.folder}`);
 
   // All fingerprints are taken BEFORE the first job, so that they describe the sources of the build.
   for (const record of values.status || values.save ? [] : recordsOf(stages, ledger, new Tree(git)))

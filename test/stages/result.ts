@@ -5,6 +5,7 @@ import { VIOLATION_MARKER } from '../harness/violation.js';
 /** The line with which every suite ends. A suite that cannot run at all may print `skipped: REASON` instead. */
 const CLOSING_LINE = /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?/gm;
 const SKIPPED_LINE = /^skipped: /m;
+const NODE_LINE = /^=== Node v(\S+)/m;
 /** The record is committed, so it keeps only the beginning of a long line. */
 const FINDING_LENGTH_MAX = 300;
 
@@ -44,6 +45,11 @@ export function findingsOf(output: string): Findings {
   }
   const violation = new RegExp(`${VIOLATION_MARKER}:? *(.*)`).exec(output)?.[1];
   return violation === undefined ? findings : { ...findings, violation: [shorten(violation)] };
+}
+
+/** Returns the version of Node that a job of the matrix has announced. Other jobs use the runner's version. */
+export function nodeVersionOf(output: string): string | undefined {
+  return NODE_LINE.exec(output)?.[1];
 }
 
 /** The word for people. Tests that passed are reported as passed, even if others were skipped. */
