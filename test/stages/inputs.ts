@@ -16,6 +16,16 @@ const OPTIONAL = /^(?:test\/(?!harness\/)|(?:clients|deploy|docs|examples|tools|
 export const PAGE = /^docs\/|\.md$/;
 /** A whole string, or the end of a template, that may be a file's path. Imports are such strings too. */
 const PATH = /(?<=["'`}])[\w./-]*\.\w+(?=["'`#])/g;
+const TOP_FOLDER = '(?:clients|deploy|docs|examples|test|tools)';
+/** The ways in which code names a file or a folder by its path from the project's folder. */
+const LOCATIONS = [
+  // "deploy/systemd", or the fixed part of `${root}/deploy/systemd/${name}`
+  new RegExp(String.raw`(?<=["\`/])${TOP_FOLDER}(?:/[\w.-]+)+(?=["\`/])`, 'g'),
+  // join(root, "deploy", "systemd")
+  new RegExp(String.raw`(?<=")${TOP_FOLDER}(?:","[\w./-]+)+(?=")`, 'g'),
+  // join(projectRoot, "deploy")
+  new RegExp(String.raw`(?<=projectRoot,")${TOP_FOLDER}(?="\))`, 'g'),
+];
 /** Code that may run a module without naming it. */
 const UNNAMED_MODULE = /\bimport\((?!"[^"]+"\))|\bexecPath\b|\bcreateRequire\([^)]*\)(?!\.resolve\(|\("[^"]+"\))/;
 const HASH_LENGTH = 12;
@@ -25,6 +35,7 @@ interface Contents {
   readonly code: string;
   readonly codeHash: string;
   readonly paths: readonly string[];
+  readonly locations: readonly string[];
 }
 
 /** By a file's path and hash. A release looks at the tree around every job. */
@@ -34,11 +45,15 @@ const parsed = new Map<string, Contents>();
 export class Tree {
   readonly #files: ReadonlyMap<string, Contents>;
   readonly #pages: readonly string[];
+  /** What the product may read at run time. It names pages only to link to them. */
+  readonly #productReads: readonly string[];
 
   constructor(git: Git) {
     const files = git.files().filter((file) => file !== RECORD_FILE);
     this.#files = new Map(files.map((file) => [file, contentsOf(join(git.root, file))]));
     this.#pages = files.filter((file) => PAGE.test(file));
+    const product = files.filter((file) => /^(?:bin|src)\//.test(file));
+    this.#productReads = this.#readsOf(product).filter((path) => !PAGE.test(path));
   }
 
   fingerprintOf(stage: Stage, job: Job): Fingerprint {
@@ -63,12 +78,13 @@ export class Tree {
     const named = this.namedBy(stage, job);
     const knowsModules =
       isOneProcess && named.size > 0 && ![...named.values()].some((code) => UNNAMED_MODULE.test(code));
+    const allReads = [...reads, ...this.#readsOf([...named.keys()]), ...(knowsModules ? [] : this.#productReads)];
     return (file) => {
-      if (named.has(file) || reads.includes(file)) return true;
+      if (named.has(file) || allReads.includes(file)) return true;
       if (knowsModules && /^(?:src|test)\//.test(file) && MODULE.test(file)) return false;
       if (!OPTIONAL.test(file)) return true;
       if (file.endsWith('/README.md') || (TEST_FILE.test(file) && !readsSource)) return false;
-      return reads.some((folder) => file.startsWith(folder));
+      return allReads.some((folder) => file.startsWith(folder));
     };
   }
 
@@ -85,6 +101,12 @@ export class Tree {
     return found;
   }
 
+  /** Returns the files and folders that these modules name, in the form of a job's `reads`. */
+  #readsOf(modules: readonly string[]): string[] {
+    const locations = new Set(modules.flatMap((file) => this.#files.get(file)?.locations ?? []));
+    return [...locations].map((path) => (this.#files.has(path) ? path : posix.join(path, '/')));
+  }
+
   /** Tests compose a page's path from parts, so a string may mean any page that ends with it. `.md` means all. */
   #meaningsOf(path: string, { file }: { readonly file: string }): string[] {
     const exact = [posix.join(posix.dirname(file), path), path.replace(/^\/?(?:dist\/)?/, '')];
@@ -98,11 +120,12 @@ function contentsOf(file: string): Contents {
   const mode = statSync(file).mode & 0o100 ? 'executable' : 'plain';
   const hashOf = (data: Buffer | string): string => createHash('sha256').update(mode).update(data).digest('hex');
   const hash = hashOf(bytes);
-  if (!MODULE.test(file)) return { hash, codeHash: hash, code: '', paths: [] };
+  if (!MODULE.test(file)) return { hash, codeHash: hash, code: '', paths: [], locations: [] };
   const known = parsed.get(file + hash);
   if (known !== undefined) return known;
   const code = codeOf(file, bytes.toString());
-  const contents = { hash, codeHash: hashOf(code), code, paths: [...new Set(code.match(PATH))] };
+  const locations = LOCATIONS.flatMap((pattern) => code.match(pattern) ?? []).map((it) => it.replaceAll('","', '/'));
+  const contents = { hash, codeHash: hashOf(code), code, paths: [...new Set(code.match(PATH))], locations };
   parsed.set(file + hash, contents);
   return contents;
 }

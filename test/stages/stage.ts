@@ -1,9 +1,9 @@
 /** What a job's result depends on. A job's own settings replace those of its stage. */
 export interface Inputs {
   /**
-   * What the job reads besides the product, its build, the harness, and the files and pages that its code names. Give
-   * files, and folders with a final slash. A folder does not include its README.md, or the tests of other jobs.
-   * Without this list, the job depends on every file.
+   * What the job reads besides the product, its build, the harness, and the files and folders that its code or the
+   * product names. Give files, and folders with a final slash. A folder does not include its README.md, or the tests of
+   * other jobs. Without this list, the job depends on every file.
    */
   readonly reads?: readonly string[];
   /** The job reads source files or typings as text. Comments, types and other jobs' tests then count too. */

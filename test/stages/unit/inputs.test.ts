@@ -100,6 +100,33 @@ describe("a job's fingerprint", () => {
       expect(changesOf('docs/a.md')).to.equal('all');
     });
 
+  for (const module of ['test/sim/main.ts', 'src/not-imported.ts']) {
+    for (const code of [
+      "read('deploy/units/a.sh')",
+      "join(folder(), 'deploy', 'units', 'a.sh')",
+      "join(root, 'deploy', 'units', name)",
+      "run('tar', ['-C', root, './deploy/units'])",
+      'read(`${root}/deploy/units/old-${name}.sh`)',
+    ]) {
+      it(`covers the files that ${module} reads with ${code}`, () => {
+        write(module, code);
+        expect(changesOf('deploy/units/a.sh')).to.equal('code,all');
+        expect(changesOf('deploy/units-of-others/a.sh')).to.equal('');
+      });
+    }
+  }
+
+  it('covers a whole top folder only if the code uses its name as a path', () => {
+    write('test/sim/main.ts', "list(join(projectRoot, 'deploy')); option('clients');");
+    expect(changesOf('deploy/a.sh')).to.equal('code,all');
+    expect(changesOf('clients/a.go')).to.equal('');
+  });
+
+  it("ignores the pages that the product's messages link to", () => {
+    write('src/not-imported.ts', "advise('docs/operations/a.md')");
+    expect(changesOf('docs/operations/a.md')).to.equal('');
+  });
+
   it('is unchanged when a file is added to Git, and changes when it is deleted', () => {
     write('src/a.ts', '');
     const before = fingerprint();
@@ -153,6 +180,7 @@ describe('the inputs of the release jobs', () => {
     ['model --ceilings', ['src/store/state/state-machine.ts'], ['src/cli/main.ts', 'src/client/client.ts']],
     ['sim --first 1 ', ['src/client/client.ts', 'test/sim/worker.ts'], ['src/cli/main.ts', 'docs/runbooks.md']],
     ['jepsen/primary', ['src/cli/main.ts', 'test/jepsen/primary.test.ts', 'docs/gateway.md'], ['docs/readers.md']],
+    ['jepsen/certificates', ['deploy/systemd/renew.sh', 'deploy/systemd/install.sh'], ['deploy/rollout.sh']],
     ['jepsen/serve', ['test/jepsen/machines.ts'], ['test/jepsen/primary.test.ts', 'docs/operations/one-node.md']],
     ['test:clients --suite go', ['clients/go/README.md', 'clients/go/scope.go'], ['README.md']],
     ['test:clients --suite python', ['clients/python/README.md'], ['clients/go/README.md']],
