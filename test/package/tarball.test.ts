@@ -1,5 +1,5 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname, join, posix } from 'node:path';
 import { expect } from 'chai';
 import { runListingScripts } from '../harness/processes/loaded-scripts.js';
 import { projectRoot } from '../harness/project-root.js';
@@ -8,6 +8,8 @@ import { run, strangerFolder } from './project.js';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
 const PACKED_BYTES_MAX = 3_000_000;
+
+const RELATIVE_IMPORT = /\b(?:from |import |import\()['"](\.[^'"]+)\.js['"]/g;
 
 const SCRIPT = `
 import { readFileSync } from 'node:fs';
@@ -164,6 +166,18 @@ describe('the package, as npm pack makes it', function () {
           expect(protos, `${path} imports ${imported}`).to.include(`src/rpc/proto/${imported}`);
       }
     }
+  });
+
+  it('contains every typing that its exported typings import, at any depth', () => {
+    const read = (path: string): string => readFileSync(join(stranger.folder, 'node_modules', 'seqsvr', path), 'utf8');
+    const entries = Object.values<{ readonly types?: string }>(JSON.parse(read('package.json')).exports);
+    const typings = new Set(entries.flatMap(({ types }) => (types === undefined ? [] : posix.normalize(types))));
+    for (const path of typings) {
+      expect(stranger.packed.paths, 'see "files" in package.json').to.include(path);
+      for (const [, target] of read(path).matchAll(RELATIVE_IMPORT))
+        typings.add(posix.join(posix.dirname(path), `${target}.d.ts`));
+    }
+    expect([...typings]).to.include.members(['dist/src/testing/server.d.ts', 'dist/src/model/ids.d.ts']);
   });
 
   for (const { resolution, module } of [
