@@ -16,9 +16,9 @@ export interface RequestOptions {
 }
 
 /**
- * The article's arbiter, a role of the Raft leader. It tracks AllocSvrs by their lease renewals and reassigns the
- * sections of a silent one after its lease has certainly expired. All state lives in an ArbiterTerm, so nothing
- * observed in one term counts in a later one.
+ * The arbiter is a role of the Raft leader. It tracks AllocSvrs by their lease renewals and reassigns the sections of a
+ * silent one after its lease has certainly expired. All state lives in an ArbiterTerm, so nothing observed in
+ * one term counts in a later one.
  */
 export class Arbiter {
   readonly #options: ArbiterOptions;

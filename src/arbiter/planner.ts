@@ -232,7 +232,7 @@ export function batchOf<Range extends ViewRange>(
 
 function rebalanceMoves(input: PlannerInput, index: PlacementIndex, isForced: boolean): readonly Move[] {
   const { view, live } = input;
-  // There is no automatic failback from a standby, which would be a second switch (article, "Disaster 1.0").
+  // There is no automatic failback from a standby, which would be a second switch.
   if (view.policy.placement === 'primary-standby' && !isForced && !keepsTogether(view)) return [];
   const isServed = ({ ownerIncarnation }: OwnedRange): boolean =>
     ownerIncarnation !== undefined && live.has(ownerIncarnation);
@@ -385,10 +385,10 @@ function idsOf(assigned: readonly RangeAssignment[]): readonly AllocId[] {
 /**
  * Returns the AllocSvrs that may take over from `owner`, which is `undefined` for unassigned sections.
  *
- * With `balanced` (article, "Disaster 2.0") every eligible target may. For `primary-standby` ("Disaster 1.0") the
- * article has one primary and one cold standby. With several primaries, one standby takes ALL sections of a lost one,
- * because the others are sized for their own load. They share the sections only if no standby is live. All other
- * sections go to the primaries while one is live.
+ * With `balanced` every eligible target may. For `primary-standby`, WeChat's seqsvr has one primary and one cold
+ * standby. With several primaries, one standby takes ALL sections of a lost one, because the others are sized for their
+ * own load. They share the sections only if no standby is live. All other sections go to the primaries while one is
+ * live.
  */
 function successorsOf(input: PlannerInput, owner: AllocId | undefined): readonly Candidate[] {
   const { policy } = input.view;

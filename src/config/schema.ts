@@ -21,7 +21,7 @@ import * as fields from './fields.js';
 import { type ListenAddresses, type NodeRole, PORTS } from './ports.js';
 import { allocTls, storeTls } from './tls.js';
 
-/** The default size of a raise (the article's step). Anything above RAISE_BY_MAX would only waste numbers. */
+/** The default size of a raise (the step of WeChat's seqsvr). Anything above RAISE_BY_MAX would only waste numbers. */
 const DEFAULT_RAISE_BY = 10_000n;
 const RAISE_BY_MAX = 2n ** 32n;
 const DEFAULT_HEARTBEAT_MS = 100;

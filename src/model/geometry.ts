@@ -13,11 +13,11 @@ export interface Geometry {
   readonly firstUid: bigint;
   /** Last uid of the set, inclusive. */
   readonly lastUid: bigint;
-  /** Neighbouring uids that share one maxSeq (article: 100,000). The last section may be shorter. */
+  /** Neighbouring uids that share one maxSeq (100,000 in WeChat's seqsvr). The last section may be shorter. */
   readonly uidsPerSection: number;
 }
 
-/** The geometry from the article: 2^32 users in sections of 100,000. */
+/** The geometry of WeChat's seqsvr: 2^32 users in sections of 100,000. */
 export const DEFAULT_GEOMETRY: Geometry = { firstUid: 0n, lastUid: 2n ** 32n - 1n, uidsPerSection: 100_000 };
 
 /** Throws INVALID_ARGUMENT if a field or the resulting section count is out of range. */

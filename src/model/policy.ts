@@ -2,8 +2,8 @@ import { invalid, show } from '../base/errors.js';
 import { type AllocId, parseAllocId } from './ids.js';
 
 /**
- * - `balanced`: every AllocSvr serves its share (article, "Disaster 2.0").
- * - `primary-standby`: standbys idle until a primary fails, then take over all its sections (article, "Disaster 1.0").
+ * - `balanced`: every AllocSvr serves its share, as in the second design of WeChat's seqsvr.
+ * - `primary-standby`: standbys idle until a primary fails, then take over all its sections, as in its first design.
  */
 const PLACEMENTS = ['balanced', 'primary-standby'] as const;
 export type Placement = (typeof PLACEMENTS)[number];

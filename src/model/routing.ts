@@ -30,7 +30,7 @@ export interface SectionRange {
 }
 
 /**
- * Maps every section to the AllocSvr that owns it (article, "Disaster 2.0"). The map is run-length encoded in `runs`,
+ * Maps every section to the AllocSvr that owns it, as in WeChat's seqsvr. The map is run-length encoded in `runs`,
  * which is named after the wire field.
  * Invariant: the ranges are contiguous and cover every section of the set exactly once, key sections included.
  */

@@ -63,7 +63,7 @@ const UIDS_DEFAULT = 100_000;
 
 /** The fraction of the offered rate that the cluster must reach. */
 const REACHED_MIN = 0.95;
-/** The latency limits are derived from the article's p99.9. */
+/** The latency limits are derived from the published p99.9 of WeChat's seqsvr. */
 const P50_MAX_MS = 1;
 const P999_MAX_MS = 3;
 const LONGEST_MAX_MS = 50;
