@@ -29,6 +29,9 @@ const PAGES = [
   }),
 ];
 
+/** Many keys are names, so the config reference states their rule once. */
+const NAME_RANGE = keysOf(CONFIG_SCHEMAS.store, '').find(({ key }) => key === 'name').range;
+
 const isCheck = process.argv.includes('--check');
 for (const { page, source, text } of PAGES) {
   const path = fileURLToPath(new URL(`../${page}`, import.meta.url));
@@ -96,6 +99,7 @@ async function commandsPage() {
   return `# Commands
 
 Generated from each command's \`--help\` by \`npm run docs\`. \`seqctl\` and \`seqsvr\` are the same program.
+Run a command with \`--help\` for examples.
 [Output for programs](#output-for-programs) describes exit codes, contexts and the JSON output.
 
 ${Object.keys(COMMANDS)
@@ -105,7 +109,8 @@ ${Object.keys(COMMANDS)
 ## Shared flags
 
 Each command below names the shared flags that it uses, and describes only those that differ.
-In those lists, \`--key\` is the one under "Counters".
+A flag takes a value unless it is \`[boolean]\`. A boolean is off unless its description says otherwise.
+In the lists of shared flags, \`--key\` is the one under "Counters".
 Every command accepts the connection and general flags, \`--output\` and \`--yes\`, so a script can pass the same ones \
 to all.
 A command that does not connect warns that it ignores the connection flags.
@@ -154,6 +159,8 @@ async function commandText(path, shared) {
   const names = [];
   for (const part of await helpOf(path)) {
     if (/^(General|See also):/.test(part)) continue;
+    // The manual's procedures have their own examples, but some commands state their exit codes only here.
+    if (part.startsWith('Examples:') && !/\bexit/i.test(part)) continue;
     const [title, ...entries] = entriesOf(part);
     const own = entries.filter((entry) => !isShared(entry));
     if (own.length > 0 || entries.length === 0) parts.push([title, ...own].join('\n'));
@@ -185,16 +192,14 @@ async function helpOf(path) {
   const output = { out: (text) => (help += text), talk: console.error };
   if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0)
     throw new Error(`${path.join(' ')} --help failed`);
-  return help.trimEnd().split('\n\n');
+  // The page says once what these tags repeat for most flags.
+  return help.replaceAll(/\s+\[(string|default: false)\]/g, '').trimEnd().split('\n\n');
 }
 
 function outputSection() {
-  const kinds = Object.entries(JSON_SHAPES).map(
-    ([kind, shape]) => `### ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``,
-  );
+  const seen = new Map();
+  const kinds = Object.entries(JSON_SHAPES).map(([kind, shape]) => `${kind}: ${shapeText(shape, { path: kind, seen })}`);
   return `## Output for programs
-
-A test runs the commands against a live cluster, and checks their output against this section.
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
   \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. \
@@ -243,19 +248,25 @@ It prints consecutive JSON objects or YAML documents
 In the shapes below, the scalar types are \`text\`, \`number\` (exact in a double), \`boolean\`, \
 \`uint64\` (a decimal string) and
 \`time\` (ISO 8601, UTC). A \`?\` marks an optional field.
+A name such as \`MemberList.members[]\` stands for that earlier shape.
 
+\`\`\`text
 ${kinds.join('\n\n')}
+\`\`\`
 `;
 }
 
-/** Renders a shape as JSON without quotes. */
-function shapeText(shape, indent = '') {
+/** Renders a shape as JSON without quotes. `seen` has the path of each object so far, which a repetition names. */
+function shapeText(shape, { path, seen, indent = '' }) {
   if (typeof shape === 'string') return shape;
-  if (Array.isArray(shape)) return `[${shapeText(shape[0], indent)}]`;
+  if (Array.isArray(shape)) return `[${shapeText(shape[0], { path: `${path}[]`, seen, indent })}]`;
+  if (seen.has(shape)) return seen.get(shape);
+  seen.set(shape, path);
   const inner = `${indent}  `;
-  const fields = Object.entries(shape).map(
-    ([key, part]) => `${inner}${key === '*' ? '<any>' : key}: ${shapeText(part, inner)}`,
-  );
+  const fields = Object.entries(shape).map(([key, part]) => {
+    const name = key === '*' ? '<any>' : key;
+    return `${inner}${name}: ${shapeText(part, { path: `${path}.${name.replace('?', '')}`, seen, indent: inner })}`;
+  });
   const line = `{ ${fields.map((field) => field.trim()).join(', ')} }`;
   return line.length + indent.length <= 120 && !line.includes('\n') ? line : `{\n${fields.join('\n')}\n${indent}}`;
 }
@@ -263,7 +274,7 @@ function shapeText(shape, indent = '') {
 function eventsPage() {
   return `# Events of the log
 
-Generated from \`src/daemon/log-lines.ts\` by \`npm run docs\`. The compiler rejects any event that is not listed there.
+Generated from \`src/daemon/log-lines.ts\` by \`npm run docs\`.
 
 A node writes one JSON line to stderr for each change of state; it does not log ordinary calls. \
 Every line has \`level\`,
@@ -325,6 +336,7 @@ Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each
 [alloc.yaml](../../deploy/config/alloc.yaml).
 
 - Unknown keys are rejected, so a typo cannot go unnoticed. So are values out of range and inconsistent combinations.
+- A name has ${NAME_RANGE}.
 - Durations need a unit: \`500ms\`, \`2s\`, \`5m\`, \`1h\`.
 - Addresses are \`host:port\`. Put an IPv6 host in brackets and quote the whole address: \`'[::1]:7071'\`.
 - Quote whole numbers above 9007199254740991.
@@ -384,7 +396,7 @@ function keyTable(schema) {
 function tableOf(keys) {
   const rows = keys.map(
     ({ key, type, range, fallback, description }) =>
-      `| \`${key}\` | ${type} | ${range} | ${fallback} | ${description} |`,
+      `| \`${key}\` | ${type} | ${range === NAME_RANGE ? '' : range} | ${fallback} | ${description} |`,
   );
   return ['| key | type | range | default | meaning |', '|---|---|---|---|---|', ...rows].join('\n');
 }

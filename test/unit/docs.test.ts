@@ -14,7 +14,7 @@ const MORE = /^,\s+"([^"]+)"/;
 const CODE_BLOCK = /^ *```[\s\S]*?^ *```/gm;
 
 const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(folder));
-const BESIDE_CODE = ['deploy', 'clients', 'test', ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn)];
+const BESIDE_CODE = ['deploy', 'clients', 'test', 'test/sim/corpus', ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn)];
 const PAGES = [...MANUAL, ...BESIDE_CODE.flatMap((folder) => pagesIn(folder))];
 /** The references that scripts/docs.mjs generates are as wide as their tables. */
 const GENERATED = new Set(['commands', 'config', 'errors', 'events'].map((name) => `docs/reference/${name}.md`));
@@ -26,6 +26,14 @@ const RELEASED_PATHS = [
   'SECURITY.md',
   ...['client', 'history-format', 'migration', 'runbooks', 'services'].map((name) => `docs/${name}.md`),
 ];
+
+const SMALL_TEAM_PAGES = [
+  'README.md',
+  'GUARANTEES.md',
+  ...['readers', 'client', 'operations/one-node', 'operations/three-machines'].map((name) => `docs/${name}.md`),
+];
+const SMALL_TEAM_WORDS_MAX = 11_500;
+const MANUAL_WORDS_MAX = 128_000;
 
 describe('documents', () => {
   for (const [page, least] of [
@@ -89,6 +97,14 @@ describe('documents', () => {
     expect(long).to.deep.equal([]);
   });
 
+  it(`keeps the six pages for a small team within ${SMALL_TEAM_WORDS_MAX} words`, () => {
+    expect(wordCountOf(SMALL_TEAM_PAGES)).to.be.at.most(SMALL_TEAM_WORDS_MAX);
+  });
+
+  it(`keeps all pages within ${MANUAL_WORDS_MAX} words`, () => {
+    expect(wordCountOf(PAGES)).to.be.at.most(MANUAL_WORDS_MAX);
+  });
+
   it('keeps every page that a release names', () => {
     expect(MANUAL).to.include.members(RELEASED_PATHS);
   });
@@ -137,6 +153,11 @@ function linksPrintedBy(commit: string): string[] {
   const link = '(docs/[a-z/-]+|[A-Z]+)[.]md#[a-z0-9_-]+';
   const found = execFileSync('git', ['grep', '-IhoE', link, commit, '--', ':!*.md', ':!test'], { encoding: 'utf8' });
   return found.trim().split('\n');
+}
+
+/** Counts as `wc -w` does, so code and table borders count too. */
+function wordCountOf(pages: readonly string[]): number {
+  return pages.flatMap((page) => readFileSync(page, 'utf8').match(/\S+/g) ?? []).length;
 }
 
 function foldersIn(folder: string): string[] {
