@@ -193,12 +193,17 @@ async function helpOf(path) {
   if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0)
     throw new Error(`${path.join(' ')} --help failed`);
   // The page says once what these tags repeat for most flags.
-  return help.replaceAll(/\s+\[(string|default: false)\]/g, '').trimEnd().split('\n\n');
+  return help
+    .replaceAll(/\s+\[(string|default: false)\]/g, '')
+    .trimEnd()
+    .split('\n\n');
 }
 
 function outputSection() {
   const seen = new Map();
-  const kinds = Object.entries(JSON_SHAPES).map(([kind, shape]) => `${kind}: ${shapeText(shape, { path: kind, seen })}`);
+  const kinds = Object.entries(JSON_SHAPES).map(
+    ([kind, shape]) => `${kind}: ${shapeText(shape, { path: kind, seen })}`,
+  );
   return `## Output for programs
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.

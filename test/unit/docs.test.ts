@@ -14,7 +14,13 @@ const MORE = /^,\s+"([^"]+)"/;
 const CODE_BLOCK = /^ *```[\s\S]*?^ *```/gm;
 
 const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(folder));
-const BESIDE_CODE = ['deploy', 'clients', 'test', 'test/sim/corpus', ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn)];
+const BESIDE_CODE = [
+  'deploy',
+  'clients',
+  'test',
+  'test/sim/corpus',
+  ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn),
+];
 const PAGES = [...MANUAL, ...BESIDE_CODE.flatMap((folder) => pagesIn(folder))];
 /** The references that scripts/docs.mjs generates are as wide as their tables. */
 const GENERATED = new Set(['commands', 'config', 'errors', 'events'].map((name) => `docs/reference/${name}.md`));
