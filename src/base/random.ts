@@ -18,8 +18,15 @@ export function fraction(random: Random): number {
   return random.below(2 ** 30) / 2 ** 30;
 }
 
-/** Exponential backoff with full jitter: a wait in [0, min(maxMs, baseMs x 2^attempt)], attempt counted from 0. */
-export function backoffMs(random: Random, options: { attempt: number; baseMs: number; maxMs: number }): number {
+/**
+ * Exponential backoff with jitter: a wait of at most min(maxMs, baseMs x 2^attempt), attempt counted from 0, and at
+ * least `shareMin` of that (default 0).
+ */
+export function backoffMs(
+  random: Random,
+  options: { attempt: number; baseMs: number; maxMs: number; shareMin?: number },
+): number {
   const ceilingMs = Math.min(options.maxMs, options.baseMs * 2 ** Math.min(options.attempt, 30));
-  return fraction(random) * ceilingMs;
+  const { shareMin = 0 } = options;
+  return (shareMin + (1 - shareMin) * fraction(random)) * ceilingMs;
 }

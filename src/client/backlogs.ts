@@ -7,6 +7,11 @@ export interface Backlog<Waiter, Cause = unknown> {
   readonly waiters: Set<Waiter>;
 }
 
+/** What Backlogs notes in a call or subscription. */
+export interface Backlogged<Group> {
+  backlog?: Group | undefined;
+}
+
 interface BacklogsOptions<Waiter> {
   readonly clock: Clock;
   readonly resumedPerTurn: number;
@@ -17,16 +22,18 @@ interface BacklogsOptions<Waiter> {
  * Keeps the cost of an outage independent of the amount of work that waits for its end. The user of this class retries
  * only a few waiters of each backlog, the probes. The others cost nothing until they resume, in slices.
  */
-export class Backlogs<Waiter, Group extends Backlog<Waiter>> {
+export class Backlogs<Waiter extends Backlogged<Group>, Group extends Backlog<Waiter>> {
   readonly #options: BacklogsOptions<Waiter>;
   readonly #turns: FairQueue;
   readonly #byCause = new Map<Group['cause'], Group>();
-  readonly #byWaiter = new Map<Waiter, Group>();
   /** The open backlogs. A backlog closes when its last waiter is removed. */
   readonly byCause: ReadonlyMap<Group['cause'], Group> = this.#byCause;
-  readonly byWaiter: ReadonlyMap<Waiter, Group> = this.#byWaiter;
-  /** The waiters that resume in a coming slice. Delete one to cancel that. */
-  readonly due = new Set<Waiter>();
+  /** The waiters that resume next, last first. */
+  #resuming: Waiter[] = [];
+  /** Whole collections wait here, because even marking the waiters of a large one would make a long turn. */
+  readonly #due = new Set<Iterable<Waiter>>();
+  /** Kept, because a new iterator would have to skip all deleted entries. It is never run to its end. */
+  readonly #oldest = this.#due.values();
   #isResuming = false;
 
   constructor(options: BacklogsOptions<Waiter>) {
@@ -38,15 +45,14 @@ export class Backlogs<Waiter, Group extends Backlog<Waiter>> {
   add(waiter: Waiter, backlog: Group): void {
     backlog.waiters.add(waiter);
     this.#byCause.set(backlog.cause, backlog);
-    this.#byWaiter.set(waiter, backlog);
+    waiter.backlog = backlog;
   }
 
-  /** Returns false if the waiter was in no backlog. */
-  remove(waiter: Waiter): boolean {
-    const backlog = this.#byWaiter.get(waiter);
+  remove(waiter: Waiter): void {
+    const { backlog } = waiter;
     backlog?.waiters.delete(waiter);
     if (backlog?.waiters.size === 0) this.close(backlog);
-    return this.#byWaiter.delete(waiter);
+    waiter.backlog = undefined;
   }
 
   /** Lets the next failure with this cause begin a new backlog. Returns false if it was closed already. */
@@ -54,25 +60,32 @@ export class Backlogs<Waiter, Group extends Backlog<Waiter>> {
     return this.#byCause.get(backlog.cause) === backlog && this.#byCause.delete(backlog.cause);
   }
 
-  clear(): void {
-    for (const collection of [this.#byCause, this.#byWaiter, this.due]) collection.clear();
-  }
-
-  /** Resumes each waiter once, asynchronously, and lets other work run in between. Does not remove them. */
+  /**
+   * Resumes the waiters that the collection has when its turn comes, and lets other work run in between. It does not
+   * remove them, and may resume one that has just ended.
+   */
   resumeSoon(waiters: Iterable<Waiter>): void {
-    for (const waiter of waiters) this.due.add(waiter);
+    this.#due.add(waiters);
     if (this.#isResuming) return;
     this.#isResuming = true;
     inMicrotask(() => this.#resumeSlice());
   }
 
+  get #hasDue(): boolean {
+    return this.#resuming.length + this.#due.size > 0;
+  }
+
   #resumeSlice(): void {
-    for (const waiter of this.due) {
-      if (!this.#turns.tryStart()) break;
-      this.due.delete(waiter);
-      this.#options.resume(waiter);
+    while (this.#hasDue && this.#turns.tryStart()) {
+      if (this.#resuming.length === 0) {
+        const waiters = this.#oldest.next().value ?? [];
+        this.#due.delete(waiters);
+        this.#resuming = [...waiters].reverse();
+      }
+      const waiter = this.#resuming.pop();
+      if (waiter !== undefined) this.#options.resume(waiter);
     }
-    this.#isResuming = this.due.size > 0;
+    this.#isResuming = this.#hasDue;
     if (this.#isResuming) this.#options.clock.defer(() => this.#resumeSlice());
   }
 }

@@ -1,6 +1,7 @@
 import { Canceller, type CancelSignal } from '../base/cancellation.js';
 import { systemClock } from '../base/clock.js';
 import type { SeqError } from '../base/errors.js';
+import { Timetable } from '../base/timetable.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import type { Operation, OperationOf, OperationType, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
@@ -191,6 +192,7 @@ export class ClientCore implements CounterHost {
   #createReader(): Reader {
     const { clock, onWarning } = this.config;
     return new Reader({
+      timetable: new Timetable(this.config.clock),
       clock,
       closing: this.#closing,
       ask: (target, terms) => {

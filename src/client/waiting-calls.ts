@@ -1,7 +1,7 @@
 import type { CancelSignal } from '../base/cancellation.js';
 import { type Clock, every } from '../base/clock.js';
 import type { SeqError } from '../base/errors.js';
-import { type Backlog, Backlogs } from './backlogs.js';
+import { type Backlog, type Backlogged, Backlogs } from './backlogs.js';
 
 /** How often waiting calls poll for a newer routing table. This bounds the time to notice a takeover. */
 export const ROUTE_POLL_MS = 100;
@@ -9,7 +9,7 @@ export const ROUTE_POLL_MS = 100;
 export const RESUMED_PER_TURN = 256;
 
 /** What WaitingCalls needs from a call. */
-export interface FailedCall {
+export interface FailedCall extends Backlogged<WaitingGroup> {
   readonly scope: { readonly signal: CancelSignal; leftMs(): number };
   /** Set while the call is suspended. */
   resume: (() => void) | undefined;
@@ -69,7 +69,7 @@ export class WaitingCalls {
   }
 
   isGroupFailure(call: FailedCall, errors: readonly SeqError[]): boolean {
-    const group = this.#backlogs.byWaiter.get(call);
+    const group = call.backlog;
     return group !== undefined && group.cause === this.#causeOf(errors);
   }
 
@@ -81,7 +81,6 @@ export class WaitingCalls {
         cancelTimer?.();
         scope.signal.removeEventListener('abort', resume);
         call.resume = undefined;
-        this.#backlogs.due.delete(call);
         resolve(isOverdue);
       };
       const resume = (): void => finish(false);
@@ -94,7 +93,7 @@ export class WaitingCalls {
 
   /** `isCauseOver` says that the call's last attempt did not fail like those of the group. */
   leave(call: FailedCall, isCauseOver: boolean): void {
-    const group = this.#backlogs.byWaiter.get(call);
+    const group = call.backlog;
     if (group === undefined) return;
     if (group.probe === call) group.probe = undefined;
     this.#backlogs.remove(call);

@@ -28,6 +28,11 @@ export class GatewayDrain {
     return this.#sinceMs !== undefined;
   }
 
+  /** The time since begin(), or 0 before it. */
+  get elapsedMs(): number {
+    return this.#sinceMs === undefined ? 0 : this.#clock.nowMs() - this.#sinceMs;
+  }
+
   begin(): void {
     this.#sinceMs ??= this.#clock.nowMs();
   }

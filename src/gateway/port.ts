@@ -12,7 +12,7 @@ export interface Gateway {
   serve(backend: Backend): void;
   /** Reports that the gateway is not ready, and keeps serving. */
   drain(): void;
-  /** Waits for load balancers to notice the drain. */
+  /** Waits for load balancers to notice the drain, and lets subscribers go. */
   untilQuiet(): Promise<void>;
   /** Resolves when the calls in flight have ended and the port is free. */
   stop(): Promise<void>;
@@ -22,7 +22,10 @@ export interface Gateway {
 export type Unreadiness = 'starting' | 'draining' | 'cut off from its cluster' | 'using an expired certificate';
 
 /** `backend` is `undefined` until the node has started. */
-export function unreadinessOf(backend: Backend | undefined, drain: GatewayDrain): Unreadiness | undefined {
+export function unreadinessOf(
+  backend: Backend | undefined,
+  drain: Pick<GatewayDrain, 'isDraining'>,
+): Unreadiness | undefined {
   if (backend === undefined) return 'starting';
   if (drain.isDraining) return 'draining';
   if (backend.isCertificateExpired()) return 'using an expired certificate';

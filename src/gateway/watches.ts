@@ -1,10 +1,11 @@
-import type { Clock, Instant } from '../base/clock.js';
+import type { Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { FairQueue } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
+import { type Timed, Timetable } from '../base/timetable.js';
 import type { UnderWay } from '../base/under-way.js';
 import type { Target } from '../client/routing/table.js';
-import { StableTracker, track, withTracked } from '../client/reading/stable-tracker.js';
+import { StableTracker, track, type TrackSource, withTracked } from '../client/reading/stable-tracker.js';
 import type { Subscriptions } from '../client/transport/watch.js';
 import { shortestMs } from '../model/lease.js';
 import type { Outcome, StabilityResult } from '../model/operation.js';
@@ -16,8 +17,8 @@ export const LINGER_MS = 5_000;
 /** Listeners learn of an outage after this time without the counter's owner. A takeover is much shorter. */
 export const OUTAGE_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
-/** How many counters report their outage in one turn of the event loop. All counters of an owner are due together. */
-const OUTAGES_PER_TURN = 1_024;
+/** How many listeners or lingering watches end in one turn of the event loop. */
+export const ENDED_PER_TURN = 256;
 
 const OUTAGE_ERROR = new SeqError('UNAVAILABLE', `the owner has not answered for ${OUTAGE_MS} ms`);
 
@@ -46,7 +47,7 @@ interface SharedWatch {
   /** The owner's last event and when it arrived. */
   last: { readonly answer: StabilityResult; readonly at: Instant } | undefined;
   /** Set while no owner is reporting on the counter. It has an error once that has lasted for OUTAGE_MS. */
-  outage: { readonly cancel: () => void; error?: SeqError } | undefined;
+  outage: (Timed & { error?: SeqError }) | undefined;
   /** An error that ended the watch, and that no listener has heard yet. */
   error: SeqError | undefined;
   /** The caller whose share pays for the watch while it has listeners. */
@@ -59,19 +60,19 @@ interface SharedWatch {
  * A watch asks from 0 and for early news, so nothing that a caller sends enters what the others are told.
  */
 export class Watches {
-  readonly #source: { readonly clock: Clock; readonly subscriptions: Pick<Subscriptions, 'subscribe'> };
+  readonly #source: TrackSource;
   readonly #watchesMax: number;
   readonly #watches: Budget;
   readonly #subscriptions: Budget;
   readonly #watched = new Map<Target, SharedWatch>();
   /** The watches without a listener, oldest first, with the time at which they end. They count for nobody. */
   readonly #lingering = new Map<SharedWatch, number>();
-  readonly #outageReports: FairQueue;
+  readonly #endings: FairQueue;
   #cancelSweep: (() => void) | undefined;
 
   constructor(subscriptions: Pick<Subscriptions, 'subscribe'>, limits: WatchLimits, host: BudgetHost) {
-    this.#source = { clock: host.clock, subscriptions };
-    this.#outageReports = new FairQueue(host.clock, { tasksPerTurn: OUTAGES_PER_TURN });
+    this.#source = { clock: host.clock, subscriptions, timetable: new Timetable(host.clock) };
+    this.#endings = new FairQueue(host.clock, { tasksPerTurn: ENDED_PER_TURN });
     this.#watchesMax = limits.watchesMax;
     this.#watches = new Budget('watches', { max: limits.watchesMax }, host);
     this.#subscriptions = new Budget('subscriptions', { max: limits.subscriptionsMax }, host);
@@ -100,9 +101,14 @@ export class Watches {
     watched.listeners.add(listener);
     this.#lingering.delete(watched);
     if (watched.error !== undefined) this.#fail(watched, watched.error);
-    else this.#tell(watched, [listener]);
+    else if (watched.last !== undefined) this.#tell(watched, [listener], this.#source.clock.now());
     if (watched.outage?.error !== undefined) listener.onOutage?.(watched.outage.error);
     return () => this.#remove(watched, listener);
+  }
+
+  /** Calls what listen() has returned, over several turns if they are many. Those listeners may hear more meanwhile. */
+  stopAll(stops: Iterator<() => void>): void {
+    this.#inTurns(stops, (stop) => stop());
   }
 
   /** Whether the counter's last state comes from an owner that is still reporting. */
@@ -114,7 +120,14 @@ export class Watches {
     this.#cancelSweep?.();
     // A non-empty value keeps late listeners from starting another timer.
     this.#cancelSweep = () => undefined;
-    for (const watched of this.#watched.values()) this.#end(watched);
+    this.#inTurns(this.#watched.values(), (watched) => this.#end(watched));
+  }
+
+  #inTurns<Item>(items: Iterator<Item>, end: (item: Item) => void): void {
+    for (let next = items.next(); !next.done; next = items.next()) {
+      end(next.value);
+      if (!this.#endings.tryStart()) return this.#endings.enqueue(() => this.#inTurns(items, end));
+    }
   }
 
   #open(target: Target): SharedWatch {
@@ -137,12 +150,12 @@ export class Watches {
       after: 0n,
       early: true,
       tracker: watched.tracker,
-      onChange: (answer) => {
+      onChange: (answer, now) => {
         if (answer !== undefined) {
-          watched.last = { answer, at: this.#source.clock.now() };
+          watched.last = { answer, at: now };
           this.#endOutage(watched);
         }
-        this.#tell(watched, watched.listeners);
+        this.#tell(watched, watched.listeners, now);
       },
       onRetry: (error) => {
         this.#noteOutage(watched);
@@ -156,24 +169,27 @@ export class Watches {
 
   #noteOutage(watched: SharedWatch): void {
     if (watched.outage !== undefined) return;
-    const report = (): void => {
-      if (watched.outage !== outage) return;
-      watched.outage = { cancel: () => undefined, error: OUTAGE_ERROR };
-      for (const { onOutage } of watched.listeners) onOutage?.(OUTAGE_ERROR);
+    const outage: NonNullable<SharedWatch['outage']> = {
+      bag: undefined,
+      bagIndex: 0,
+      onTime: () => {
+        outage.error = OUTAGE_ERROR;
+        for (const { onOutage } of watched.listeners) onOutage?.(OUTAGE_ERROR);
+      },
     };
-    const outage = { cancel: this.#source.clock.after(OUTAGE_MS, () => this.#outageReports.run(report)) };
     watched.outage = outage;
+    this.#source.timetable.set(outage, { nowMs: this.#source.clock.nowMs(), delayMs: OUTAGE_MS });
   }
 
   #endOutage(watched: SharedWatch): void {
-    watched.outage?.cancel();
+    if (watched.outage !== undefined) this.#source.timetable.cancel(watched.outage);
     watched.outage = undefined;
   }
 
-  #tell({ last, tracker }: SharedWatch, listeners: Iterable<WatchListener>): void {
+  #tell({ last, tracker }: SharedWatch, listeners: Iterable<WatchListener>, now: Instant): void {
     if (last === undefined) return;
     // The wait counts from the arrival, on the clock that has advanced least.
-    const passedMs = Math.max(0, Math.floor(shortestMs(last.at, this.#source.clock.now())));
+    const passedMs = Math.max(0, Math.floor(shortestMs(last.at, now)));
     const answer = { ...last.answer, latestStableInMs: Math.max(0, last.answer.latestStableInMs - passedMs) };
     for (const { after, onState } of listeners)
       onState(withTracked(answer, tracker, after <= answer.latest ? after : 0n));
@@ -205,6 +221,7 @@ export class Watches {
     const nowMs = clock.nowMs();
     for (const [watched, endsAtMs] of this.#lingering) {
       if (endsAtMs > nowMs) break;
+      if (!this.#endings.tryStart()) return this.#endings.enqueue(() => this.#sweep());
       this.#end(watched);
     }
     this.#cancelSweep = this.#lingering.size === 0 ? undefined : clock.after(SWEEP_EVERY_MS, () => this.#sweep());

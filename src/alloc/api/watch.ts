@@ -22,6 +22,8 @@ import { tooManyWatches, type WatchedNode, type Watcher, type Watchers } from '.
 const EVENT_EVERY_MS = 100;
 /** A rise of `latest` alone is reported after this delay. An immediate event would throttle that of the settle. */
 const LATEST_DELAY_MS = 250;
+/** A turn can end after this many watches. After a takeover, each of the first ones also opens its section. */
+const WATCHES_PER_STEP = 32;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** The ports of this process send decoded messages. */
@@ -113,21 +115,23 @@ export class WatchStream {
   #onMessage(message: WatchMessage): void {
     this.#stream.pause();
     this.#isWaiting = true;
-    this.#options.watchers.turns.run(() => {
-      this.#isWaiting = false;
-      if (this.#isClosed) return;
-      const request = typeof message === 'function' ? message() : message;
-      if (request instanceof SeqError) return this.refuse(request);
-      try {
-        this.#apply(request);
-      } catch (error) {
-        return this.refuse(error);
-      }
-      if (!this.#isFull) this.#stream.resume();
-    });
+    this.#options.watchers.inTurns(this.#read(message));
   }
 
-  #apply({ add, remove, routingVersion }: WatchCountersRequest): void {
+  *#read(message: WatchMessage): Generator<void> {
+    if (this.#isClosed) return;
+    const request = typeof message === 'function' ? message() : message;
+    if (request instanceof SeqError) return this.refuse(request);
+    try {
+      yield* this.#apply(request);
+    } catch (error) {
+      return this.refuse(error);
+    }
+    this.#isWaiting = false;
+    if (!this.#isFull) this.#stream.resume();
+  }
+
+  *#apply({ add, remove, routingVersion }: WatchCountersRequest): Generator<void> {
     if (Math.max(add.length, remove.length) > WATCHES_PER_MESSAGE_MAX) {
       const rule = `a message must add and remove at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
       throw new SeqError('INVALID_ARGUMENT', `${rule}, got ${add.length} and ${remove.length}`);
@@ -137,8 +141,15 @@ export class WatchStream {
     // Send the events of earlier watches first, because their ids may be reused now.
     this.#flush();
     for (const id of remove) this.#remove(id);
-    const now = this.#options.clock.now();
-    for (const wanted of add) {
+    // A watch that is being replaced must send nothing between two steps.
+    for (const { watchId } of add) this.#remove(watchId);
+    let now = this.#options.clock.now();
+    for (const [index, wanted] of add.entries()) {
+      if ((index + 1) % WATCHES_PER_STEP === 0) {
+        yield;
+        if (this.#isClosed) return;
+        now = this.#options.clock.now();
+      }
       try {
         this.#add(wanted, now);
       } catch (error) {
@@ -159,7 +170,9 @@ export class WatchStream {
     const watch: StreamWatch = {
       id,
       isEarly: early,
-      due: undefined,
+      home: undefined,
+      bag: undefined,
+      bagIndex: 0,
       counter: { section, slot },
       after: parseAfter(after),
       latest: undefined,
@@ -170,7 +183,7 @@ export class WatchStream {
       risenAtMs: undefined,
       quietUntilMs: Number.NEGATIVE_INFINITY,
       cancelTimer: undefined,
-      check: (at) => this.#check(watch, at),
+      check: this.#check,
     };
     watchers.add(watch);
     this.#watches.set(id, watch);
@@ -178,8 +191,8 @@ export class WatchStream {
   }
 
   /** Returns the time of the next check. */
-  #check(watch: StreamWatch, now: Instant): number {
-    const { watchers, clock } = this.#options;
+  readonly #check = (now: Instant, watch: StreamWatch): number => {
+    const { watchers } = this.#options;
     if (this.#isClosed || watch.cancelTimer !== undefined) return NEVER;
     if (this.#isFull) this.#skipped.add(watch);
     else this.#skipped.delete(watch);
@@ -190,13 +203,16 @@ export class WatchStream {
     if (hasNews(watch, answer, now.monoMs)) {
       const throttledMs = watch.sentAtMs + EVENT_EVERY_MS - now.monoMs;
       if (throttledMs <= 0) this.#report(watch, answer, now.monoMs);
-      else
-        watch.cancelTimer = clock.after(Math.ceil(throttledMs), () => {
-          watch.cancelTimer = undefined;
-          watchers.check(watch, clock.now());
-        });
+      else this.#throttle(watch, throttledMs);
     }
     return nextCheckMs(watch, answer, now.monoMs);
+  };
+
+  #throttle(watch: StreamWatch, delayMs: number): void {
+    watch.cancelTimer = this.#options.clock.after(Math.ceil(delayMs), () => {
+      watch.cancelTimer = undefined;
+      this.#options.watchers.wake(watch);
+    });
   }
 
   #report(
@@ -273,12 +289,15 @@ export class WatchStream {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#stopHeartbeats();
-    const ids = [...this.#watches.keys()];
-    for (let first = 0; first < ids.length; first += WATCHES_PER_MESSAGE_MAX)
-      this.#options.watchers.turns.run(() => {
-        for (const id of ids.slice(first, first + WATCHES_PER_MESSAGE_MAX)) this.#remove(id);
-      });
+    this.#options.watchers.inTurns(this.#removeAll());
     this.#options.onClosed(this);
+  }
+
+  *#removeAll(): Generator<void> {
+    for (const id of this.#watches.keys()) {
+      this.#remove(id);
+      if (this.#watches.size % WATCHES_PER_STEP === 0) yield;
+    }
   }
 }
 

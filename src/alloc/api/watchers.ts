@@ -1,3 +1,4 @@
+import { Bag, type BagItem } from '../../base/bag.js';
 import { Canceller } from '../../base/cancellation.js';
 import type { Clock, Instant } from '../../base/clock.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
@@ -7,7 +8,6 @@ import type { StabilityResult } from '../../model/operation.js';
 import { WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
 import { endsPoll, longPoll, type Follow, type Poll, pollsOf } from '../../service/long-poll.js';
 import type { AllocNode } from '../node.js';
-import { TRACK_IDLE_MS } from '../readers/stability.js';
 import type { CounterLocation, LocatedOperation, WaitContext } from '../types.js';
 
 /** Maximum watches and long polls of one AllocSvr. Further ones are rejected with a retry hint. */
@@ -15,13 +15,13 @@ const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;
 const FULL_RETRY_AFTER_MS = 1_000;
 /** The interval of the sweep that finds what no settle announces: expiry, plain numbers and moved sections. */
 const SWEEP_EVERY_MS = 50;
-/** Watchers that a sweep checks, and plain numbers that it looks up: a few milliseconds of work. */
-export const CHECKS_PER_TURN = 2_500;
+/** Watchers that a sweep checks, and plain numbers that it looks up. */
+export const CHECKS_PER_SWEEP = 2_500;
+/** A few milliseconds of work, with what the ports of this process do for the events. */
+export const CHECKS_PER_TURN = 250;
 /** With more plain numbers than that, all watchers are checked instead, after this time for each of them. */
 const FULL_CHECK_MS_PER_WATCHER = 0.1;
 export const FULL_CHECK_EVERY_MAX_MS = 500;
-/** Even a watcher without news is checked this often, which keeps its counter tracked. */
-const CHECK_EVERY_MAX_MS = TRACK_IDLE_MS / 2;
 /** After this much work for watchers, the rest waits for the next turn. */
 const TURN_MS = 2;
 /** After a takeover this many watches of idle counters are woken without delay. They are too few to be a burst. */
@@ -41,30 +41,25 @@ export interface WatchedNode extends Pick<AllocNode, 'table' | 'stability' | 'ex
 }
 
 /** A watch, or one counter of a long poll. */
-export interface Watcher {
+export interface Watcher extends BagItem {
   readonly counter: CounterLocation;
   /** Called when the counter's stability may have changed. Returns when time alone can next bring it news. */
-  check(now: Instant): number;
+  check(now: Instant, watcher: Watcher): number;
   /** Belongs to Watchers. `undefined` before add() and after delete(). */
-  due: DueWatchers | undefined;
+  home: SectionWatchers | undefined;
 }
 
-/** The watchers that one sweep checks. Sweeps are numbered by the monotonic clock. */
-interface DueWatchers {
-  readonly sweep: number;
-  readonly watchers: Set<Watcher>;
-}
-
-/** Stands for the schedule of a watcher that has not been checked yet. It stays empty. */
-const UNSCHEDULED: DueWatchers = { sweep: Number.POSITIVE_INFINITY, watchers: new Set() };
+/** Most counters have one watcher, for which a Set would double the memory. */
+type SomeWatchers = Watcher | Iterable<Watcher>;
 
 /**
  * Wakes the watches and long polls of an AllocSvr: right after a settle, and otherwise from one timer. The timer's
  * sweep visits only the watchers whose time has come, whose counter has a plain number, or whose section has moved.
  */
 export class Watchers {
-  /** Shares the turns of the event loop among all Watch streams. */
   readonly turns: FairQueue;
+  /** At most two for each Watch stream: a message, and its end. */
+  readonly #jobs: Iterator<void>[] = [];
   readonly #node: WatchedNode;
   readonly #clock: Clock;
   readonly #stats: { watchCount: number };
@@ -94,32 +89,32 @@ export class Watchers {
     this.#clock = clock;
     this.#stats = stats;
     node.executor.onReservation = (counter) => this.wake(this.#watchersOf(counter));
+    node.stability.isWatched = (counter) => this.#watchersOf(counter) !== undefined;
+  }
+
+  /** Runs a job after the earlier ones. Wherever it yields, the rest may wait for the next turn. */
+  inTurns(job: Iterator<void>): void {
+    if (this.#jobs.push(job) === 1) this.turns.run(() => this.#runJobs());
   }
 
   /** Call check() next. Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
   add(watcher: Watcher): void {
     if (this.#stats.watchCount >= WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
-    const { section, slot } = watcher.counter;
+    const { section } = watcher.counter;
     const home = this.#sections.get(section) ?? new SectionWatchers();
-    if (home.bySlot.size === 0) this.#sections.set(section, home);
-    home.bySlot.set(slot, (home.bySlot.get(slot) ?? new Set<Watcher>()).add(watcher));
-    home.count += 1;
+    if (home.count === 0) this.#sections.set(section, home);
+    home.add(watcher);
     this.#stats.watchCount += 1;
-    watcher.due = UNSCHEDULED;
     this.#scheduleSweep();
   }
 
   delete(watcher: Watcher): void {
-    const { section, slot } = watcher.counter;
-    const home = this.#sections.get(section);
-    const others = home?.bySlot.get(slot);
-    if (home === undefined || others?.delete(watcher) !== true) return;
-    watcher.due?.watchers.delete(watcher);
-    watcher.due = undefined;
-    home.count -= 1;
+    const { home } = watcher;
+    if (home === undefined) return;
+    watcher.bag?.delete(watcher);
+    home.delete(watcher);
     this.#stats.watchCount -= 1;
-    if (others.size === 0) home.bySlot.delete(slot);
-    if (home.bySlot.size === 0) this.#sections.delete(section);
+    if (home.count === 0) this.#sections.delete(watcher.counter.section);
     if (this.#stats.watchCount > 0) return;
     this.#schedule.clear();
     this.#stopSweeping?.();
@@ -132,11 +127,11 @@ export class Watchers {
 
   /** Checks a watcher, and schedules its next check unless an earlier one is still to come. */
   check(watcher: Watcher, now: Instant): void {
-    this.#checkAt(watcher, Math.min(watcher.check(now), now.monoMs + CHECK_EVERY_MAX_MS));
-    const { section } = watcher.counter;
-    const home = this.#sections.get(section);
+    const { home } = watcher;
+    if (home === undefined) return;
+    this.#checkAt(watcher, watcher.check(now, watcher));
     // A section may be opened by its first check.
-    if (home !== undefined) home.epoch ??= this.#node.sections.at(section)?.epoch;
+    home.epoch ??= this.#node.sections.at(watcher.counter.section)?.epoch;
   }
 
   /** Returns a counter's stability, the reason why this node cannot tell, or `undefined` while its section moves. */
@@ -174,7 +169,7 @@ export class Watchers {
         // Nothing announces that the caller has left.
         return at.monoMs;
       };
-      const watcher = { counter, check, due: undefined };
+      const watcher = { counter, check, home: undefined, bag: undefined, bagIndex: 0 };
       this.add(watcher);
       this.#checkAt(watcher, now.monoMs);
       return () => this.delete(watcher);
@@ -190,8 +185,8 @@ export class Watchers {
     return (Math.max(0, count - UNSPREAD_WATCHES_MAX) * SPREAD_STEP_MS) % writeTimeoutMs;
   }
 
-  /** Checks watchers in the next turns. The collection must lose each one that is deleted meanwhile. */
-  wake(watchers: Iterable<Watcher> | undefined): void {
+  /** Checks watchers in the next turns. */
+  wake(watchers: SomeWatchers | undefined): void {
     if (watchers === undefined) return;
     this.#woken.add(watchers);
     if (!this.#isWaking) this.#clock.defer(() => this.#checkWoken());
@@ -202,18 +197,24 @@ export class Watchers {
     for (const home of this.#sections.values()) this.wake(home);
   }
 
-  #watchersOf({ section, slot }: CounterLocation): Set<Watcher> | undefined {
+  #runJobs(): void {
+    do if (this.#jobs[0]?.next().done) this.#jobs.shift();
+    while (this.#jobs.length > 0 && this.turns.tryStart());
+    if (this.#jobs.length > 0) this.turns.enqueue(() => this.#runJobs());
+  }
+
+  #watchersOf({ section, slot }: CounterLocation): SomeWatchers | undefined {
     return this.#sections.get(section)?.bySlot.get(slot);
   }
 
   #checkAt(watcher: Watcher, atMs: number): void {
-    const sweep = Math.max(this.#lastSweep + 1, Math.floor(atMs / SWEEP_EVERY_MS));
-    const { due } = watcher;
-    if (due === undefined || (due.sweep > this.#lastSweep && due.sweep <= sweep)) return;
-    due.watchers.delete(watcher);
-    watcher.due = this.#schedule.get(sweep) ?? { sweep, watchers: new Set() };
-    watcher.due.watchers.add(watcher);
-    this.#schedule.set(sweep, watcher.due);
+    if (atMs === Number.POSITIVE_INFINITY || watcher.home === undefined) return;
+    const sweep = Math.max(this.#lastSweep + 1, Math.ceil(atMs / SWEEP_EVERY_MS));
+    const { bag } = watcher;
+    if (bag instanceof DueWatchers && bag.sweep > this.#lastSweep && bag.sweep <= sweep) return;
+    const due = this.#schedule.get(sweep) ?? new DueWatchers(sweep);
+    if (due.size === 0) this.#schedule.set(sweep, due);
+    due.add(watcher);
   }
 
   #checkWoken(): void {
@@ -249,12 +250,17 @@ export class Watchers {
     this.#lastSweep = Math.floor(nowMs / SWEEP_EVERY_MS);
     if (this.#node.table !== this.#sweptTable) this.#findMoved();
     this.#findPlain(nowMs);
-    for (const { sweep, watchers } of this.#schedule.values()) {
-      if (sweep > this.#lastSweep) continue;
-      this.#schedule.delete(sweep);
-      this.#overdue.add(watchers);
+    for (const due of this.#schedule.values()) {
+      if (due.sweep > this.#lastSweep) continue;
+      this.#schedule.delete(due.sweep);
+      this.#overdue.add(due);
     }
-    this.#checkSome(this.#overdue);
+    this.#checkOverdue(this.#lastSweep, CHECKS_PER_SWEEP);
+  }
+
+  #checkOverdue(sweep: number, leftCount: number): void {
+    if (sweep === this.#lastSweep && leftCount > 0 && this.#checkSome(this.#overdue))
+      this.#clock.defer(() => this.#checkOverdue(sweep, leftCount - CHECKS_PER_TURN));
   }
 
   #findMoved(): void {
@@ -271,7 +277,7 @@ export class Watchers {
 
   #findPlain(nowMs: number): void {
     const { stability } = this.#node;
-    const counters = stability.stampedSince(this.#sweptPlainCount, CHECKS_PER_TURN);
+    const counters = stability.stampedSince(this.#sweptPlainCount, CHECKS_PER_SWEEP);
     if (counters === undefined) {
       const everyMs = Math.min(FULL_CHECK_EVERY_MAX_MS, this.#stats.watchCount * FULL_CHECK_MS_PER_WATCHER);
       if (nowMs - this.#fullCheckAtMs < everyMs) return;
@@ -284,25 +290,60 @@ export class Watchers {
 }
 
 class SectionWatchers implements Iterable<Watcher> {
-  readonly bySlot = new Map<Slot, Set<Watcher>>();
+  readonly bySlot = new Map<Slot, Watcher | Set<Watcher>>();
   count = 0;
   /** The epoch of which the watchers know, or are about to learn. `undefined` if this node did not serve it. */
   epoch: Epoch | undefined;
 
+  add(watcher: Watcher): void {
+    const { slot } = watcher.counter;
+    const others = this.bySlot.get(slot);
+    if (others instanceof Set) others.add(watcher);
+    else this.bySlot.set(slot, others === undefined ? watcher : new Set([others, watcher]));
+    watcher.home = this;
+    this.count += 1;
+  }
+
+  delete(watcher: Watcher): void {
+    const { slot } = watcher.counter;
+    const all = this.bySlot.get(slot);
+    if (all instanceof Set && all.size > 1) all.delete(watcher);
+    else this.bySlot.delete(slot);
+    watcher.home = undefined;
+    this.count -= 1;
+  }
+
   *[Symbol.iterator](): Iterator<Watcher> {
-    for (const watchers of this.bySlot.values()) yield* watchers;
+    for (const watchers of this.bySlot.values())
+      if (watchers instanceof Set) yield* watchers;
+      else yield watchers;
+  }
+}
+
+/** The watchers that one sweep checks. Iterating takes them out. */
+class DueWatchers extends Bag<Watcher> implements Iterable<Watcher> {
+  /** Sweeps are numbered by the monotonic clock. */
+  readonly sweep: number;
+
+  constructor(sweep: number) {
+    super();
+    this.sweep = sweep;
+  }
+
+  *[Symbol.iterator](): Iterator<Watcher> {
+    for (let watcher = this.take(); watcher !== undefined; watcher = this.take()) yield watcher;
   }
 }
 
 /** Queues whole collections, so that waking many watchers costs no more than waking one. */
 class WatcherQueue {
-  readonly #waiting = new Set<Iterable<Watcher>>();
+  readonly #waiting = new Set<SomeWatchers>();
   /** Kept, because a new iterator would have to skip all deleted entries. It is never run to its end. */
   readonly #oldest = this.#waiting.values();
   #current: Iterator<Watcher, undefined> | undefined;
 
   /** A collection that is being taken is queued again, because its first watchers may have missed the news. */
-  add(watchers: Iterable<Watcher>): void {
+  add(watchers: SomeWatchers): void {
     this.#waiting.add(watchers);
   }
 
@@ -312,6 +353,7 @@ class WatcherQueue {
       if (watcher !== undefined || this.#waiting.size === 0) return watcher;
       const watchers = this.#oldest.next().value ?? [];
       this.#waiting.delete(watchers);
+      if ('counter' in watchers) return watchers;
       this.#current = watchers[Symbol.iterator]();
     }
   }

@@ -18,7 +18,7 @@ export const BATCH_BYTES = 1024 * 1024;
  * A batch also ends at this many watchers, and the next one pauses for each of them. Their clients must subscribe
  * again, and would be without news for seconds if all sections moved together. A full node takes 6 s.
  */
-export const BATCH_WATCHERS = 8_192;
+export const BATCH_WATCHERS = 16_384;
 export const PAUSE_MS_PER_WATCHER = 0.03;
 /**
  * How long a batch is sealed before the sections sealed so far are released. They pause from their seal on, so on a

@@ -111,6 +111,8 @@ export interface StabilityStats {
  */
 export class StabilityTracker {
   readonly timeline = new Timeline();
+  /** A watched counter stays tracked, although nobody asks about it while it has no news. */
+  isWatched: (counter: CounterLocation) => boolean = () => false;
   readonly #limits: typeof STABILITY_LIMITS;
   readonly #plain: PlainLog;
   /** A track without open reservations may be dropped at any time, because its plain numbers stay in the log. */
@@ -299,7 +301,9 @@ export class StabilityTracker {
       // polls.
       const mayIdle = !track.hadPlain || this.#trackCount > CROWDED_SHARE * this.#limits.tracksMax;
       if (mayIdle && track.readAtMs !== undefined && now.monoMs - track.readAtMs >= TRACK_IDLE_MS)
-        track.readAtMs = undefined;
+        track.readAtMs = this.isWatched({ section: track.home.source.section, slot: track.slot })
+          ? now.monoMs
+          : undefined;
       this.#removeExpired(track);
       this.#dropIfUnused(track);
     }
@@ -309,7 +313,9 @@ export class StabilityTracker {
   forgetLost(): void {
     for (const home of this.#sections.values()) {
       if (!home.source.isLost) continue;
-      for (const track of home.tracks.values()) this.#drop(track);
+      for (const track of home.tracks.values()) if (track.first !== undefined) this.#drop(track);
+      this.#trackCount -= home.tracks.size;
+      home.tracks.clear();
       this.#dropInherited(home);
       this.#sections.delete(home.source.section);
     }

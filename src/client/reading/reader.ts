@@ -1,6 +1,5 @@
 import { assert } from '../../base/assert.js';
 import { type CancelSignal, onAbort } from '../../base/cancellation.js';
-import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { parseCount } from '../../model/ids.js';
 import type { StabilityResult } from '../../model/operation.js';
@@ -18,8 +17,7 @@ import {
   type StableQuery,
 } from '../options.js';
 import type { Target } from '../routing/table.js';
-import { higherOf, StableTracker, track, type Tracking, withTracked } from './stable-tracker.js';
-import type { Subscriptions } from '../transport/watch.js';
+import { higherOf, StableTracker, track, type Tracking, type TrackSource, withTracked } from './stable-tracker.js';
 
 /** The numbers (after, upTo]. Every record that will ever have one of them in time is committed. */
 export interface StableRange {
@@ -98,15 +96,13 @@ const BATCH_COUNT_DEFAULT = 1_000;
 /** How many counters stable() remembers between calls. Above it, the least recently used one starts its wait anew. */
 const TRACKERS_MAX = 100_000;
 
-interface ReaderOptions {
-  readonly clock: Clock;
+interface ReaderOptions extends TrackSource {
   /** Aborted when the client is closed. */
   readonly closing: CancelSignal;
   /** Asks the counter's owner once, without waiting for news. */
   readonly ask: (target: Target, terms: CallTerms) => Promise<StabilityResult>;
   /** Validates the options of a call. */
   readonly termsOf: (options: CallOptions) => CallTerms;
-  readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
   readonly onCursorAhead: (ahead: CursorAhead) => void;
   readonly warn: ((message: string) => void) | undefined;
 }
@@ -345,10 +341,10 @@ interface Watched<Counter> {
   /** The end of the last range that was yielded. */
   cursor: bigint;
   /** The owner's last answer. */
-  answer?: StabilityResult;
+  answer: StabilityResult | undefined;
   /** True while the cursor is being checked, and once it has been reported as above the counter. */
   isSuspect: boolean;
-  stop?: () => void;
+  stop: (() => void) | undefined;
 }
 
 class CounterWatch<Counter> implements WatchOf<Counter> {
@@ -446,7 +442,16 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
     const key = subscription ?? target;
     const tracker = this.#watched.get(key)?.tracker ?? new StableTracker();
     this.#stop(key);
-    const watched: Watched<Counter> = { counter, target, subscription, tracker, cursor, isSuspect: false };
+    const watched: Watched<Counter> = {
+      counter,
+      target,
+      subscription,
+      tracker,
+      cursor,
+      answer: undefined,
+      isSuspect: false,
+      stop: undefined,
+    };
     watched.stop = track(this.#reader, {
       target,
       after: cursor,
@@ -483,13 +488,10 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
     // Only the stable number moves the cursor. A hint says nothing about the records that may still appear.
     const upTo = higherOf(after, tracker.stable);
     watched.cursor = upTo;
-    return {
-      counter,
-      after,
-      upTo,
-      ...(subscription !== undefined && { subscription }),
-      ...(this.#options.early === true && { showUpTo: higherOf(upTo, answer?.latest ?? 0n) }),
-    };
+    const range: RangeOf<Counter> & { subscription?: Subscription; showUpTo?: bigint } = { counter, after, upTo };
+    if (subscription !== undefined) range.subscription = subscription;
+    if (this.#options.early === true) range.showUpTo = higherOf(upTo, answer?.latest ?? 0n);
+    return range;
   }
 
   #onChange(watched: Watched<Counter>, answer: StabilityResult | undefined): void {
@@ -501,7 +503,7 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
     }
     if (!isReady) return;
     this.#ready.add(watched);
-    this.#wake();
+    if (this.#wakers.length > 0) this.#wake();
   }
 
   #checkCursor(watched: Watched<Counter>): void {

@@ -1,4 +1,5 @@
 import type { Clock, Instant } from '../../base/clock.js';
+import type { Timed, Timetable } from '../../base/timetable.js';
 import { LeaseWait, shortestMs } from '../../model/lease.js';
 import type { StabilityResult } from '../../model/operation.js';
 import type { Subscriber } from '../transport/owner-feed.js';
@@ -43,11 +44,10 @@ export class StableTracker {
     this.#stable = higherOf(this.#stable, stable);
     const dueMs = now.monoMs + waitMs;
     if (latest > this.#stable && !this.#waiting.some((other) => other.latest >= latest && other.dueMs <= dueMs)) {
-      this.#waiting = [
-        ...this.#waiting.filter((other) => other.dueMs < dueMs),
-        { latest, wait: new LeaseWait(now), waitMs, dueMs },
-        ...this.#waiting.filter((other) => other.latest > latest),
-      ];
+      const later = this.#waiting.filter((other) => other.latest > latest);
+      this.#waiting = this.#waiting
+        .filter((other) => other.dueMs < dueMs)
+        .concat([{ latest, wait: new LeaseWait(now), waitMs, dueMs }], later);
     }
     this.advance(now);
     if (this.#waiting.length > WAITING_MAX) this.#dropClosest();
@@ -55,6 +55,7 @@ export class StableTracker {
 
   /** Applies the waits that have ended. Returns the time until the next one ends, or `undefined` if there is none. */
   advance(now: Instant): number | undefined {
+    if (this.#waiting.length === 0) return undefined;
     // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
     if (shortestMs(this.#advancedAt ?? now, now) < 0)
       for (const { wait, waitMs } of this.#waiting) wait.leftMsAt(now, waitMs);
@@ -80,29 +81,66 @@ export class StableTracker {
 export interface Tracking extends Omit<Subscriber, 'onStability'> {
   readonly tracker: StableTracker;
   /** Called after each answer, and without one when a wait may have ended. */
-  readonly onChange: (answer?: StabilityResult) => void;
+  readonly onChange: (answer: StabilityResult | undefined, now: Instant) => void;
+}
+
+/** What all tracked counters of a client or a gateway share. */
+export interface TrackSource {
+  readonly clock: Clock;
+  readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
+  readonly timetable: Timetable;
 }
 
 /** Keeps a tracker up to date with the owner's answers and with time, until the returned function is called. */
-export function track(
-  { clock, subscriptions }: { readonly clock: Clock; readonly subscriptions: Pick<Subscriptions, 'subscribe'> },
-  { tracker, onChange, ...subscriber }: Tracking,
-): () => void {
-  let cancelTimer: (() => void) | undefined;
-  const update = (answer?: StabilityResult): void => {
-    const now = clock.now();
-    if (answer !== undefined) tracker.observe(answer, now);
-    const leftMs = tracker.advance(now);
-    cancelTimer?.();
-    cancelTimer = leftMs === undefined ? undefined : clock.after(Math.ceil(leftMs), update);
-    onChange(answer);
-  };
-  const unsubscribe = subscriptions.subscribe({ ...subscriber, onStability: update });
-  update();
+export function track(source: TrackSource, tracking: Tracking): () => void {
+  const tracked = new TrackedCounter(source, tracking);
+  const unsubscribe = source.subscriptions.subscribe(tracked);
+  tracked.onTime(source.clock.now());
   return () => {
-    cancelTimer?.();
+    source.timetable.cancel(tracked);
     unsubscribe();
   };
+}
+
+class TrackedCounter implements Subscriber, Timed {
+  bag: Timed['bag'];
+  bagIndex = 0;
+  readonly #source: TrackSource;
+  readonly #tracker: StableTracker;
+  readonly #onChange: Tracking['onChange'];
+  readonly target: Tracking['target'];
+  readonly after: bigint;
+  readonly early: boolean;
+  readonly onError: Tracking['onError'];
+  readonly onRetry: Tracking['onRetry'];
+
+  constructor(source: TrackSource, tracking: Tracking) {
+    this.#source = source;
+    this.#tracker = tracking.tracker;
+    this.#onChange = tracking.onChange;
+    this.target = tracking.target;
+    this.after = tracking.after;
+    this.early = tracking.early ?? false;
+    this.onError = tracking.onError;
+    this.onRetry = tracking.onRetry;
+  }
+
+  onStability(answer: StabilityResult, now = this.#source.clock.now()): void {
+    this.#tracker.observe(answer, now);
+    this.#advance(now);
+    this.#onChange(answer, now);
+  }
+
+  onTime(now: Instant): void {
+    this.#advance(now);
+    this.#onChange(undefined, now);
+  }
+
+  #advance(now: Instant): void {
+    const delayMs = this.#tracker.advance(now);
+    if (delayMs === undefined) this.#source.timetable.cancel(this);
+    else this.#source.timetable.set(this, { nowMs: now.monoMs, delayMs });
+  }
 }
 
 /**

@@ -91,11 +91,13 @@ export class EndpointVote {
 
   /**
    * Connections are costly when many clients start together. So this first asks only enough endpoints for a majority,
-   * and prefers AllocSvrs, which the client will call anyway.
+   * and prefers AllocSvrs with sections, which the client will call anyway.
    */
   async #askOthers({ routing }: GetRouteResponse, { timeoutMs, hedgeMs }: FetchWaits): Promise<void> {
-    const isAlloc = (address: string): boolean => routing?.allocs.some((alloc) => alloc.address === address) === true;
-    const rankOf = (address: string): number => (this.#votes.has(address) ? 2 : Number(isAlloc(address)));
+    const allocs = routing?.allocs.map(({ address }) => address) ?? [];
+    const owners = new Set(routing?.runs.map(({ alloc }) => allocs[alloc - 1]));
+    const rankOf = (address: string): number =>
+      this.#votes.has(address) ? 3 : Number(allocs.includes(address)) + Number(owners.has(address));
     const endpoints = this.#endpoints.toSorted((one, other) => rankOf(other) - rankOf(one));
     const majority = endpoints.slice(this.#votes.size, Math.floor(endpoints.length / 2) + 1);
     const limitMs = FIRST_WAIT_SHARE * this.#config.timeoutMs;

@@ -1,4 +1,5 @@
-import { type Clock, inMicrotask } from '../../base/clock.js';
+import { Bag, type BagItem } from '../../base/bag.js';
+import { type Clock, inMicrotask, type Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { type Epoch, SEQ_MAX } from '../../model/ids.js';
 import type { StabilityResult } from '../../model/operation.js';
@@ -26,6 +27,9 @@ export const POLL_EVERY_MS = 100;
 /** Watch is tried again after this many polls, in case the owner has been upgraded. */
 export const POLLS_MAX = 600;
 
+/** A feed sends this many new watches in a turn, and reads nothing more in one that has brought as many events. */
+export const WATCHES_PER_TURN = 256;
+
 /** Receives the answers about one counter. The callbacks are asynchronous to subscribe() and must not throw. */
 export interface Subscriber {
   readonly target: Target;
@@ -33,56 +37,63 @@ export interface Subscriber {
   readonly after: bigint;
   /** If true, the owner also reports each change of its token. */
   readonly early?: boolean;
-  readonly onStability: (stability: StabilityResult) => void;
+  /** `now` was read AFTER the answer arrived. The answers of one message share it. */
+  onStability(stability: StabilityResult, now?: Instant): void;
   /** Reports an error that no retry can cure. The subscription has ended. */
   readonly onError: (error: SeqError) => void;
   /** Reports why the subscription has no owner. It is retried, and the next answer shows that it has one again. */
-  readonly onRetry?: (error: SeqError) => void;
+  readonly onRetry?: ((error: SeqError) => void) | undefined;
 }
 
-interface OwnerFeedOptions {
+/** A subscription keeps its id from one feed to the next. */
+export interface FeedWatch extends BagItem {
+  readonly id: number;
+  readonly subscriber: Subscriber;
+}
+
+interface OwnerFeedOptions<Watch> {
+  /** The subscriptions of the whole client. */
+  readonly byId: ReadonlyMap<number, Watch>;
   readonly connection: SetConnection;
   readonly address: string;
   readonly clock: Clock;
   /** Replaces the gRPC stream if the owner is in this process. */
   readonly localStream: CallerEnd<WatchCountersRequest> | undefined;
-  /** Must remove the subscriber from the feed. */
-  readonly onFailure: (subscriber: Subscriber, error: unknown) => void;
+  /** Must remove the watch from the feed. */
+  readonly onFailure: (watch: Watch, error: unknown) => void;
   readonly onFirstAnswer: () => void;
-  /** Receives the remaining subscribers, which have failed with the feed's `failure`. */
-  readonly onClosed: (subscribers: Iterable<Subscriber>) => void;
+  /** Receives the remaining watches, which have failed with the feed's `failure`. */
+  readonly onClosed: (watches: Iterable<Watch>) => void;
 }
 
 /**
  * The subscriptions at one AllocSvr. They share a Watch stream, or are polled if the server refuses it, as release
  * 0.1.0 does. An empty feed has no timer, and its stream stays until the next heartbeat, for long polls to reuse.
  */
-export class OwnerFeed {
+export class OwnerFeed<Watch extends FeedWatch> {
   readonly connection: SetConnection;
   readonly address: string;
   /** Whether the owner's last response had more than refusals. An owner without a lease refuses every counter. */
   isAnswering = false;
   /** Why the feed was closed, or `undefined` while it is open. */
   failure: SeqError | undefined;
-  readonly #options: OwnerFeedOptions;
+  readonly #options: OwnerFeedOptions<Watch>;
   readonly #channel: Channel;
-  readonly #ids = new Map<Subscriber, number>();
-  readonly #subscribers = new Map<number, Subscriber>();
+  readonly #watches = new Bag<Watch>();
   /** The changes that have not been sent yet. */
-  readonly #added = new Map<number, WatchedCounter>();
+  readonly #added = new Set<Watch>();
   readonly #removed: number[] = [];
   /** `undefined` while polling and once closed. */
   #stream: CallerEnd<WatchCountersRequest> | undefined;
   /** The scope of the running poll. */
   #poll: CallScope | undefined;
   #cancelTimer: (() => void) | undefined;
-  #lastId = 0;
   #isFull = false;
   /** Whether the node has sent its routing table, which names its cluster. */
   #isChecked = false;
   #hasAnswered = false;
 
-  constructor(options: OwnerFeedOptions) {
+  constructor(options: OwnerFeedOptions<Watch>) {
     this.connection = options.connection;
     this.address = options.address;
     this.#options = options;
@@ -106,33 +117,20 @@ export class OwnerFeed {
     );
   }
 
-  add(subscriber: Subscriber): void {
-    do this.#lastId = (this.#lastId + 1) >>> 0;
-    while (this.#subscribers.has(this.#lastId));
-    const watchId = this.#lastId;
-    this.#ids.set(subscriber, watchId);
-    this.#subscribers.set(watchId, subscriber);
+  add(watch: Watch): void {
+    this.#watches.add(watch);
     if (this.#stream === undefined) return;
-    if (this.#ids.size === 1) this.#expectResponse();
-    const { target, after, early = false } = subscriber;
+    if (this.#watches.size === 1) this.#expectResponse();
     this.#scheduleFlush();
-    this.#added.set(watchId, {
-      early,
-      watchId,
-      after,
-      counter: typeof target === 'string' ? { $case: 'key', value: target } : { $case: 'uid', value: target },
-    });
+    this.#added.add(watch);
   }
 
-  remove(subscriber: Subscriber): void {
-    const watchId = this.#ids.get(subscriber);
-    if (watchId === undefined) return;
-    this.#ids.delete(subscriber);
-    this.#subscribers.delete(watchId);
-    if (this.#ids.size === 0) this.#cancelTimer?.();
-    if (this.#stream === undefined || this.#added.delete(watchId)) return;
+  remove(watch: Watch): void {
+    this.#watches.delete(watch);
+    if (this.#watches.size === 0) this.#cancelTimer?.();
+    if (this.#stream === undefined || this.#added.delete(watch)) return;
     this.#scheduleFlush();
-    this.#removed.push(watchId);
+    this.#removed.push(watch.id);
   }
 
   /** Fails the remaining subscriptions, by default so that they are routed again. */
@@ -141,26 +139,37 @@ export class OwnerFeed {
     this.failure = error;
     this.#cancelStream();
     this.#poll?.stop(error);
-    this.#options.onClosed(this.#ids.keys());
+    this.#options.onClosed(this.#watches.items);
   }
 
   /** Must be called BEFORE a change is queued. */
   #scheduleFlush(): void {
-    if (this.#added.size + this.#removed.length === 0) inMicrotask(() => this.#flush());
+    if (!this.#hasChanges) inMicrotask(() => this.#flush());
   }
 
   #flush(): void {
-    while (this.#stream !== undefined && !this.#isFull && this.#added.size + this.#removed.length > 0) {
-      const add = takeFirst(this.#added, WATCHES_PER_MESSAGE_MAX).map(([, counter]) => counter);
-      const routingVersion = versionToWire(
-        this.#options.connection.attempts.validator.versions(this.#isChecked).routingVersion,
-      );
-      this.#isFull = !this.#stream.write({
-        add,
-        remove: this.#removed.splice(0, WATCHES_PER_MESSAGE_MAX),
-        routingVersion,
-      });
-    }
+    if (this.#stream === undefined || this.#isFull || !this.#hasChanges) return;
+    const remove = this.#removed.splice(-WATCHES_PER_MESSAGE_MAX);
+    // A watch that has left and returned must not be added BEFORE its removal.
+    const add = this.#removed.length > 0 ? [] : this.#takeAdded().map(counterOf);
+    const { routingVersion } = this.#options.connection.attempts.validator.versions(this.#isChecked);
+    this.#isFull = !this.#stream.write({ add, remove, routingVersion: versionToWire(routingVersion) });
+    if (this.#hasChanges && !this.#isFull) this.#options.clock.defer(() => this.#flush());
+  }
+
+  get #hasChanges(): boolean {
+    return this.#added.size + this.#removed.length > 0;
+  }
+
+  #takeAdded(): Watch[] {
+    const taken = firstOf(this.#added, WATCHES_PER_TURN);
+    if (taken.length === this.#added.size) this.#added.clear();
+    else for (const watch of taken) this.#added.delete(watch);
+    return taken;
+  }
+
+  #has(watch: Watch): boolean {
+    return watch.bag === this.#watches;
   }
 
   /** Restarts the silence timer. A paused or partitioned owner sends no heartbeat, nor does one without a lease. */
@@ -180,24 +189,30 @@ export class OwnerFeed {
     const refusal = this.#options.connection.attempts.validator.checkReply(this.address, response);
     if (refusal !== undefined) return this.#onStreamError(refusal);
     this.#isChecked ||= response.routing !== undefined;
-    if (this.#ids.size > 0) this.#expectResponse();
+    if (this.#watches.size > 0) this.#expectResponse();
     else if (response.events.length === 0) this.close();
     this.#setAnswering(response.events.length === 0 || response.events.some(({ error }) => error === undefined));
+    if (response.events.length >= WATCHES_PER_TURN) {
+      const stream = this.#stream;
+      stream?.pause();
+      this.#options.clock.defer(() => stream?.resume());
+    }
     // The counters of a section are refused together, and an error costs more than the rest of their move.
     let failure: SeqError | undefined;
+    const now = this.#options.clock.now();
     for (const event of response.events) {
-      const subscriber = this.#subscribers.get(event.watchId);
-      if (subscriber === undefined) continue;
+      const watch = this.#options.byId.get(event.watchId);
+      if (watch === undefined || !this.#has(watch)) continue;
       if (event.error !== undefined) {
         if (failure?.code !== event.error.code || failure.message !== event.error.message)
           failure = asRemote(errorFromDetail(event.error));
-        this.#options.onFailure(subscriber, failure);
+        this.#options.onFailure(watch, failure);
         continue;
       }
       try {
-        subscriber.onStability(stabilityOf(event));
+        watch.subscriber.onStability(stabilityOf(event), now);
       } catch (error) {
-        this.#options.onFailure(subscriber, error);
+        this.#options.onFailure(watch, error);
       }
     }
   }
@@ -225,34 +240,35 @@ export class OwnerFeed {
   }
 
   async #pollAll(): Promise<void> {
-    for (let count = 0; count < POLLS_MAX && this.#ids.size > 0 && this.failure === undefined; count++) {
+    let unpolled: Watch[] = [];
+    for (let count = 0; count < POLLS_MAX && this.#watches.size > 0 && this.failure === undefined; count++) {
       const scope = new CallScope({
         clock: this.#options.clock,
         timeoutMs: ATTEMPT_MAX_MS + POLL_EVERY_MS,
         signal: undefined,
       });
       this.#poll = scope;
-      // The polled subscribers move to the back, so that all get their turn.
-      const batch = takeFirst(this.#subscribers, OPS_PER_FRAME_MAX);
-      for (const [watchId, subscriber] of batch) this.#subscribers.set(watchId, subscriber);
-      await Promise.all(batch.map(([, subscriber]) => this.#pollOne(subscriber, scope)));
+      if (unpolled.length === 0) unpolled = [...this.#watches.items];
+      const batch = unpolled.splice(0, OPS_PER_FRAME_MAX).filter((watch) => this.#has(watch));
+      await Promise.all(batch.map((watch) => this.#pollOne(watch, scope)));
       await scope.sleep(POLL_EVERY_MS);
       scope.end();
     }
     this.close();
   }
 
-  async #pollOne(subscriber: Subscriber, scope: CallScope): Promise<void> {
+  async #pollOne(watch: Watch, scope: CallScope): Promise<void> {
+    const { subscriber } = watch;
     const { attempts, cache } = this.#options.connection;
     const op = stabilityOp(() => cache.table ?? {});
     try {
       const stability = await attempts.run(this.address, { target: subscriber.target }, op, scope);
       this.#setAnswering(true);
-      if (this.#ids.has(subscriber)) subscriber.onStability(stability);
+      if (this.#has(watch)) subscriber.onStability(stability);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       this.#setAnswering(!error.retryable && error.code !== 'ABORTED');
-      if (this.#ids.has(subscriber)) this.#options.onFailure(subscriber, error);
+      if (this.#has(watch)) this.#options.onFailure(watch, error);
     }
   }
 }
@@ -271,11 +287,13 @@ function stabilityOf({ stable, latest, latestStableInMs, token, epoch }: WatchEv
   };
 }
 
-/** Removes and returns the oldest entries of a map. */
-function takeFirst<Key, Value>(map: Map<Key, Value>, countMax: number): [Key, Value][] {
-  const taken = firstOf(map, countMax);
-  for (const [key] of taken) map.delete(key);
-  return taken;
+function counterOf({ id, subscriber: { target, after, early = false } }: FeedWatch): WatchedCounter {
+  return {
+    early,
+    watchId: id,
+    after,
+    counter: typeof target === 'string' ? { $case: 'key', value: target } : { $case: 'uid', value: target },
+  };
 }
 
 export function firstOf<Item>(items: Iterable<Item>, countMax: number): Item[] {

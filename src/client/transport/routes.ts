@@ -1,85 +1,92 @@
-import type { SetConnections } from '../routing/set.js';
-import type { OwnerFeed, Subscriber } from './owner-feed.js';
+import type { SetConnection, SetConnections } from '../routing/set.js';
+import type { Target } from '../routing/table.js';
 
-/** The subscribers of one section at one owner. */
-interface Route {
-  readonly feed: OwnerFeed;
+/** Where a subscription belongs. A field is `undefined` while the counter's set or owner is unknown. */
+export interface Destination {
+  readonly connection: SetConnection | undefined;
+  readonly address: string | undefined;
+}
+
+/** The subscriptions of one section. */
+interface Route<Member> extends Destination {
+  readonly connection: SetConnection;
+  address: string | undefined;
   readonly section: number;
   /** The counters are in `section` while the set map and the key slots have these versions. */
   readonly mapVersion: number;
   readonly keySlotsVersion: number;
-  readonly subscribers: Set<Subscriber>;
+  readonly members: Set<Member>;
 }
 
-/** Knows the feed of each subscriber. It groups them by section, so that a new table visits only those that move. */
-export class Routes {
-  readonly #sets: Pick<SetConnections, 'map'>;
-  readonly #all = new Set<Route>();
-  readonly #bySubscriber = new Map<Subscriber, Route>();
-  /** The routes that further subscribers join, by section. */
-  readonly #newest = new WeakMap<OwnerFeed, Map<number, Route>>();
+export interface RouteMember<Member> {
+  readonly subscriber: { readonly target: Target };
+  /** Belongs to Routes. */
+  route: Route<Member> | undefined;
+}
 
-  constructor(sets: Pick<SetConnections, 'map'>) {
+/** Groups subscriptions by section, so that a new table visits only those that move, and no key is hashed again. */
+export class Routes<Member extends RouteMember<Member>> {
+  readonly #sets: Pick<SetConnections, 'map' | 'find'>;
+  readonly #all = new Set<Route<Member>>();
+  /** The routes that further members join, by section. */
+  readonly #newest = new WeakMap<SetConnection, Map<number, Route<Member>>>();
+
+  constructor(sets: Pick<SetConnections, 'map' | 'find'>) {
     this.#sets = sets;
   }
 
-  get size(): number {
-    return this.#bySubscriber.size;
+  /** Returns the destination under the newest table, and gives the member a route if its section is known. */
+  locate(member: Member): Destination {
+    const { route } = member;
+    const connection = this.#sets.find(member.subscriber.target);
+    if (route !== undefined && route.connection === connection && this.#hasNewestLayout(route)) return route;
+    this.delete(member);
+    const section = connection?.cache.sectionOf(member.subscriber.target) ?? -1;
+    if (connection === undefined || section < 0) return { connection, address: undefined };
+    member.route = this.#routeOf(connection, section);
+    member.route.members.add(member);
+    return member.route;
   }
 
-  get(subscriber: Subscriber): OwnerFeed | undefined {
-    return this.#bySubscriber.get(subscriber)?.feed;
+  delete(member: Member): void {
+    const { route } = member;
+    member.route = undefined;
+    route?.members.delete(member);
+    if (route?.members.size !== 0) return;
+    this.#all.delete(route);
+    this.#newest.get(route.connection)?.delete(route.section);
   }
 
-  /** `section` must be computed from the newest table. */
-  set(subscriber: Subscriber, feed: OwnerFeed, section: number): void {
-    this.delete(subscriber);
-    let route = this.#newest.get(feed)?.get(section);
-    if (route === undefined || !this.#hasNewestLayout(route)) {
-      const { keySlotsVersion } = feed.connection.cache;
-      route = { feed, section, mapVersion: this.#sets.map.version, keySlotsVersion, subscribers: new Set() };
-      this.#newest.set(feed, (this.#newest.get(feed) ?? new Map<number, Route>()).set(section, route));
-      this.#all.add(route);
+  /** Call it with EVERY new table. Returns the members whose destination may have changed. */
+  update(): ReadonlySet<Member>[] {
+    const outdated: Set<Member>[] = [];
+    for (const route of this.#all) {
+      const hasLayout = this.#hasNewestLayout(route);
+      const address = hasLayout ? route.connection.cache.addressOf(route.section) : route.address;
+      if (!hasLayout || address !== route.address) outdated.push(route.members);
+      route.address = address;
     }
-    route.subscribers.add(subscriber);
-    this.#bySubscriber.set(subscriber, route);
+    return outdated;
   }
 
-  /** Returns false if the subscriber had no feed. */
-  delete(subscriber: Subscriber): boolean {
-    const route = this.#bySubscriber.get(subscriber);
-    if (route === undefined) return false;
-    route.subscribers.delete(subscriber);
-    if (route.subscribers.size === 0) {
-      this.#all.delete(route);
-      this.#newest.get(route.feed)?.delete(route.section);
-    }
-    return this.#bySubscriber.delete(subscriber);
+  #routeOf(connection: SetConnection, section: number): Route<Member> {
+    const routes = this.#newest.get(connection) ?? new Map<number, Route<Member>>();
+    const known = routes.get(section);
+    if (known !== undefined && this.#hasNewestLayout(known)) return known;
+    const route = {
+      connection,
+      address: connection.cache.addressOf(section),
+      section,
+      mapVersion: this.#sets.map.version,
+      keySlotsVersion: connection.cache.keySlotsVersion,
+      members: new Set<Member>(),
+    };
+    this.#newest.set(connection, routes.set(section, route));
+    this.#all.add(route);
+    return route;
   }
 
-  /** The feeds must not be used again. */
-  clear(): void {
-    this.#all.clear();
-    this.#bySubscriber.clear();
+  #hasNewestLayout({ connection, mapVersion, keySlotsVersion }: Route<Member>): boolean {
+    return mapVersion === this.#sets.map.version && keySlotsVersion === connection.cache.keySlotsVersion;
   }
-
-  /** Whether the newest table certainly takes a subscriber away from its feed. */
-  hasMoved(subscriber: Subscriber): boolean {
-    const route = this.#bySubscriber.get(subscriber);
-    return route !== undefined && this.#hasNewestLayout(route) && !isAtOwner(route);
-  }
-
-  /** Returns the subscribers that the newest table may take away from their feeds. */
-  outdated(): ReadonlySet<Subscriber>[] {
-    const routes = [...this.#all].filter((route) => !this.#hasNewestLayout(route) || !isAtOwner(route));
-    return routes.map(({ subscribers }) => subscribers);
-  }
-
-  #hasNewestLayout({ feed, mapVersion, keySlotsVersion }: Route): boolean {
-    return mapVersion === this.#sets.map.version && keySlotsVersion === feed.connection.cache.keySlotsVersion;
-  }
-}
-
-function isAtOwner({ feed, section }: Route): boolean {
-  return feed.connection.cache.addressOf(section) === feed.address;
 }

@@ -13,7 +13,7 @@ import type { Watches } from '../watches.js';
 interface WatchRelayOptions {
   readonly clock: Clock;
   readonly handlers: Handlers;
-  readonly watches: Pick<Watches, 'listen'>;
+  readonly watches: Pick<Watches, 'listen' | 'stopAll'>;
   readonly holder: Holder;
   /** Charges the start of a watch to the caller's quota and parses its counter. Throws a SeqError to reject it. */
   readonly admit: (counter: WatchedCounter['counter']) => Target;
@@ -81,6 +81,7 @@ export class WatchRelay {
     const { admit, watches, holder } = this.#options;
     let told: StabilityResult | undefined;
     const onState = (state: Outcome<'stable'>): void => {
+      if (this.#isClosed) return;
       if (state instanceof SeqError) return this.#fail(watchId, state);
       const { stable, latest, latestStableInMs, epoch } = state;
       const token = early ? (state.token ?? 0n) : 0n;
@@ -130,9 +131,11 @@ export class WatchRelay {
   }
 
   #close(): void {
+    if (this.#isClosed) return;
     this.#isClosed = true;
     this.#stopHeartbeats();
-    for (const id of [...this.#watches.keys(), ...this.#unsent.keys()]) this.#remove(id);
+    this.#unsent.clear();
+    this.#options.watches.stopAll(this.#watches.values());
     this.#options.onClosed();
   }
 }

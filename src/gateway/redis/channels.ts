@@ -13,7 +13,7 @@ const CHANNEL = /^(stable|early):(key|uid):/;
 /** StackExchange.Redis subscribes to this channel when it connects. */
 const SILENT_CHANNEL = '__Booksleeve_MasterChanged';
 /** After this many messages, a connection lets the others have their turn. */
-const MESSAGES_PER_TURN_MAX = 2_048;
+const MESSAGES_PER_TURN_MAX = 256;
 /** The memory that an unsent error takes beyond the name of its channel. */
 const ERROR_BYTES = 256;
 
@@ -49,7 +49,7 @@ export class Channels {
   readonly #caller: ChannelCaller;
   readonly #host: ChannelHost;
   /** The function that ends each channel. */
-  readonly #stops = new Map<string, () => void>();
+  #stops = new Map<string, () => void>();
   /** These count as subscribed until their error is sent, because a client without channels reads no messages. */
   readonly #failed = new Set<string>();
   readonly #unsent = new Map<string, readonly string[]>();
@@ -63,7 +63,7 @@ export class Channels {
     return this.#unsent.size > 0;
   }
 
-  get #count(): number {
+  get count(): number {
     return this.#stops.size + this.#failed.size;
   }
 
@@ -82,7 +82,7 @@ export class Channels {
     if (wanted.length > 0) this.#caller.authorize('stable');
     const confirm = (name: string): Reply => {
       this.#end(name);
-      const confirmation = this.#push('subscribe', bulkBytes(name), integer(this.#count + 1));
+      const confirmation = this.#push('subscribe', bulkBytes(name), integer(this.count + 1));
       if (name !== SILENT_CHANNEL) this.#begin(name);
       return confirmation;
     };
@@ -94,15 +94,15 @@ export class Channels {
     const names = words.count > 1 ? namesOf(words) : [...this.#stops.keys(), ...this.#failed];
     const replies = names.map((name) => {
       this.#end(name);
-      return this.#push('unsubscribe', bulkBytes(name), integer(this.#count));
+      return this.#push('unsubscribe', bulkBytes(name), integer(this.count));
     });
-    if (this.#count === 0) this.close();
+    if (this.count === 0) this.close();
     return replies.join('') || this.#push('unsubscribe', this.#caller.nil, integer(0));
   }
 
   /** A connection has no patterns, so this only confirms how many channels it has. */
   unsubscribePatterns(): Reply {
-    return this.#push('punsubscribe', this.#caller.nil, integer(this.#count));
+    return this.#push('punsubscribe', this.#caller.nil, integer(this.count));
   }
 
   /** Removes and returns the oldest messages. */
@@ -117,8 +117,14 @@ export class Channels {
   }
 
   close(): void {
-    for (const name of this.#stops.keys()) this.#end(name);
-    for (const name of this.#failed) this.#dropUnsent(name);
+    if (this.#stops.size > 0) {
+      this.#caller.host.backend?.watches.stopAll(this.#stops.values());
+      this.#host.onChannels(-this.#stops.size);
+      this.#stops = new Map();
+    }
+    this.#unsent.clear();
+    this.#failed.clear();
+    this.failedBytes = 0;
     this.isSubscribed = false;
   }
 
@@ -143,8 +149,11 @@ export class Channels {
     /** Whether the subscriber has yet to hear the state: at first, and after an outage. */
     let isDue = true;
     let hasFailed = false;
+    /** close() replaces them before all their listeners have ended. */
+    const stops = this.#stops;
     let outage: SeqError | undefined;
     const onState = (state: Outcome<'stable'>): void => {
+      if (stops !== this.#stops) return;
       hasFailed = state instanceof SeqError;
       if (state instanceof SeqError) return this.#fail(name, state);
       if (outage !== undefined && watches.isLive(target)) [outage, isDue] = [undefined, true];
@@ -163,7 +172,7 @@ export class Channels {
     };
     const onOutage = (error: SeqError): void => {
       outage = error;
-      this.#tellError(name, error);
+      if (stops === this.#stops) this.#tellError(name, error);
     };
     const stop = watches.listen(target, { holder: this.#caller.call.holder, after: 0n, onState, onOutage });
     if (hasFailed) return;

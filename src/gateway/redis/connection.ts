@@ -23,6 +23,8 @@ import { type RedisCommand, Session, type SessionHost } from './session.js';
 
 /** After commands with this many words, a connection lets the others have their turn. */
 const WORDS_PER_TURN_MAX = 1_000;
+/** A new channel costs at least as much as this many words of other commands. */
+const WORDS_PER_CHANNEL = 4;
 /** What a subscribed connection may send in RESP2, where a client cannot tell other replies from messages. */
 const SUBSCRIBER_COMMANDS = new Set(['SUBSCRIBE', 'UNSUBSCRIBE', 'PUNSUBSCRIBE', 'PING', 'QUIT', 'RESET']);
 /** What balancers ask, inline, to learn whether a server should get calls. */
@@ -52,6 +54,8 @@ export interface ConnectionHost extends SessionHost, BudgetHost {
   readonly stats: CommandStats;
   /** What counts towards `inFlightMax` and `bytesMax`. Connections that wait for an owner are counted apart. */
   readonly usage: { readonly operations: Shares; readonly stalledOperations: Shares; readonly bytes: Shares };
+  /** Set once a stopping node has begun to close the connections of its subscribers. */
+  isReleasing?: boolean;
   readonly onBug: (error: unknown) => void;
 }
 
@@ -142,6 +146,14 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.onReady();
   }
 
+  /** Closes the connection if it is subscribed, and returns how many channels will move to another node. */
+  releaseSubscriber(): number {
+    const { channels } = this.#session;
+    if (!channels.isSubscribed || this.#isMidReply || this.#state !== 'open') return 0;
+    this.drain();
+    return channels.count;
+  }
+
   /** Calls in flight still run, and their replies are dropped. */
   destroy(): void {
     this.#state = 'closing';
@@ -230,7 +242,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.#needsInput = false;
     if (this.#isScheduled) return;
     const now = this.#host.clock.now();
-    if (!this.#wasForwarded && this.#host.queue.tryStart(now.monoMs)) this.#serve(now);
+    const isQuick = !this.#wasForwarded && !this.#session.channels.isSubscribed;
+    if (isQuick && this.#host.queue.tryStart(now.monoMs)) this.#serve(now);
     else this.onReady();
   }
 
@@ -297,7 +310,10 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.onFailure(refusalOf(error).code);
       return false;
     }
-    return this.#unreadiness === undefined && !this.#session.channels.isStranded;
+    // A draining node releases its subscribers gradually. By then it has given up its lease, and looks cut off.
+    const { backend, isReleasing } = this.#host;
+    const isReady = isReleasing || unreadinessOf(backend, { isDraining: false }) === undefined;
+    return isReady && !this.#session.channels.isStranded;
   }
 
   #close(): void {
@@ -310,7 +326,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
 
   /** Throws a SeqError if the connection cannot go on. */
   #runCommands(now: Instant): void {
-    for (let count = 0; !this.#needsInput && this.#mayRunCommand(); count += Math.max(2, this.#parser.count)) {
+    for (let count = 0; !this.#needsInput && this.#mayRunCommand(); count += this.#wordCount) {
       if (count >= WORDS_PER_TURN_MAX) return this.onReady();
       const form = this.#parser.next();
       if (form === undefined) {
@@ -324,6 +340,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.#isMidReply = this.#parser.isPartial;
       this.#runCommand(form, now);
     }
+  }
+
+  /** What the last command counts towards WORDS_PER_TURN_MAX. */
+  get #wordCount(): number {
+    return Math.max(2, this.#parser.count) * (this.#last?.name === 'SUBSCRIBE' ? WORDS_PER_CHANNEL : 1);
   }
 
   #mayRunCommand(): boolean {

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { every, nextTurn } from '../../base/clock.js';
+import { every, nextTurn, sleep } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
 import { Shares } from '../../base/shares.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -99,8 +99,8 @@ export class RedisGateway implements Gateway {
     this.#host.drain.begin();
   }
 
-  untilQuiet(): Promise<void> {
-    return this.#host.drain.untilQuiet();
+  async untilQuiet(): Promise<void> {
+    await Promise.all([this.#host.drain.untilQuiet(), this.#releaseSubscribers()]);
   }
 
   /** Answers the commands that have arrived, within `drainMs`. Blocking reads return at once. */
@@ -110,6 +110,21 @@ export class RedisGateway implements Gateway {
     // The listener may resolve before the last sockets have reported their end.
     for (const connection of this.#connections) connection.destroy();
     this.#stopChecks?.();
+  }
+
+  /** Subscribers that left together would wait for each other at the next node, and be without news for seconds. */
+  async #releaseSubscribers(): Promise<void> {
+    const { clock, limits, stats, drain } = this.#host;
+    this.#host.isReleasing = true;
+    const startMs = clock.nowMs();
+    const leftMs = Math.max(0, limits.releasedWithinMs - drain.elapsedMs);
+    const msPerChannel = Math.min(limits.releaseMsPerChannel, leftMs / Math.max(1, stats.channelCount));
+    let releasedCount = 0;
+    for (const connection of Array.from(this.#connections)) {
+      const waitMs = startMs + Math.min(releasedCount * msPerChannel, leftMs) - clock.nowMs();
+      if (waitMs >= 1) await sleep(clock, waitMs);
+      releasedCount += connection.releaseSubscriber();
+    }
   }
 
   #accept(socket: Socket, onRequest: () => void): RedisConnection {

@@ -220,9 +220,10 @@ function newBackend(): Backend {
       return answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) });
     },
     // Both end a blocking read at once. They come at once too, so that no reply depends on time.
-    subscribe: ({ target, onStability, onError }) => {
+    subscribe: (subscriber) => {
+      const { target, onError } = subscriber;
       checkCounter(target);
-      if (target === 7n) onStability(STATE);
+      if (target === 7n) subscriber.onStability(STATE);
       else onError(new SeqError('OUT_OF_RANGE', 'no\r\nwatch'));
       return () => undefined;
     },

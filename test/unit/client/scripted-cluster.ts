@@ -155,6 +155,7 @@ class FakeWatch extends EventEmitter {
   readonly address: string;
   readonly watched = new Map<number, WatchedCounter>();
   readonly addCounts: number[] = [];
+  isPaused = false;
   isCancelled = false;
 
   constructor(address: string) {
@@ -171,6 +172,14 @@ class FakeWatch extends EventEmitter {
 
   cancel(): void {
     this.isCancelled = true;
+  }
+
+  pause(): void {
+    this.isPaused = true;
+  }
+
+  resume(): void {
+    this.isPaused = false;
   }
 
   /** Sends this event for every watched counter. */

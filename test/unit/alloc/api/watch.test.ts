@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { CHECKS_PER_TURN, FULL_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
+import { CHECKS_PER_SWEEP, FULL_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
 import { TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
 import { WATCHES_PER_STREAM_MAX } from '../../../../src/rpc/limits.js';
 import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
@@ -197,16 +197,17 @@ describe('thousands of idle watches', () => {
     const checks = countChecks();
     await fixture.call('next', { uid: 7n });
     for (let round = 0; round < 10; round++) {
-      for (let count = 0; count <= CHECKS_PER_TURN; count++) fixture.node.stability.stamp(1 as never, 0 as never);
+      for (let count = 0; count <= CHECKS_PER_SWEEP; count++) fixture.node.stability.stamp(1 as never, 0 as never);
       await fixture.clock.elapse(FULL_CHECK_EVERY_MAX_MS / 5);
     }
     expect(stream.take()).to.include('7: 0 of 1');
     expect(checks.count).to.be.within(WATCH_COUNT, 3 * WATCH_COUNT);
   });
 
-  it('keep their counters tracked', async () => {
+  it('keep their counters tracked without being checked', async () => {
+    const checks = countChecks();
     await fixture.clock.elapse(2 * TRACK_IDLE_MS);
-    expect(fixture.node.stabilityStats.trackedCount).to.equal(1_000);
+    expect([fixture.node.stabilityStats.trackedCount, checks.count]).to.deep.equal([1_000, 0]);
   });
 
   it('learn of a new epoch at the same owner', async () => {
@@ -225,15 +226,24 @@ describe('thousands of idle watches', () => {
     expect(checks.count).to.be.at.most(10 * UNSPREAD_WATCHES_MAX);
   });
 
-  it('are started one large message in a turn, however many streams arrive together', async () => {
+  it('are started for 2 ms in a turn, however many streams arrive together', async () => {
     const checks = countChecks(0.005);
     const streams = Array.from({ length: 20 }, () => fixture.watch());
     for (const each of streams) each.send({ add: watchesFrom(0) });
-    expect([checks.count, streams.filter(({ isPaused }) => isPaused).length]).to.deep.equal([1_000, 19]);
+    expect([checks.count, streams.filter(({ isPaused }) => isPaused).length]).to.deep.equal([415, 20]);
     streams.pop()!.emit('cancelled');
     await fixture.clock.elapse(10);
     expect(streams.map((each) => [each.take().length, each.isPaused])).to.deep.equal(streams.map(() => [1_000, false]));
     for (const each of streams) each.emit('cancelled');
+    await fixture.clock.elapse(10);
+    expect(fixture.service.exchangeStats.watchCount).to.equal(WATCH_COUNT);
+  });
+
+  it('are not left behind by a stream that ends in the middle of a message', async () => {
+    countChecks(0.005);
+    const other = fixture.watch();
+    other.send({ add: watchesFrom(0) });
+    other.emit('cancelled');
     await fixture.clock.elapse(10);
     expect(fixture.service.exchangeStats.watchCount).to.equal(WATCH_COUNT);
   });

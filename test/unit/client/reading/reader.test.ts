@@ -499,7 +499,7 @@ describe('client/reading/reader', () => {
       );
       const watch = client.watch(Array.from({ length: 1_100 }, (_, uid) => ({ counter: client.uid(uid), after: 1 })));
       await cluster.clock.elapse(20);
-      expect(cluster.watches.map(({ addCounts }) => addCounts)).to.deep.equal([[1_024, 76]]);
+      expect(cluster.watches.map(({ addCounts }) => addCounts)).to.deep.equal([[256, 256, 256, 256, 76]]);
       for (const number of [2n, 3n]) cluster.watch.tell({ stable: number });
       expect([watch.delete(client.uid(0)), watch.delete(client.uid(0)), watch.size]).to.deep.equal([
         true,

@@ -82,6 +82,22 @@ describe('a client whose endpoints lead to several clusters', () => {
     expect([await outcome(), cluster.routeCount]).to.deep.equal(['ours', 3]);
   });
 
+  it('completes its majority with the node that it will call', async () => {
+    for (let seed = 0; seed < 8; seed++) {
+      start('ours, ours, ours', { random: new SeededRandom(seed) });
+      const table = tableOf(1, ['node-0:1', 'node-1:1', 'node-2:1']);
+      const runs = table.runs.map((run) => ({ ...run, alloc: 2 }));
+      const asked: string[] = [];
+      cluster.route = (_request, address) => {
+        asked.push(address);
+        return { routing: tableToWire({ ...table, runs, ...HISTORIES['ours'] }) };
+      };
+      expect(await outcome()).to.equal('node-2');
+      expect(asked).to.have.length(2).and.include('node-2:1');
+      await cluster.client.close();
+    }
+  });
+
   for (const [members, routeCount] of [
     [['node-0:1', 'node-1:1'], 1],
     [['node-0:1'], 2],

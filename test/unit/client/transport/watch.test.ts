@@ -70,6 +70,32 @@ describe('Subscriptions during an outage', () => {
     expect(cluster.watch.watched.size).to.equal(COUNT);
   });
 
+  it('keeps the subscriptions that return to an owner before their removal was sent', async () => {
+    const { cluster, clock } = await start();
+    const { watch } = cluster;
+    const write = watch.write.bind(watch);
+    watch.write = (request) => !write(request);
+    for (const [version, owner] of [
+      [2, 'b:1'],
+      [3, 'a:1'],
+    ] as const) {
+      cluster.watch.tell({}, tableToWire(tableOf(version, [owner])));
+      await clock.elapse(10);
+    }
+    watch.write = write;
+    watch.emit('drain');
+    await clock.elapse(10);
+    expect(cluster.watches.map(({ watched }) => watched.size)).to.deep.equal([COUNT, 0]);
+  });
+
+  it('reads nothing more in the turn of a large response', async () => {
+    const { cluster, clock } = await start();
+    cluster.watch.tell({ stable: 1n });
+    expect(cluster.watch.isPaused).to.equal(true);
+    await clock.settle();
+    expect(cluster.watch.isPaused).to.equal(false);
+  });
+
   it('returns to idle when the waiting subscriptions are stopped', async () => {
     const { cluster, clock, core, stops } = await start();
     cluster.watch.emit('error', OUTAGE);

@@ -112,8 +112,8 @@ describe("a gateway's streams", () => {
     const add = (uid: bigint) =>
       stream.send({ add: [{ watchId: 1, counter: counterOf(uid), after: 0n, early: false }] });
     const tell = (latest: bigint, stable?: bigint) => {
-      for (const { onStability } of subscribers)
-        onStability({ type: 'stability', stable, latest, latestStableInMs: 60_000, epoch: toEpoch(1) });
+      for (const subscriber of subscribers)
+        subscriber.onStability({ type: 'stability', stable, latest, latestStableInMs: 60_000, epoch: toEpoch(1) });
     };
     beforeEach(() => {
       [stream, subscribers, isReady] = [new FakeWatch(SEQ_SERVICE.watch as never), new Set(), true];

@@ -4,7 +4,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import type { Subscriber } from '../../../../src/client/transport/owner-feed.js';
 import type { BackendOptions } from '../../../../src/gateway/backend.js';
 import type { RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
-import { OUTAGE_MS } from '../../../../src/gateway/watches.js';
+import { ENDED_PER_TURN, LINGER_MS, OUTAGE_MS } from '../../../../src/gateway/watches.js';
 import { toEpoch } from '../../../../src/model/ids.js';
 import { fakeBackend } from '../../../harness/fixtures/backend.js';
 import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.js';
@@ -318,10 +318,45 @@ describe('subscriptions on the Redis port', () => {
       await Promise.all([heard(redis, 'SUBSCRIBE stable:key:a'), writer.say('INCR a')]);
       if (reason === 'drains') gateway.drain();
       else isCutOff = true;
+      if (reason === 'drains') await gateway.untilQuiet();
       await redis.closed;
       expect(await writer.say('INCR a')).to.equal(1n);
     });
   }
+
+  for (const [handoffMs, pauseMs] of [
+    [2_000, 3_000],
+    [11_000, 1_000],
+  ] as const)
+    it(`serves subscribers through a handoff of ${handoffMs} ms, then closes them ${pauseMs} ms apart`, async () => {
+      let isCutOff = false;
+      const time = new VirtualClock();
+      const options = { clock: time, limits: { releaseMsPerChannel: 3_000 } };
+      const { redis, connect, gateway } = await open({ isCutOff: () => isCutOff }, options);
+      await heard(redis, 'SUBSCRIBE stable:key:a');
+      const second = connect();
+      await heard(second, 'SUBSCRIBE stable:key:a');
+      gateway.drain();
+      await time.elapse(handoffMs);
+      const quiet = gateway.untilQuiet();
+      isCutOff = true;
+      await redis.closed;
+      await time.elapse(pauseMs - 1);
+      tell('a', 5n);
+      expect(await heard(second)).to.deep.equal(['message stable:key:a 5']);
+      await Promise.all([time.elapse(1), second.closed, quiet]);
+    });
+
+  it('ends the many channels of a connection over several turns, without sending their messages', async () => {
+    const { redis, backend } = await open();
+    const names = Array.from({ length: 3 * ENDED_PER_TURN }, (_, at) => `stable:uid:${at}`);
+    await heard(redis, `SUBSCRIBE ${names.join(' ')}`, 'RESET');
+    expect(backend.watches.underWay['listeners']).to.be.above(ENDED_PER_TURN);
+    tell(BigInt(names.length - 1), 5n);
+    expect(await heard(redis)).to.deep.equal([]);
+    await clock.elapse(LINGER_MS + 100);
+    expect(watches.size).to.equal(0);
+  });
 
   it('closes a connection that subscribed while the gateway was starting', async () => {
     const { gateway, connect } = await start(undefined, { limits: { lateCheckEveryMs: 200 } });
