@@ -100,6 +100,9 @@ func TestFailoverFollowsAPlannedMoveWithoutResendingARunningCall(t *testing.T) {
 		c.report(standby, primary)
 		equal(t, nodeOf(t, client, time.Minute), 0)
 		equal(t, nodeOf(t, client, time.Second), 1)
+		// The standby still delivers, so the follower moves after 10 to 20 s.
+		equal(t, events(), "[]")
+		time.Sleep(20 * time.Second)
 		equal(t, events(), "[1]")
 	})
 }

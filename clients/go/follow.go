@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -19,8 +21,11 @@ const (
 	rereadAfter = time.Second
 	// refusedFor is how long a follower that has worked outlasts refusals, such as those of a token's rotation.
 	refusedFor = 30 * time.Second
-	// channelsPerCommand keeps a SUBSCRIBE of the longest keys below the node's limit of 1 MiB.
-	channelsPerCommand = 500
+	// A follower stays for one to two times stayFor with a working node after the client has chosen another. Followers
+	// that moved together would wait for each other. A stopping node closes their connections earlier, one by one.
+	stayFor = 10 * time.Second
+	// channelsPerCommand keeps a SUBSCRIBE of the longest keys below the node's limit of 1 MiB, and its work short.
+	channelsPerCommand = 250
 )
 
 // Range tells a reader what to read from its primary database: the records above After, up to ShowUpTo. UpTo is its
@@ -140,7 +145,7 @@ func (f *follower) run(nodes *nodes) {
 		if err != nil {
 			return
 		}
-		if err = f.serve(nodes, route); err == errMoved {
+		if err = f.serve(nodes, route); err == errMoved || route.chosen.Err() != nil {
 			continue
 		}
 		nodes.noteError(route.node, err)
@@ -219,14 +224,21 @@ func (f *follower) noteChange(name string) {
 	}
 }
 
-// serve uses one connection until it fails or falls silent, or until the client chooses another node.
+// serve uses one connection until it fails or falls silent, or until it is time to move to another node.
 func (f *follower) serve(nodes *nodes, route route) error {
 	if route.isBarred {
 		return route.err
 	}
 	ctx, fail := context.WithCancelCause(f.ctx)
 	defer fail(nil)
-	defer context.AfterFunc(route.chosen, func() { fail(errMoved) })()
+	defer context.AfterFunc(route.usable, func() { fail(errMoved) })()
+	var isDelivering atomic.Bool
+	defer context.AfterFunc(route.chosen, func() {
+		if isDelivering.Load() {
+			sleep(ctx, stayFor+rand.N(stayFor))
+		}
+		fail(errMoved)
+	})()
 	// Without a timeout of its own, a handshake with a frozen node could last forever.
 	rdb := route.node.redis.WithTimeout(silenceMax)
 	if route.isPoolUnchecked {
@@ -262,6 +274,7 @@ func (f *follower) serve(nodes *nodes, route route) error {
 			fail(err)
 		} else if message, isMessage := reply.(*redis.Message); isMessage {
 			f.hasWorked, f.refusedSince, f.wrongNode = true, time.Time{}, wrongNodeTimer{}
+			isDelivering.Store(true)
 			f.receive(message.Channel, message.Payload)
 		}
 	}
