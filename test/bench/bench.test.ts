@@ -3,6 +3,7 @@ import { closedLoop } from './clients/closed-loop.js';
 import { parseWrk } from './clients/generators.js';
 import { checkGuards, GUARDS, isGuarded } from './guards.js';
 import { SYSTEMS } from './loads.js';
+import { Inboxes } from './online/inboxes.js';
 import { parseOptions, PARTS } from './options.js';
 import { costsOf, report } from './report.js';
 import { Results } from './results.js';
@@ -50,6 +51,17 @@ describe('bench', () => {
     expect([isGuarded(['HTTP', SYSTEMS.http]), isGuarded(['1 × 1', SYSTEMS.socket])]).to.deep.equal([true, false]);
     const guards = checkGuards(new Results(), { requiresAll: true });
     expect(guards.filter(({ holds }) => !holds)).to.have.length(GUARDS.length);
+  });
+
+  it('Inboxes counts a record as unread until each device has a range that covers it after its commit', () => {
+    const inboxes = new Inboxes(2);
+    inboxes.read(6, { after: 0, showUpTo: 5 }, 0);
+    inboxes.store(3, 5n).writtenAtMs = 10;
+    inboxes.read(6, { after: 5, showUpTo: 9 }, 20);
+    inboxes.read(7, { after: 0, showUpTo: 4 }, 20);
+    expect(inboxes.unreadCount).to.equal(2);
+    inboxes.read(7, { after: 4, showUpTo: 5 }, 40);
+    expect(inboxes).to.include({ unreadCount: 1, longestDeliveryMs: 30 });
   });
 
   it('costsOf separates the CPU cost per message from the cost per operation', () => {

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
+import { DEVICE_COUNTS, onlineLoad } from './online/online.js';
 import type { Cell, Figure, Results } from './results.js';
 
 /** A figure of one cell, divided by the same figure of a baseline or by a unit. */
@@ -56,6 +57,13 @@ export const GUARDS: readonly Guard[] = [
     atMost(`Longest turn with ten times the sections, ms: ${phase}`, 40, turn('longestMs', phase)),
     atMost(`Longest turn with ten times the sections, ms: ${phase}, without GC`, 8, turn('longestWithoutGcMs', phase)),
   ]),
+  ...['Node', 'Go'].flatMap((library) => [
+    onlineGuard(library, 'restart', ['longest delivery, ms', 'deliveryMs', 1_000]),
+    ...['restart', 'crash'].flatMap((event) => [
+      onlineGuard(library, event, ['longest turn less GC, ms', 'longestLessGcMs', 30]),
+      onlineGuard(library, event, ['lost leases and extra elections', 'lapseCount', 0.5]),
+    ]),
+  ]),
   atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
   atMost('10,000 idle HTTP connections, MB', 110, bytes(['idle connections', 'HTTP'], 1e6)),
   atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, bytes(['counter', 'uid'])),
@@ -102,6 +110,11 @@ function writeRate(load: string): Quantity {
 
 function bytes(cell: Cell, unit = 1): Quantity {
   return { figure: 'bytes', cell, per: unit };
+}
+
+function onlineGuard(library: string, event: string, [name, figure, bound]: [string, Figure, number]): Guard {
+  const load = onlineLoad(library, DEVICE_COUNTS[1], event);
+  return atMost(`${load}: ${name}`, bound, { figure, cell: [load, 'turns'], per: 1 });
 }
 
 function turn(figure: Figure, chore: string): Quantity {

@@ -12,6 +12,8 @@ import { checkGuards, GUARDS, isGuarded } from './guards.js';
 import { measureLayouts } from './layouts.js';
 import { measureLoads, notifyLoads, plainLoads, SYSTEMS, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
+import { measureNewClients } from './online/new-clients.js';
+import { measureOnline, measureOnlineTurns } from './online/online.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
 import { report } from './report.js';
 import { measureRest } from './rest.js';
@@ -36,6 +38,10 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['chores'], measureChoreTurns],
   [['tail'], (stage) => measureTail(stage, 'tail')],
   [['client-tail'], (stage) => measureTail(stage, 'client-tail')],
+  [['online'], (stage) => measureOnline(stage, 'Node')],
+  [['online-redis'], (stage) => measureOnline(stage, 'Go')],
+  [['online-turns'], measureOnlineTurns],
+  [['new-clients'], measureNewClients],
   [['connections'], measureIdleConnections],
   [['memory'], measureCounters],
   [['growth'], measureGrowth],

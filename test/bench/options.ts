@@ -17,6 +17,10 @@ export const PARTS = [
   'chores',
   'tail',
   'client-tail',
+  'online',
+  'online-redis',
+  'online-turns',
+  'new-clients',
   'connections',
   'memory',
   'growth',
@@ -38,7 +42,7 @@ export interface BenchOptions {
   readonly loadRounds: number;
   /** The length of one load in one round. */
   readonly seconds: number;
-  readonly tailRounds: number;
+  readonly longRounds: number;
   readonly tailMinutes: number;
   /** The version whose servers run instead of this build's. */
   readonly release: string | undefined;
@@ -52,7 +56,7 @@ const ROUNDS = 5;
 /** A single round of a load varies by a quarter. With this many, its ratios repeat within about 20 %. */
 const LOAD_ROUNDS = 15;
 const SECONDS = 1.5;
-const TAIL_ROUNDS = 3;
+const LONG_ROUNDS = 3;
 const TAIL_MINUTES = 5;
 const TAIL_MINUTES_MAX = 60;
 const ROUNDS_MAX = 20;
@@ -60,7 +64,19 @@ const ROUNDS_MAX = 20;
 const SECONDS_MAX = 10;
 const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
 const SMALL: readonly Part[] = [...SHAPES, 'redis', 'notify'];
-const UNGUARDED: readonly Part[] = ['layouts', '50x8', 'notify', 'tls', 'wire', 'turns', 'tail', 'client-tail'];
+const UNGUARDED: readonly Part[] = [
+  'layouts',
+  '50x8',
+  'notify',
+  'tls',
+  'wire',
+  'turns',
+  'tail',
+  'client-tail',
+  'online',
+  'online-redis',
+  'new-clients',
+];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
@@ -74,12 +90,15 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      turns: the longest turn of an AllocSvr's event loop
                      chores: the longest turn of each chore
                      tail, client-tail: the latency of INCR, or of the Node client, during chores
+                     online, online-redis: a restart and a crash with many devices, in Node and in Go
+                     online-turns: the longest turn meanwhile
+                     new-clients: the cost of a Node client that makes one call
                      connections, memory, growth: idle connections, a counter, ten times the size
   --guards           all guards, and only the measurements that they need; with --only, those of its parts
   --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured
-                     (default ${LOAD_ROUNDS} for loads and growth, ${TAIL_ROUNDS} for the tails, else ${ROUNDS})
+                     (default ${LOAD_ROUNDS} for loads and growth, ${LONG_ROUNDS} beside a release, else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
   --minutes M        the same for the tails (default ${TAIL_MINUTES})
   --release VERSION  runs the servers of that release instead, in all parts but layouts and turns
@@ -135,7 +154,7 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     rounds,
     loadRounds,
     seconds,
-    tailRounds: values.rounds === undefined && !values.quick ? TAIL_ROUNDS : rounds,
+    longRounds: values.rounds === undefined && !values.quick ? LONG_ROUNDS : rounds,
     tailMinutes,
     release: values.release,
     isTraced: values.trace,

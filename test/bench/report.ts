@@ -5,6 +5,8 @@ import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
 import { checkGuards } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
+import { NEW_CLIENT_RATES } from './online/new-clients.js';
+import { DEVICE_COUNTS, EVENTS_MS, LIBRARIES, ONLINE_SYSTEMS, onlineLoad } from './online/online.js';
 import { ROLES } from './rest.js';
 import type { Cell, Figure, Results } from './results.js';
 import { WIRE_RATES } from './wire/latency.js';
@@ -34,6 +36,8 @@ export function report(results: Results): string {
     ['Latency during chores', tailTable(results)],
     ['Longest turns', turnTable(results)],
     ['Longest turns of chores', choreTable(results)],
+    ['Many devices online', onlineTable(results)],
+    ['New clients', newClientTable(results)],
     ['Memory', memoryTable(results)],
     ['Growth', growthTable(results)],
     ['Guards', guardTable(results)],
@@ -281,6 +285,38 @@ function turnTable(results: Results): Table {
     rows: Object.entries(labels).map(([during, label]) => [
       label,
       showFixed(results.median('longestMs', ['turn', during]), 1),
+    ]),
+  };
+}
+
+function onlineTable(results: Results): Table {
+  const loads = Object.keys(LIBRARIES).flatMap((library) =>
+    DEVICE_COUNTS.flatMap((count) => Object.keys(EVENTS_MS).map((event) => onlineLoad(library, count, event))),
+  );
+  return besideRelease(results, loads, {
+    'longest write, ms': 'writeMs',
+    'longest delivery, ms': 'deliveryMs',
+    'server CPU above idle, ms': 'cpuMs',
+    'client CPU, ms': 'clientMs',
+    'lost leases and extra elections': 'lapseCount',
+    'active node, bytes': 'bytes',
+  });
+}
+
+function newClientTable(results: Results): Table {
+  const loads = NEW_CLIENT_RATES.map((rate) => `${rate} new clients/s`);
+  const figures = { 'server CPU, µs': 'serverUs', 'client CPU, µs': 'clientUs', 'failed, %': 'failedPercent' } as const;
+  return besideRelease(results, loads, figures);
+}
+
+function besideRelease(results: Results, loads: readonly string[], figures: Record<string, Figure>): Table {
+  const cells = loads.flatMap((load) => ONLINE_SYSTEMS.map((system): Cell => [load, system]));
+  return {
+    columns: ['load', 'system', ...Object.keys(figures)],
+    labelCount: 2,
+    rows: cells.map((cell) => [
+      ...cell,
+      ...Object.values(figures).map((each) => showRounded(results.median(each, cell))),
     ]),
   };
 }

@@ -13,6 +13,15 @@ export type Figure =
   | 'p999Ms'
   | 'longestMs'
   | 'longestWithoutGcMs'
+  | 'longestLessGcMs'
+  /** The longest write, and the longest time from its end to a device. */
+  | 'writeMs'
+  | 'deliveryMs'
+  /** The CPU time of the application. */
+  | 'clientMs'
+  /** Lost leases and unnecessary elections. */
+  | 'lapseCount'
+  | 'failedPercent'
   /** From a server's command to its first number. */
   | 'startMs'
   | 'cpuMs'

@@ -1,7 +1,8 @@
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { showRounded } from '../harness/markdown.js';
-import { releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
+import { projectRoot } from '../harness/project-root.js';
+import { type Released, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
 import type { BenchOptions } from './options.js';
 import { type Cell, type Figures, Results } from './results.js';
 
@@ -12,6 +13,7 @@ const DEBIAN_PACKAGES = {
   etcd: 'etcd-server',
   wrk: 'wrk',
   gcc: 'gcc',
+  go: 'golang',
   tcpdump: 'tcpdump',
 } as const;
 
@@ -45,12 +47,16 @@ export class Stage {
   }
 
   /** Returns the main.js of a release. The default is that of --release, or else this build's. */
-  async mainOf(version = this.options.release): Promise<string> {
-    if (version === undefined) return PROGRAM;
+  async mainOf(version?: string): Promise<string> {
+    return (await this.buildOf(version)).main;
+  }
+
+  async buildOf(version = this.options.release): Promise<Released> {
+    if (version === undefined) return { root: projectRoot, main: PROGRAM };
     const release = RELEASES.find((each) => each.version === version);
     const released = release && (await releasedProgram(sourceOf(release)));
     if (released === undefined) throw new Error(`the history of this clone has no release ${version}`);
-    return released.main;
+    return released;
   }
 
   /** Has `clear` stop something, even if it is still starting then. A start that fails cleans up after itself. */

@@ -323,9 +323,9 @@ const RELEASE: readonly Stage[] = [
   {
     name: 'guards',
     program: 'test/bench/main.ts',
-    reads: ['test/bench/'],
-    serial: ['rest,connections,memory', '1x1,50x1,1x256,write', 'redis,http', 'growth', 'chores'].map((parts) =>
-      script(`bench --guards --only ${parts}`, { needs: 'wrk' }),
+    reads: ['test/bench/', 'clients/go/'],
+    serial: ['rest,connections,memory', '1x1,50x1,1x256,write', 'redis,http', 'growth', 'chores', 'online-turns'].map(
+      (parts) => script(`bench --guards --only ${parts}`, { needs: 'wrk' }),
     ),
   },
   {

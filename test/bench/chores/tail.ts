@@ -1,5 +1,5 @@
 import { getPriority, setPriority } from 'node:os';
-import { RELEASES } from '../../harness/releases/released.js';
+import { NEWEST_RELEASE } from '../../harness/releases/released.js';
 import { pause } from '../../harness/until.js';
 import { Child } from '../child.js';
 import type { Figures } from '../results.js';
@@ -22,7 +22,6 @@ const PROTOCOLS = {
   'client-tail': { protocol: 'seqsvr', label: 'Node client' },
 } as const;
 const RATES = [2_000, 10_000];
-const NEWEST_RELEASE = RELEASES.at(-1)!.version;
 
 export const TAIL_SYSTEMS = ['seqsvr', NEWEST_RELEASE, 'Redis'] as const;
 export const TAIL_LOADS = Object.values(PROTOCOLS).flatMap(({ label }) =>
@@ -45,7 +44,7 @@ export async function measureTail(stage: Stage, part: keyof typeof PROTOCOLS): P
     await load.ask({ targets, ...WARM_UP });
     for (const deployment of deployments) for (const chore of CHORES) await causeChore(stage, deployment, chore);
     const seconds = stage.options.tailMinutes * 60;
-    for (let round = 0; round < stage.options.tailRounds; round++)
+    for (let round = 0; round < stage.options.longRounds; round++)
       for (const ratePerSecond of RATES) {
         const beforeUs = pids.map(cpuMicrosOfAll);
         const [all] = await Promise.all([

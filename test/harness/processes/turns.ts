@@ -13,6 +13,8 @@ export interface Turns {
   readonly longestCpuMs: number;
   /** The longest turn in which no garbage was collected. */
   readonly longestWithoutGcMs: number;
+  /** The longest turn after subtracting its collections. A long turn that allocates always has one. */
+  readonly longestLessGcMs: number;
   /** The longest turns, longest first. */
   readonly longest: readonly LongTurn[];
   /** The highest resident memory since the node started. */

@@ -99,6 +99,8 @@ export const RELEASES: readonly Release[] = [
   },
 ];
 
+export const NEWEST_RELEASE = RELEASES.at(-1)!.version;
+
 /** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
 export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
 /** It is `true` if mixed clusters are to run for every chosen release. */
@@ -189,7 +191,7 @@ export function isOfLowerLevel({ level }: Release): boolean {
 }
 
 /** The release's `seqsvr/client`. It is typed as today's, so the caller must use only what that release has. */
-export function clientOf({ root }: Released): Promise<typeof Client> {
+export function clientOf({ root }: Pick<Released, 'root'>): Promise<typeof Client> {
   return import(pathToFileURL(join(root, 'dist', 'src', 'client', 'client.js')).href);
 }
 

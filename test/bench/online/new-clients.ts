@@ -1,0 +1,37 @@
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { NEWEST_RELEASE } from '../../harness/releases/released.js';
+import { Child } from '../child.js';
+import { cpuMicrosOfAll } from '../servers/server.js';
+import type { Stage } from '../stage.js';
+import type { NewClientsOrder } from './new-clients-main.js';
+import { ONLINE_SYSTEMS } from './online.js';
+
+const SCRIPT = new URL('./new-clients-main.js', import.meta.url);
+const COUNT = 1_000;
+export const NEW_CLIENT_RATES = [200, 500];
+
+/** Measures what a client costs three machines from its start to its end, beside the newest release. */
+export async function measureNewClients(stage: Stage): Promise<void> {
+  const sides = [];
+  for (const system of ONLINE_SYSTEMS) {
+    const { root, main } = await stage.buildOf(system === NEWEST_RELEASE ? system : undefined);
+    const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: main });
+    await stage.keep({ stop: () => cluster.dispose() });
+    await cluster.startAll();
+    const child = await stage.keep(new Child<NewClientsOrder, { failedCount: number }>(SCRIPT));
+    const start = (perSecond: number) => child.ask({ root, endpoints: cluster.endpoints, count: COUNT, perSecond });
+    await start(Math.min(...NEW_CLIENT_RATES));
+    sides.push({ system, start, pids: [...cluster.pids.keys()], clientPids: [child.pid] });
+  }
+  for (let round = 0; round < stage.options.longRounds; round++)
+    for (const perSecond of NEW_CLIENT_RATES)
+      for (const { system, start, pids, clientPids } of sides) {
+        const [serverUs, clientUs] = [cpuMicrosOfAll(pids), cpuMicrosOfAll(clientPids)];
+        const { failedCount } = await start(perSecond);
+        stage.record([`${perSecond} new clients/s`, system], {
+          serverUs: (cpuMicrosOfAll(pids) - serverUs) / COUNT,
+          clientUs: (cpuMicrosOfAll(clientPids) - clientUs) / COUNT,
+          failedPercent: (100 * failedCount) / COUNT,
+        });
+      }
+}

@@ -1,0 +1,174 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { SeqClient } from '../../../src/client/client.js';
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { cpuMicrosOf, residentBytesOf } from '../../harness/processes/process-figures.js';
+import { type Command, run } from '../../harness/processes/run.js';
+import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
+import { projectRoot } from '../../harness/project-root.js';
+import { NEWEST_RELEASE } from '../../harness/releases/released.js';
+import { pause } from '../../harness/until.js';
+import type { Figures } from '../results.js';
+import type { Stage } from '../stage.js';
+import { Devices } from './devices.js';
+import { Inboxes } from './inboxes.js';
+import { Sender, TIMED_STRIDE } from './sender.js';
+
+/** The second is just under the limit of a node. */
+export const DEVICE_COUNTS = [19_000, 190_000] as const;
+export const ONLINE_SYSTEMS = ['seqsvr', NEWEST_RELEASE] as const;
+/** How long each event is measured. After a crash, the last cursor moves in about 25 s. */
+export const EVENTS_MS = { running: 5_000, restart: 15_000, crash: 28_000 };
+export const LIBRARIES = {
+  Node: { port: undefined, devicesPerInbox: 1, commandOf: nodeCommand },
+  // One caller of a Redis port can follow 120,000 counters.
+  Go: { port: 'redisListen', devicesPerInbox: 2, commandOf: goCommand },
+} as const;
+
+const IDLE_MS = 2_000;
+/** A process that ends takes its CPU time with it, so that is read this often. */
+const READ_CPU_EVERY_MS = 100;
+
+type OnlineEvent = keyof typeof EVENTS_MS;
+
+interface Scene {
+  readonly library: keyof typeof LIBRARIES;
+  readonly deviceCount: number;
+  readonly system: string;
+  /** Measures turns instead of CPU time, which the meter would raise. */
+  readonly isMetered: boolean;
+}
+
+export function onlineLoad(library: string, deviceCount: number, event: string): string {
+  return `${library}, ${deviceCount.toLocaleString('en')} devices, ${event}`;
+}
+
+/** Measures what devices notice when the active one of three machines stops or crashes, beside the newest release. */
+export async function measureOnline(stage: Stage, library: Scene['library']): Promise<void> {
+  for (let round = 0; round < stage.options.longRounds; round++)
+    for (const deviceCount of DEVICE_COUNTS)
+      for (const system of ONLINE_SYSTEMS) await play(stage, { library, deviceCount, system, isMetered: false });
+}
+
+/** Measures the longest turn of any node in the same events. */
+export async function measureOnlineTurns(stage: Stage): Promise<void> {
+  for (let round = 0; round < stage.options.longRounds; round++)
+    for (const library of ['Node', 'Go'] as const)
+      await play(stage, { library, deviceCount: DEVICE_COUNTS[1], system: ONLINE_SYSTEMS[0], isMetered: true });
+}
+
+export async function play(stage: Stage, { library, deviceCount, system, isMetered }: Scene): Promise<void> {
+  const { port, devicesPerInbox, commandOf } = LIBRARIES[library];
+  const { root, main } = await stage.buildOf(system === NEWEST_RELEASE ? system : undefined);
+  const command = await commandOf(root, stage);
+  const place = isMetered ? { placeOf: () => meteredPlace(stage.options) } : {};
+  const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: main, ...place });
+  await stage.keep({ stop: () => cluster.dispose() });
+  await cluster.startAll();
+  await pause(IDLE_MS);
+  const idleShare = (await cpuMsDuring(cluster.pids.keys(), pause(IDLE_MS))) / IDLE_MS;
+
+  const inboxes = new Inboxes(devicesPerInbox);
+  const addresses = cluster.allocNames.map((name) => cluster.addressOf(name, port));
+  const devices = await stage.keep(
+    new Devices(command, {
+      addresses,
+      deviceCount,
+      devicesPerInbox,
+      onRange: (device, range) => inboxes.read(device, range, performance.now()),
+    }),
+  );
+  const client = SeqClient.lazy({ endpoints: cluster.endpoints, timeoutMs: 60_000, retry: { maxAttempts: 200 } });
+  await stage.keep({ stop: () => client.close() });
+  const sender = new Sender(client, inboxes, deviceCount / devicesPerInbox);
+  await devices.reportEvery(1);
+  await sender.sendToAll();
+  await devices.reportEvery(TIMED_STRIDE);
+
+  for (const event of ['running', 'restart', 'crash'] as const) {
+    await cluster.startAll();
+    const active = await cluster.active();
+    const bytes = residentBytesOf([cluster.pidOf(active)]);
+    const countLapses = await watchLapses(cluster, event === 'running' ? undefined : active);
+    const readTurns = isMetered ? startMeters(cluster, stage) : undefined;
+    const end = Promise.all([pause(EVENTS_MS[event]), cause(event, cluster, active)]);
+    const [delays, serverMs, clientMs] = await Promise.all([
+      sender.sendUntil(end),
+      cpuMsDuring(cluster.pids.keys(), end),
+      cpuMsDuring([devices.pid], end),
+    ]);
+    const figures = (await readTurns?.()) ?? { cpuMs: serverMs - idleShare * EVENTS_MS[event], clientMs, bytes };
+    const load = onlineLoad(library, deviceCount, event);
+    stage.record([load, isMetered ? 'turns' : system], { ...delays, ...figures, lapseCount: await countLapses() });
+  }
+  await devices.reportEvery(1);
+  await sender.sendToAll();
+  await stage.clear();
+}
+
+async function cause(event: OnlineEvent, cluster: TestCluster, active: string): Promise<void> {
+  if (event === 'crash') await cluster.kill(active);
+  if (event === 'restart' && (await cluster.stop(active)) !== 0) throw new Error(cluster.lastWords());
+}
+
+async function cpuMsDuring(pids: Iterable<number>, work: Promise<unknown>): Promise<number> {
+  const readings = [...pids].map((pid) => ({ pid, firstUs: cpuMicrosOf([pid]), usedUs: 0 }));
+  const read = (): void => {
+    for (const each of readings) each.usedUs = Math.max(each.usedUs, cpuMicrosOf([each.pid]) - each.firstUs);
+  };
+  const timer = setInterval(read, READ_CPU_EVERY_MS);
+  await work.finally(() => clearInterval(timer));
+  read();
+  return readings.reduce((sum, { usedUs }) => sum + usedUs, 0) / 1_000;
+}
+
+/** The returned function counts the lost leases and the elections, except the one that replaces a leaving leader. */
+async function watchLapses(cluster: TestCluster, leaving: string | undefined): Promise<() => Promise<number>> {
+  const count = async (): Promise<number> => {
+    const { term } = await cluster.storeStatus(await cluster.leader());
+    return cluster.storeNames.reduce((sum, name) => sum + countInLog(cluster, name, '"leaseLost"'), Number(term));
+  };
+  const isLeaderLeaving = leaving !== undefined && cluster.processOf(leaving) === (await cluster.leader());
+  const expected = (await count()) + Number(isLeaderLeaving);
+  return async () => (await count()) - expected;
+}
+
+/** The returned function ends the measurement. A process that stops gracefully reports by itself. */
+function startMeters(cluster: TestCluster, { options }: Stage): () => Promise<Figures> {
+  const meters = cluster.storeNames.map((name) => ({ name, index: countInLog(cluster, name, '{"turns":') }));
+  const toggle = (): void => cluster.pids.forEach((name) => cluster.signal(name, 'SIGUSR2'));
+  toggle();
+  return async () => {
+    toggle();
+    const reporting = meters.filter(({ name }) => cluster.endOf(name) !== 'SIGKILL');
+    const all = await Promise.all(reporting.map(({ name, index }) => turnsIn(cluster.logOf(name), index)));
+    for (const { cpuMs, calls = [] } of options.isTraced ? all.flatMap(({ longest }) => longest.slice(0, 3)) : [])
+      console.log([`  ${cpuMs.toFixed(1)} ms`, ...calls].join('\n    '));
+    return {
+      longestMs: Math.max(...all.map(({ longestCpuMs }) => longestCpuMs)),
+      longestLessGcMs: Math.max(...all.map(({ longestLessGcMs }) => longestLessGcMs)),
+    };
+  };
+}
+
+function countInLog(cluster: TestCluster, name: string, text: string): number {
+  return readFileSync(cluster.logOf(name), 'utf8').split(text).length - 1;
+}
+
+function nodeCommand(root: string): Promise<Command> {
+  return Promise.resolve([process.execPath, fileURLToPath(new URL('./node-devices.js', import.meta.url)), root]);
+}
+
+/** Builds the application with the library of that checkout. */
+async function goCommand(root: string, stage: Stage): Promise<Command> {
+  const cwd = join(projectRoot, 'test/clients/go');
+  for (const name of ['go.mod', 'go.sum']) {
+    const text = readFileSync(join(cwd, name), 'utf8');
+    writeFileSync(join(stage.folder, name), text.replace('../../..', root));
+  }
+  const binary = join(stage.folder, 'devices');
+  const flags = ['-buildvcs=false', `-modfile=${join(stage.folder, 'go.mod')}`];
+  await run([stage.program('go'), 'build', ...flags, '-o', binary, './devices'], { cwd, env: { CGO_ENABLED: '0' } });
+  return [binary];
+}
