@@ -121,11 +121,12 @@ export class WatchStream {
   *#read(message: WatchMessage): Generator<void> {
     if (this.#isClosed) return;
     const request = typeof message === 'function' ? message() : message;
-    if (request instanceof SeqError) return this.refuse(request);
     try {
+      if (request instanceof SeqError) throw request;
       yield* this.#apply(request);
     } catch (error) {
-      return this.refuse(error);
+      this.refuse(error);
+      return;
     }
     this.#isWaiting = false;
     if (!this.#isFull) this.#stream.resume();

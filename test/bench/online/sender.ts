@@ -32,7 +32,7 @@ export class Sender {
       const length = Math.min(GROUP_SIZE, this.#inboxCount - first);
       const counters = Array.from({ length }, (_, at) => this.#client.key(`inbox/${first + at}`));
       await this.#client.writeMany(counters, (seqs) => {
-        for (const [at, seq] of seqs.entries()) this.#inboxes.store(first + at, seq!);
+        for (const [at, seq] of seqs.entries()) this.#inboxes.store(first + at, seq);
       });
     }
     await this.#untilRead();
