@@ -60,6 +60,8 @@ interface SharedWatch {
  * A watch asks from 0 and for early news, so nothing that a caller sends enters what the others are told.
  */
 export class Watches {
+  /** Cleared while listeners leave for another node, whose watches need the room at the owners. */
+  mayLinger = true;
   readonly #source: TrackSource;
   readonly #watchesMax: number;
   readonly #watches: Budget;
@@ -212,6 +214,7 @@ export class Watches {
     if (watched.listeners.size > 0 || watched.payer === undefined) return;
     this.#watches.release(watched.payer, 1);
     watched.payer = undefined;
+    if (!this.mayLinger) return this.#end(watched);
     this.#lingering.set(watched, this.#source.clock.nowMs() + LINGER_MS);
     this.#cancelSweep ??= this.#source.clock.after(LINGER_MS, () => this.#sweep());
   }

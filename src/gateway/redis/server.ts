@@ -114,8 +114,9 @@ export class RedisGateway implements Gateway {
 
   /** Subscribers that left together would wait for each other at the next node, and be without news for seconds. */
   async #releaseSubscribers(): Promise<void> {
-    const { clock, limits, stats, drain } = this.#host;
+    const { backend, clock, limits, stats, drain } = this.#host;
     this.#host.isReleasing = true;
+    if (backend !== undefined && stats.channelCount > 0) backend.watches.mayLinger = false;
     const startMs = clock.nowMs();
     const leftMs = Math.max(0, limits.releasedWithinMs - drain.elapsedMs);
     const msPerChannel = Math.min(limits.releaseMsPerChannel, leftMs / Math.max(1, stats.channelCount));

@@ -345,6 +345,7 @@ describe('subscriptions on the Redis port', () => {
       tell('a', 5n);
       expect(await heard(second)).to.deep.equal(['message stable:key:a 5']);
       await Promise.all([time.elapse(1), second.closed, quiet]);
+      await untilTrue(() => watches.size === 0);
     });
 
   it('ends the many channels of a connection over several turns, without sending their messages', async () => {
