@@ -18,6 +18,7 @@ const PATIENT_MS = 45_000;
 /** The limits that clients/README.md states. */
 const RESUME_MAX_MS = 7_000;
 const FOLLOW_MAX_MS = 10_000;
+const STAY_MAX_MS = 20_000;
 
 describe('the libraries for Go, Python and Java, with a list of nodes', function () {
   this.timeout(180_000).slow(60_000);
@@ -81,10 +82,11 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
       expect(code, stderr).to.equal(0);
     }
 
-    /** Checks that all calls and subscriptions reach the active node in time. */
-    async function followActive(): Promise<void> {
+    /** Checks that all calls and subscriptions reach the active node in time. Subscriptions get `stayMs` longer. */
+    async function followActive(stayMs = 0): Promise<void> {
       const active = await cluster.active();
-      report('on the active node after', users, await Promise.all(users.map((user) => user.untilOn(active))));
+      const timesMs = await Promise.all(users.map((user) => user.untilOn(active, stayMs)));
+      report('on the active node after', users, timesMs);
     }
 
     before(async () => {
@@ -108,7 +110,7 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
       await serveThrough(users, async () => {
         await seqctl('alloc', 'drain', active);
         await until('another node is active', PATIENT_MS, async () => (await cluster.active()) !== active || undefined);
-        await followActive();
+        await followActive(STAY_MAX_MS);
         await seqctl('alloc', 'resume', active);
       });
     });
@@ -122,7 +124,8 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
           if ((await cluster.leader()) !== store) await seqctl('leader', 'transfer', store);
           const heal = await strikeNode(cluster, { fault, node });
           try {
-            await followActive();
+            // A follower may reach a standby before another node becomes active, and then stays there.
+            await followActive(STAY_MAX_MS);
           } finally {
             await heal();
           }
@@ -131,7 +134,7 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
 
     it('uses a standby while its packets to the active node are dropped, and then returns', async () => {
       await serveWithout(users, await cluster.active());
-      await serveThrough(users, followActive);
+      await serveThrough(users, () => followActive(STAY_MAX_MS));
     });
 
     it('fails no call during a switch to the policy balanced', () =>
@@ -219,12 +222,14 @@ class User implements Worker {
   }
 
   /** Returns the milliseconds until a new call and the subscription have reached a node. */
-  untilOn(node: string): Promise<number> {
+  async untilOn(node: string, stayMs: number): Promise<number> {
     const tap = this.taps.get(node)!;
     const [beganMs, callCount] = [performance.now(), tap.callCount];
-    return until(`${this.name} uses ${node}`, FOLLOW_MAX_MS, () =>
-      tap.callCount > callCount && tap.hasSubscriber ? performance.now() - beganMs : undefined,
-    );
+    await Promise.all([
+      until(`${this.name} calls ${node}`, FOLLOW_MAX_MS, () => tap.callCount > callCount || undefined),
+      until(`${this.name} subscribes at ${node}`, FOLLOW_MAX_MS + stayMs, () => tap.hasSubscriber || undefined),
+    ]);
+    return performance.now() - beganMs;
   }
 
   async untilStable(): Promise<void> {

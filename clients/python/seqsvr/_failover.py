@@ -1,5 +1,6 @@
 """Sends commands and subscriptions to the best of several nodes."""
 
+import random
 import threading
 import time
 import weakref
@@ -10,12 +11,19 @@ import redis
 
 from ._errors import or_valkey, with_code
 from ._guard import Guard
-from ._io import Io, Link, Moved, PerProcess, Reply, T, Target, Words, Work
+from ._io import Io, Link, Moved, PerProcess, Reply, T, Target, Words, Work, text_of
 from ._monitor import Monitor
 from ._nodes import Node, Nodes, parse_addresses
 from ._waiting import with_lock
 
 NodeIo = TypeVar("NodeIo", bound=Io)
+
+STAY_S = 10
+"""A follower stays for one to two times this long with a working node that is no longer chosen.
+
+Followers that moved together would wait for each other. A stopping node closes their connections
+earlier, one by one.
+"""
 
 
 class Failover(Generic[NodeIo]):
@@ -94,7 +102,7 @@ def _abandon_all(monitors: Iterable[Monitor]) -> None:
 
 
 class _NodeLink(Generic[NodeIo]):
-    """A link that ends when the client chooses another node."""
+    """A link that ends once the client has chosen another node, and any stay is over."""
 
     def __init__(self, link: Link, state: _State[NodeIo], node: Node, monitor: Monitor) -> None:
         self.address = link.address
@@ -102,21 +110,43 @@ class _NodeLink(Generic[NodeIo]):
         self._state = state
         self._node = node
         self._monitor = monitor
+        self._has_delivered = False
+        self._stay_end: float | None = None
 
     async def send(self, words: Words) -> None:
         # A follower sends a PING every second, which keeps the health checks running.
         self._monitor.used_at = time.monotonic()
         if self._monitor.is_stopped and words[0] == "PING":
             raise Moved
-        await self._link.send(words)
+        await self._moving_on_error(self._link.send(words))
 
     async def receive(self, limit_s: float) -> Reply:
-        if self._state.nodes.current is not self._node:
+        if not self._node.is_replaced:
+            self._stay_end = None
+        elif not self._stays():
             raise Moved
-        return await self._state.noting_errors(self._node, self._link.receive(limit_s))
+        work = self._moving_on_error(self._link.receive(limit_s))
+        reply = await self._state.noting_errors(self._node, work)
+        if isinstance(reply, list) and text_of(reply[0]) == "message":
+            self._has_delivered = True
+        return reply
 
     def interrupt(self) -> None:
         self._link.interrupt()
 
     async def close(self) -> None:
         await self._link.close()
+
+    def _stays(self) -> bool:
+        now = time.monotonic()
+        if self._stay_end is None:
+            self._stay_end = now + random.SystemRandom().uniform(STAY_S, 2 * STAY_S)
+        return self._has_delivered and self._node.keeps_followers and now < self._stay_end
+
+    async def _moving_on_error(self, work: Work[T]) -> T:
+        try:
+            return await work
+        except or_valkey(redis.RedisError) as error:
+            if self._node.is_replaced:
+                raise Moved from error
+            raise

@@ -39,7 +39,14 @@ class Rank(enum.IntEnum):
 class Node(Target):
     rank: Rank = Rank.DOWN
     is_failing: bool = True
+    may_be_stopping: bool = False
     down_checks: int = 0
+
+    @property
+    def keeps_followers(self) -> bool:
+        """Whether followers may stay after the client has chosen another node."""
+        is_serving = self.rank >= Rank.READY or self.may_be_stopping
+        return is_serving and not self.is_failing and not self.is_abandoned
 
     def note_health(self, now: Rank, *, may_be_stopping: bool = False) -> None:
         """A node that drains or has closed its port still replies, so a resend would skip."""
@@ -50,6 +57,7 @@ class Node(Target):
             # A node before 0.7.0 does not say that it drains, so it has until its next check.
             self.is_failing = now == Rank.DOWN or max(self.rank, now) < Rank.LEGACY
         self.rank = now
+        self.may_be_stopping = may_be_stopping
 
 
 class Nodes:

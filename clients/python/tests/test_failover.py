@@ -27,6 +27,7 @@ PATIENT = {"host": "127.0.0.1", "port": 0, "socket_timeout": 1000, "password": "
 def pair(start_gateway, monkeypatch):
     """Returns a primary that counts from 1, and a standby that counts from 1,000,001."""
     monkeypatch.setattr("seqsvr._subscriptions.SILENCE_MAX_S", 1000)
+    monkeypatch.setattr("seqsvr._failover.STAY_S", 1000)
     first, second = start_gateway(), start_gateway()
     first.info, second.info = PRIMARY, STANDBY
     second.last, second.state = 1_000_000, "2 2"
@@ -111,7 +112,8 @@ def test_choose_abandons_an_unready_node_only_at_its_second_check():
         assert nodes.listed[0].is_abandoned == is_abandoned
 
 
-def test_calls_and_followers_follow_a_planned_move(pair, client):
+def test_calls_and_followers_follow_a_planned_move(pair, client, monkeypatch):
+    monkeypatch.setattr("seqsvr._failover.STAY_S", 0.01)
     seen = []
     with seqsvr.Follower(client) as follower:
         follower.add("a", 0, lambda new: seen.append(new.up_to))
@@ -120,6 +122,51 @@ def test_calls_and_followers_follow_a_planned_move(pair, client):
         until(lambda: seen == [1, 2])
     assert client.next("a") == 1_000_001
     assert pair[1].got["AUTH"][0] == ["token"]
+
+
+def replace_and_hang_up(pair, info):
+    """Checks that a follower keeps pinging a replaced node, and then closes its connection."""
+    old, new = pair
+    old.info, new.info = info, PRIMARY
+    ping_count = len(old.got["PING"])
+    until(lambda: len(old.got["PING"]) >= ping_count + 3 or new.got["SUBSCRIBE"])
+    assert not new.got["SUBSCRIBE"]
+    old.hang_up()
+
+
+def test_follower_stays_with_a_standby_until_it_hangs_up(pair, client, caplog):
+    with seqsvr.Follower(client) as follower:
+        reader = follower.add("a", 0, len)
+        until(lambda: reader.cursor == 1)
+        replace_and_hang_up(pair, STANDBY)
+        until(lambda: reader.cursor == 2)
+    assert "the follower" not in caplog.text
+
+
+async def test_asyncio_reader_stays_with_a_draining_node_until_it_hangs_up(pair, addresses, caplog):
+    async with seqsvr.asyncio.Client(redis.asyncio.Redis(**PATIENT), nodes=addresses) as client:
+        reader = client.follow("a", 0)
+        assert (await anext(reader)).up_to == 1
+        await asyncio.to_thread(replace_and_hang_up, pair, DRAINING)
+        assert (await anext(reader)).up_to == 2
+    assert "the follower" not in caplog.text
+
+
+def test_follower_leaves_a_standby_that_has_delivered_nothing(pair, client):
+    pair[0].script["SUBSCRIBE"] = [SILENCE]
+    with seqsvr.Follower(client) as follower:
+        reader = follower.add("a", 0, len)
+        until(lambda: pair[0].got["SUBSCRIBE"])
+        pair[0].info, pair[1].info = STANDBY, PRIMARY
+        until(lambda: reader.cursor == 2)
+
+
+@pytest.mark.parametrize("info", [STANDBY, UNREADY, DOWN, FOREIGN])
+def test_node_loses_its_followers_at_its_first_bad_check(info):
+    nodes = three_nodes()
+    report(nodes, PRIMARY, STANDBY, STANDBY)
+    report(nodes, info, PRIMARY, STANDBY)
+    assert nodes.listed[0].keeps_followers == (info == STANDBY)
 
 
 @pytest.mark.parametrize("check", [DRAINING.encode(), fail(ConnectionError())])

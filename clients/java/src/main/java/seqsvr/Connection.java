@@ -13,7 +13,6 @@ import io.lettuce.core.protocol.ProtocolKeyword;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
  * A connection of Lettuce that ends with its socket. Left open, it would reconnect, replay commands
@@ -49,7 +48,8 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   /** Makes its pool close it, once the other calls on it have ended. */
   volatile boolean hasFailed;
 
-  private final AtomicBoolean isClosed = new AtomicBoolean();
+  /** Done once either side has closed it. */
+  final CompletableFuture<Void> closed = new CompletableFuture<>();
 
   Connection(Redis redis) {
     this.redis = redis;
@@ -57,7 +57,7 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
         new RedisConnectionStateListener() {
           @Override
           public void onRedisDisconnected(RedisChannelHandler<?, ?> handler) {
-            if (handler.isClosed()) isClosed.set(true);
+            if (handler.isClosed()) closed.complete(null);
             else close();
           }
         });
@@ -91,11 +91,11 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   }
 
   boolean isClosed() {
-    return isClosed.get();
+    return closed.isDone();
   }
 
   /** Closes the socket, and cancels the commands that have no reply yet. */
   void close() {
-    if (!isClosed.getAndSet(true)) redis.closeAsync();
+    if (closed.complete(null)) redis.closeAsync();
   }
 }

@@ -19,6 +19,7 @@ import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.function.Consumer;
 
@@ -27,6 +28,13 @@ public final class Follower implements AutoCloseable {
   private static final long TICK_MS = 1_000;
   private static final long SILENCE_MAX_MS = 5_000;
   private static final int NAME_MAX_BYTES = 512;
+
+  /**
+   * A follower stays for one to two times this long with a working node that is no longer chosen.
+   * Followers that moved together would wait for each other. A stopping node closes their
+   * connections earlier, one by one.
+   */
+  private static final long STAY_MS = 10_000;
 
   /** Keeps a SUBSCRIBE below the node's limit of 1 MiB for a command. */
   private static final int CHANNELS_PER_COMMAND_MAX = 1_000;
@@ -88,6 +96,15 @@ public final class Follower implements AutoCloseable {
 
   /** When the readers fail. It is null unless they wait because of a wrong cluster. */
   private Deadline refusalEnd;
+
+  /** Whether the connection has delivered a message. */
+  private boolean hasDelivered;
+
+  /** When the follower leaves its node. It is null while that node is the chosen one. */
+  private Deadline stayEnd;
+
+  /** Only tests change it. */
+  volatile long stayMs = STAY_MS;
 
   private volatile Deadline silenceEnd;
   private volatile boolean isFollowerClosed;
@@ -162,11 +179,20 @@ public final class Follower implements AutoCloseable {
   }
 
   private void moveTo(Node chosen) {
+    if (chosen == node) stayEnd = null;
+    else if (stays()) return;
     if (chosen == node && (connection != null || !nextConnect.hasPassed())) return;
     if (connection != null) connection.close();
     connection = null;
     node = chosen;
     connect(chosen);
+  }
+
+  private boolean stays() {
+    if (connection == null || !hasDelivered) return false;
+    if (stayEnd == null)
+      stayEnd = Deadline.inMs(ThreadLocalRandom.current().nextLong(stayMs, 2 * stayMs));
+    return client.gateway.nodes.keepsFollowers(node) && !stayEnd.hasPassed();
   }
 
   private void connect(Node asked) {
@@ -212,6 +238,9 @@ public final class Follower implements AutoCloseable {
       return;
     }
     connection = opened;
+    hasDelivered = false;
+    stayEnd = null;
+    opened.closed.thenRunAsync(() -> guard(() -> onClosed(opened)), loop);
     refusalEnd = null;
     nextConnect = Deadline.inMs(0);
     noteAnswer();
@@ -253,8 +282,17 @@ public final class Follower implements AutoCloseable {
     failAllIfDenied(error);
   }
 
+  private void onClosed(Connection<?> closed) {
+    if (closed == connection && isOnReplacedNode()) drop("the connection was lost");
+  }
+
+  private boolean isOnReplacedNode() {
+    return connection != null && node != client.gateway.nodes.current();
+  }
+
   private void drop(Object cause) {
-    if (!(cause instanceof Errors.WrongCluster))
+    if (isOnReplacedNode()) post(this::chooseNode);
+    else if (!(cause instanceof Errors.WrongCluster))
       LOG.log(WARNING, "the follower connects again: " + cause);
     client.gateway.nodes.noteUnavailable(node);
     if (connection != null) connection.close();
@@ -279,6 +317,7 @@ public final class Follower implements AutoCloseable {
     String[] words = text.split(" ");
     if (channel == null || source != connection) return;
     client.gateway.nodes.requireAccepted(node, source.report);
+    hasDelivered = true;
     if (!words[0].equals("error")) {
       channel.state = new Range(0, Long.parseLong(words[0]), Long.parseLong(words[1]));
       channel.readers.forEach(Reader::wake); // An equal message is news to an early reader.

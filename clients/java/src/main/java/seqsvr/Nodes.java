@@ -21,6 +21,7 @@ final class Nodes {
     Rank rank = Rank.DOWN;
     Health report = Health.DOWN;
     boolean isFailing = true;
+    boolean mayBeStopping;
     int downChecks;
     String refusal;
   }
@@ -54,11 +55,19 @@ final class Nodes {
     return states.get(node).downChecks > 0;
   }
 
+  /** Returns whether followers may stay with a node after the client has chosen another. */
+  synchronized boolean keepsFollowers(Node node) {
+    State state = states.get(node);
+    boolean isServing = !state.rank.isBelow(Rank.READY) || state.mayBeStopping;
+    return isServing && !state.isFailing && !node.isAbandoned;
+  }
+
   /** Takes effect with the next {@link #choose}. Returns the node's previous rank. */
   synchronized Rank noteHealth(Node node, Health now) {
     State state = states.get(node);
     Rank before = state.rank;
     state.rank = now.rank();
+    state.mayBeStopping = now.mayBeStopping();
     noteIdentity(node, now);
     state.downChecks = state.rank == Rank.DOWN ? state.downChecks + 1 : 0;
     // A node before 0.7.0 does not say that it drains, so an unready one has until its next check.

@@ -133,6 +133,7 @@ class FailoverTest extends ClientFixture {
   void callsAndFollowersFollowAPlannedMove() throws Exception {
     standby.publish(2);
     try (var follower = new Follower(client, Runnable::run)) {
+      follower.stayMs = 1;
       follower.add(A, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
       until(() -> stored.equals(List.of(1L)));
       gateway.info = STANDBY;
@@ -142,6 +143,33 @@ class FailoverTest extends ClientFixture {
     client.next(A);
     assertEquals(0, count("SEQ.NEXT"));
     assertTrue(standby.calls("HELLO").stream().allMatch(words -> words.contains("token")));
+  }
+
+  @Test
+  void followerStaysWithADrainingNodeUntilItHangsUp() throws Exception {
+    standby.publish(2);
+    try (var follower = new Follower(client, Runnable::run)) {
+      follower.stayMs = 1_000_000;
+      follower.add(A, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
+      until(() -> stored.equals(List.of(1L)));
+      gateway.info = UNREADY + "seqsvr_draining:1\r\n";
+      int pingCount = count("PING");
+      until(() -> count("PING") >= pingCount + 3 || stored.size() > 1);
+      assertEquals(List.of(1L), stored);
+      gateway.disconnect();
+      until(() -> stored.equals(List.of(1L, 2L)));
+    }
+    assertEquals(List.of(), warnings.stream().filter(it -> it.contains("the follower")).toList());
+  }
+
+  @Test
+  void nodeLosesItsFollowersAtItsFirstBadCheck() {
+    for (String info : List.of(STANDBY, UNREADY, DOWN, FOREIGN)) {
+      Nodes nodes = threeNodes();
+      Node node = nodes.listed.get(report(nodes, PRIMARY, STANDBY, STANDBY));
+      report(nodes, info, PRIMARY, STANDBY);
+      assertEquals(info.equals(STANDBY), nodes.keepsFollowers(node), info);
+    }
   }
 
   @Test
