@@ -11,6 +11,7 @@ import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { tableFromWire } from '../../../src/rpc/codec/model.js';
 import { AdminServiceService, type AllocStatus, type StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { type CertificateFiles, certificateIn, openChannels } from './init-certificates.js';
 import { NodeProcess, PROGRAM } from './node-process.js';
 import { freeBasePort, freePorts } from '../ports.js';
 import type { ProxyRoute } from '../network/proxy.js';
@@ -59,6 +60,8 @@ export interface ClusterOptions {
    * `combined`, `allocs`, `gateways`, `extraPorts` and `front`.
    */
   readonly small?: boolean;
+  /** Adds `--tls` to the `init` of a small cluster. Clients and run() then need a certificate. */
+  readonly tls?: boolean;
   /** The number of nodes with the role `gateway`. Default 0. */
   readonly gateways?: number;
   /** The ports that every AllocSvr and gateway opens beside `listen`. */
@@ -80,7 +83,7 @@ export class TestCluster {
   readonly #machines = new Map<string, string>();
   readonly #addresses = new Map<string, string>();
   readonly #extraAddresses = new Map<string, string>();
-  readonly #pool = new ChannelPool({ clock: systemClock });
+  #pool = new ChannelPool({ clock: systemClock });
   readonly #storeNames: string[];
   readonly #storeConfig: Readonly<Record<string, unknown>>;
   readonly #placeOf: (name: string) => Place;
@@ -90,9 +93,12 @@ export class TestCluster {
   readonly allocNames: readonly string[];
   readonly gatewayNames: readonly string[];
   readonly #isSmall: boolean;
+  readonly #hasTls: boolean;
   #founders: readonly object[] = [];
 
   private constructor(options: ClusterOptions) {
+    if (options.tls && !options.small) fail('the option tls needs the option small');
+    this.#hasTls = options.tls ?? false;
     this.#folder = mkdtempSync(join(options.parentFolder ?? tmpdir(), 'seqsvr-test-'));
     this.#storeNames = namesOf('store', options.stores ?? 3);
     this.#storeConfig = options.storeConfig ?? {};
@@ -218,6 +224,20 @@ export class TestCluster {
 
   configOf(name: string): string {
     return join(this.#folder, `${name}.yaml`);
+  }
+
+  /** Returns the files of a node or of `admin`, if the cluster has the option `tls`. */
+  certificateOf(name: string): CertificateFiles | undefined {
+    return this.#hasTls ? certificateIn(this.#folder, name) : undefined;
+  }
+
+  /** Creates an application's certificate, as the manual does. Throws unless the cluster has the option `tls`. */
+  async createClientCertificate(name: string): Promise<CertificateFiles> {
+    const root = this.path('tls/roots/callers/ca');
+    const files = ['--ca-cert', `${root}.crt`, '--ca-key', `${root}.key`, '--out', this.path(`tls/${name}`)];
+    const { code, stderr } = await this.run('cert', 'create-client', '--name', name, ...files);
+    if (code !== 0) fail(`cert create-client failed: ${stderr}`);
+    return { ...certificateIn(this.#folder, name), ca: `${root}.crt` };
   }
 
   /** Changes the file of a node; it counts from its next start on. */
@@ -469,8 +489,13 @@ export class TestCluster {
     const hosts: string[] = [];
     for (const name of this.storeNames) hosts.push(`${this.#placeOf(name).host}:${await freeBasePort(HOST_OFFSETS)}`);
     const folders = ['--out', this.#folder, '--data', this.#folder];
-    const { code, stderr } = await this.run('init', '--hosts', hosts.join(), '--insecure', ...folders);
+    const security = this.#hasTls ? '--tls' : '--insecure';
+    const { code, stderr } = await this.run('init', '--hosts', hosts.join(), security, ...folders);
     if (code !== 0) fail(`init --hosts failed: ${stderr}`);
+    if (this.#hasTls) {
+      this.#pool.close();
+      this.#pool = openChannels(this.certificateOf('admin'));
+    }
     for (const name of [...this.storeNames, ...this.allocNames]) {
       const config = parseYaml(readFileSync(this.configOf(name), 'utf8'));
       const isStore = config.role === 'store';
@@ -567,7 +592,7 @@ export class TestCluster {
   #add(name: string, address: string, config: object): void {
     const configFile = join(this.#folder, `${name}.yaml`);
     // JSON is YAML. Nodes in network namespaces listen where others reach them.
-    writeFileSync(configFile, JSON.stringify({ insecure: true, ...config }, undefined, 2));
+    writeFileSync(configFile, JSON.stringify({ insecure: !this.#hasTls, ...config }, undefined, 2));
     this.#addresses.set(name, address);
     this.#addProcess(name);
   }

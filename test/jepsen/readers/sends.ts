@@ -1,5 +1,6 @@
 import { randomInt, randomUUID } from 'node:crypto';
 import { TestCluster } from '../../harness/cluster/cluster.js';
+import type { CertificateFiles } from '../../harness/cluster/init-certificates.js';
 import { markdownTable, showRounded } from '../../harness/markdown.js';
 import { Database } from '../../harness/processes/mark-database.js';
 import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
@@ -27,6 +28,7 @@ const WORKLOADS = { PostgreSQL: [QUIET, BUSY, GROUPS], MySQL: [QUIET, BUSY] } as
 
 interface Setup {
   readonly endpoints: readonly string[];
+  readonly certificate: CertificateFiles;
   readonly server: SqlServer;
   readonly workload: Workload;
   readonly measureMs: number;
@@ -44,17 +46,19 @@ export async function compareSends(settings: {
   readonly writeTimeoutMs: number;
 }): Promise<boolean> {
   const storeConfig = writeTimeoutConfig(settings.writeTimeoutMs);
-  const cluster = await TestCluster.start({ stores: 1, allocs: 1, storeConfig });
+  const cluster = await TestCluster.start({ small: true, tls: true, storeConfig });
+  console.log(`three nodes as init --hosts --tls writes them, on Node ${process.versions.node}`);
   console.log(`${WORK_MS} ms of work in each transaction, medians of ${ROUND_COUNT} rounds`);
   console.log(markdownTable(['sends a second (p99 until delivered, ms)', ...Object.keys(SEND_METHODS)], []));
   try {
+    const certificate = await cluster.createClientCertificate('sends');
     for (const product of ['PostgreSQL', 'MySQL'] as const) {
       const server = await startSqlServer(product);
       try {
         if (server === undefined) console.log(`skipped: ${product} is not installed`);
         else
           for (const workload of WORKLOADS[product])
-            await printRow({ ...settings, endpoints: cluster.endpoints, server, workload });
+            await printRow({ ...settings, endpoints: cluster.endpoints, certificate, server, workload });
       } finally {
         await server?.stop();
       }
@@ -84,10 +88,13 @@ async function printRow(setup: Setup): Promise<void> {
   console.log(`| ${setup.server.address.product}, ${setup.workload.name} | ${cells.join(' | ')} |`);
 }
 
-async function measure({ endpoints, server, workload, measureMs }: Setup, method: Method): Promise<Result | undefined> {
+async function measure(
+  { endpoints, certificate, server, workload, measureMs }: Setup,
+  method: Method,
+): Promise<Result | undefined> {
   const { inboxCount, groupSize, writerCount } = workload;
   await using database = await Database.create(server);
-  await using client = await connect(endpoints);
+  await using client = await connect(endpoints, certificate);
   await database.admin.query(`CREATE TABLE messages (inbox varchar(64), id varchar(64), seq bigint, body text,
     PRIMARY KEY (inbox, seq), UNIQUE (id, inbox))`);
   const inboxes = Array.from({ length: inboxCount }, () => randomUUID()).sort();

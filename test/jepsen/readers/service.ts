@@ -1,6 +1,7 @@
 import { type Counter, SeqClient } from '../../../src/client/client.js';
 import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
+import { type CertificateFiles, readCertificate } from '../../harness/cluster/init-certificates.js';
 import { pause } from '../../harness/until.js';
 import { violation } from '../../harness/violation.js';
 
@@ -20,8 +21,13 @@ export function writeTimeoutConfig(writeTimeoutMs: number): { readonly writeTime
   return writeTimeoutMs === DEFAULT_WRITE_TIMEOUT_MS ? {} : { writeTimeout: `${writeTimeoutMs}ms` };
 }
 
-export function connect(endpoints: readonly string[]): Promise<SeqClient> {
-  return SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS, onWarning: () => undefined });
+export function connect(endpoints: readonly string[], certificate?: CertificateFiles): Promise<SeqClient> {
+  return SeqClient.connect({
+    endpoints,
+    timeoutMs: CALL_TIMEOUT_MS,
+    onWarning: () => undefined,
+    ...(certificate && { tls: readCertificate(certificate) }),
+  });
 }
 
 /** Even counters are uids, and odd ones are keys. */
