@@ -33,6 +33,16 @@ describe('bench', () => {
     ]);
   });
 
+  it('report gives the ratio of each round of the recommended setup, and their range', () => {
+    const results = new Results();
+    const load = 'recommended, 50 × 8';
+    for (const callsPerSecond of [300, 180, 440]) results.add([load, SYSTEMS.small], { callsPerSecond });
+    for (const callsPerSecond of [100, 200, 400]) results.add([load, SYSTEMS.replicated], { callsPerSecond });
+    expect(report(results).match(/^\| (50|p).*/gm)).to.deep.equal([
+      '| 50 × 8, calls/s | 300 | 200 | 1.10 | 0.90 to 3.00 | 3.00, 0.90, 1.10 |',
+    ]);
+  });
+
   for (const { measure, relation, bound, figure, cell, per } of GUARDS)
     it(`breaks the guard "${measure}" 1 % beyond its bound, but not 1 % within`, () => {
       const holdsAt = (factor: number) => {

@@ -15,6 +15,7 @@ import { measureCounters, measureIdleConnections } from './memory.js';
 import { measureNewClients } from './online/new-clients.js';
 import { measureOnline, measureOnlineTurns } from './online/online.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
+import { measureRecommended } from './recommended.js';
 import { report } from './report.js';
 import { measureRest } from './rest.js';
 import { makeScratch } from '../harness/scratch.js';
@@ -33,6 +34,7 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['notify'], (stage) => measureLoads(stage, notifyLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
+  [['recommended'], measureRecommended],
   [['wire'], measureWire],
   [['turns'], recordTurns],
   [['chores'], measureChoreTurns],

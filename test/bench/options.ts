@@ -12,6 +12,7 @@ export const PARTS = [
   'redis',
   'http',
   'tls',
+  'recommended',
   'wire',
   'turns',
   'chores',
@@ -46,7 +47,7 @@ export interface BenchOptions {
   readonly tailMinutes: number;
   /** The version whose servers run instead of this build's. */
   readonly release: string | undefined;
-  /** Prints what ran in the longest turns of the chores. */
+  /** Prints what ran in the longest turns of the background tasks. */
   readonly isTraced: boolean;
   /** The file for all samples. */
   readonly json: string | undefined;
@@ -69,6 +70,7 @@ const UNGUARDED: readonly Part[] = [
   '50x8',
   'notify',
   'tls',
+  'recommended',
   'wire',
   'turns',
   'tail',
@@ -86,10 +88,11 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      notify: a write and its notification, on the small cluster and on a spread one
                      redis, http: those ports, at the owner and through a gateway
                      tls: the Node client and both ports with TLS
+                     recommended: rate and latency of init --hosts --tls, beside replicated Redis with TLS
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
                      turns: the longest turn of an AllocSvr's event loop
-                     chores: the longest turn of each chore
-                     tail, client-tail: the latency of INCR, or of the Node client, during chores
+                     chores: the longest turn of each background task
+                     tail, client-tail: the latency of INCR, or of the Node client, during background tasks
                      online, online-redis: a restart and a crash with many devices, in Node and in Go
                      online-turns: the longest turn meanwhile
                      new-clients: the cost of a Node client that makes one call
@@ -98,11 +101,12 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
   --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured
-                     (default ${LOAD_ROUNDS} for loads and growth, ${LONG_ROUNDS} beside a release, else ${ROUNDS})
+                     (default ${LOAD_ROUNDS} for loads and growth, ${LONG_ROUNDS} for tails and beside a release,
+                     else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
   --minutes M        the same for the tails (default ${TAIL_MINUTES})
   --release VERSION  runs the servers of that release instead, in all parts but layouts and turns
-  --trace            prints what ran in the longest turns of chores, which makes them longer
+  --trace            prints what ran in the longest turns of background tasks, which makes them longer
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
 The exit code is 0 if everything was measured and its guards hold, 1 if not, and 2 for a bad option.`;

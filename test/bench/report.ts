@@ -7,6 +7,7 @@ import { SHAPES, SYSTEMS } from './loads.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
 import { NEW_CLIENT_RATES } from './online/new-clients.js';
 import { DEVICE_COUNTS, EVENTS_MS, LIBRARIES, ONLINE_SYSTEMS, onlineLoad } from './online/online.js';
+import { RECOMMENDED_RATE, RECOMMENDED_SHAPES, recommendedLoad } from './recommended.js';
 import { ROLES } from './rest.js';
 import type { Cell, Figure, Results } from './results.js';
 import { WIRE_RATES } from './wire/latency.js';
@@ -24,6 +25,7 @@ interface Table {
 /** Returns the tables from which docs/performance.md takes its figures. Rows without a figure are left out. */
 export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
+    ['The recommended setup', recommendedTable(results)],
     ['Idle cost', restTable(results)],
     ['Small layouts', layoutTable(results)],
     ['One active node compared with spread sections', directTable(results)],
@@ -33,9 +35,9 @@ export function report(results: Results): string {
     ['The Redis protocol and HTTP', portTable(results)],
     ['Through a gateway', gatewayTable(results)],
     ['Latency', wireTable(results)],
-    ['Latency during chores', tailTable(results)],
+    ['Latency during background tasks', tailTable(results)],
     ['Longest turns', turnTable(results)],
-    ['Longest turns of chores', choreTable(results)],
+    ['Longest turns of background tasks', choreTable(results)],
     ['Many devices online', onlineTable(results)],
     ['New clients', newClientTable(results)],
     ['Memory', memoryTable(results)],
@@ -48,6 +50,35 @@ export function report(results: Results): string {
       return measured.length === 0 ? [] : [`## ${title}\n\n${markdownTable(columns, measured)}`];
     })
     .join('\n\n');
+}
+
+function recommendedTable(results: Results): Table {
+  const showHundredths = (value: number): string => showFixed(value, 2);
+  const row = (label: string, figure: Figure, name: string): string[] => {
+    const ours: Cell = [recommendedLoad(name), small];
+    const peer: Cell = [recommendedLoad(name), replicated];
+    const ratios = results.ratios(figure, ours, peer);
+    if (ratios.length === 0) return [label];
+    const show = figure === 'callsPerSecond' ? showRounded : showHundredths;
+    return [
+      label,
+      ...[ours, peer].map((cell) => show(results.median(figure, cell))),
+      showHundredths(results.ratio(figure, ours, peer)),
+      [Math.min(...ratios), Math.max(...ratios)].map(showHundredths).join(' to '),
+      ratios.map(showHundredths).join(', '),
+    ];
+  };
+  const tail = `tail, ${RECOMMENDED_RATE}/s`;
+  const during = `at ${showFixed(RECOMMENDED_RATE, 0)} calls/s during background tasks, ms`;
+  return {
+    columns: ['with TLS and Node clients', small, replicated, 'median ratio', 'range', 'ratio of each round'],
+    labelCount: 1,
+    rows: [
+      ...RECOMMENDED_SHAPES.map(({ name }) => row(`${name}, calls/s`, 'callsPerSecond', name)),
+      row(`p50 ${during}`, 'p50Ms', tail),
+      row(`p99.9 ${during}`, 'p999Ms', tail),
+    ],
+  };
 }
 
 function restTable(results: Results): Table {

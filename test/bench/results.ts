@@ -56,12 +56,15 @@ export class Results {
 
   /** Divides round by round, because the machine's speed drifts, and returns the median. */
   ratio(figure: Figure, cell: Cell, baseline: Cell): number {
+    return medianOf(this.ratios(figure, cell, baseline));
+  }
+
+  /** Returns the ratio of each round that measured both cells. */
+  ratios(figure: Figure, cell: Cell, baseline: Cell): number[] {
     const others = this.#roundsOf(baseline);
-    return medianOf(
-      this.#roundsOf(cell).map(
-        (sample) => (sample[figure] ?? Number.NaN) / (others[sample.round]?.[figure] ?? Number.NaN),
-      ),
-    );
+    return this.#roundsOf(cell)
+      .map((sample) => (sample[figure] ?? Number.NaN) / (others[sample.round]?.[figure] ?? Number.NaN))
+      .filter(Number.isFinite);
   }
 
   #roundsOf([load, system]: Cell): Sample[] {

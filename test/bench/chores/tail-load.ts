@@ -1,12 +1,13 @@
 // The process that sends the same calls to several servers at the same moments, and times each reply.
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { SeqClient } from '../../../src/client/client.js';
 import { splitAddress } from '../../../src/model/address.js';
 import { quietGrpc } from '../../../src/rpc/transport.js';
 import { pause, untilTrue } from '../../harness/until.js';
 import { answerParent } from '../child.js';
+import { connect as connectClient } from '../clients/connections.js';
 import { type Figures, percentilesOf } from '../results.js';
+import type { Target } from '../servers/server.js';
 
 const KEY_COUNT = 100_000;
 const [NEWLINE, MINUS] = Buffer.from('\n-');
@@ -15,7 +16,9 @@ const CATCH_UP_MS = 5;
 
 /** The reply has the figures of each target. The targets of the first order stay connected. */
 export interface TailOrder {
-  readonly targets: readonly { readonly protocol: 'redis' | 'seqsvr'; readonly address: string }[];
+  readonly targets: readonly Target[];
+  /** Whether the Redis protocol is spoken by ioredis instead of a bare socket. */
+  readonly usesIoredis: boolean;
   readonly ratePerSecond: number;
   readonly seconds: number;
 }
@@ -30,9 +33,11 @@ interface Side {
 let sides: Side[] | undefined;
 
 quietGrpc();
-answerParent(async ({ targets, ratePerSecond, seconds }: TailOrder): Promise<Figures[]> => {
+answerParent(async ({ targets, usesIoredis, ratePerSecond, seconds }: TailOrder): Promise<Figures[]> => {
   const all = (sides ??= await Promise.all(
-    targets.map(({ protocol, address }) => (protocol === 'redis' ? openRedis(address) : openClient(address))),
+    targets.map((target) =>
+      target.protocol === 'redis' && !usesIoredis ? openRedis(target.addresses[0]!) : openClient(target),
+    ),
   ));
   const capacity = Math.ceil(ratePerSecond * seconds);
   for (const side of all) Object.assign(side, { timesMs: new Float64Array(capacity), answeredCount: 0 });
@@ -88,19 +93,14 @@ async function openRedis(address: string): Promise<Side> {
   return side;
 }
 
-async function openClient(address: string): Promise<Side> {
-  const client = await SeqClient.connect({ endpoints: [address] });
+async function openClient(target: Target): Promise<Side> {
+  // One caller turns off the auto-pipelining of ioredis, which would delay these sparse calls.
+  const client = await connectClient({ target, callers: 1 });
   const side: Side = {
     timesMs: new Float64Array(0),
     answeredCount: 0,
     send: (keys, first) =>
-      keys.forEach(
-        (key, at) =>
-          void client
-            .key(key)
-            .next()
-            .then(() => answer(side, first + at, performance.now())),
-      ),
+      keys.forEach((key, at) => void client.call(Number(key)).then(() => answer(side, first + at, performance.now()))),
   };
   return side;
 }

@@ -4,7 +4,7 @@ import { pause } from '../../harness/until.js';
 import { Child } from '../child.js';
 import type { Figures } from '../results.js';
 import { redisServer } from '../servers/baselines.js';
-import { cpuMicrosOfAll } from '../servers/server.js';
+import { cpuMicrosOfAll, type Server } from '../servers/server.js';
 import type { Stage } from '../stage.js';
 import { causeChore, type Chore, CHORES, type Deployment, startOneNode, startThreeMachines } from './deployment.js';
 import type { TailOrder } from './tail-load.js';
@@ -35,29 +35,47 @@ export async function measureTail(stage: Stage, part: keyof typeof PROTOCOLS): P
     const programs = [await stage.mainOf(), await stage.mainOf(NEWEST_RELEASE)];
     const deployments = await Promise.all(programs.map((program) => start(stage, { program })));
     const redis = await redisServer(stage);
-    const pids = [...deployments.map(({ processes }) => processes.map(({ pid }) => pid)), redis.pids];
-    const targets: TailOrder['targets'] = [
-      ...deployments.map((each) => ({ protocol, address: protocol === 'redis' ? each.redis : each.grpc })),
-      { protocol: 'redis', address: redis.addresses[0]! },
-    ];
-    const load = await stage.keep(new Child<TailOrder, Figures[]>(LOAD_SCRIPT));
-    await load.ask({ targets, ...WARM_UP });
-    for (const deployment of deployments) for (const chore of CHORES) await causeChore(stage, deployment, chore);
-    const seconds = stage.options.tailMinutes * 60;
-    for (let round = 0; round < stage.options.longRounds; round++)
-      for (const ratePerSecond of RATES) {
-        const beforeUs = pids.map(cpuMicrosOfAll);
-        const [all] = await Promise.all([
-          load.ask({ targets, ratePerSecond, seconds }),
-          causeChores(stage, deployments, seconds),
-        ]);
-        for (const [at, figures] of all.entries()) {
-          const serverUs = (cpuMicrosOfAll(pids[at]!) - beforeUs[at]!) / (figures.callsPerSecond! * seconds);
-          stage.record([`${label}, ${layout}, ${ratePerSecond}/s`, TAIL_SYSTEMS[at]!], { ...figures, serverUs });
-        }
-      }
+    const ours = deployments.map((each) => ({
+      protocol,
+      addresses: [protocol === 'redis' ? each.redis : each.grpc],
+      pids: each.processes.map(({ pid }) => pid),
+    }));
+    const sides = [...ours, redis].map((server, at) => ({ system: TAIL_SYSTEMS[at]!, server }));
+    await compareTails(stage, { sides, deployments, rates: RATES, label: `${label}, ${layout}`, usesIoredis: false });
     await stage.clear();
   }
+}
+
+interface Comparison extends Pick<TailOrder, 'usesIoredis'> {
+  readonly sides: readonly { readonly system: string; readonly server: Server }[];
+  /** These run the background tasks. */
+  readonly deployments: readonly Deployment[];
+  /** Calls a second. */
+  readonly rates: readonly number[];
+  readonly label: string;
+}
+
+/** Warms up running servers, and records their latencies under the load `LABEL, RATE/s`. */
+export async function compareTails(stage: Stage, comparison: Comparison): Promise<void> {
+  const { sides, deployments, rates, label, usesIoredis } = comparison;
+  const targets = sides.map(({ server }) => server);
+  const load = await stage.keep(new Child<TailOrder, Figures[]>(LOAD_SCRIPT));
+  await load.ask({ targets, usesIoredis, ...WARM_UP });
+  for (const deployment of deployments) for (const chore of CHORES) await causeChore(stage, deployment, chore);
+  const seconds = stage.options.tailMinutes * 60;
+  for (let round = 0; round < stage.options.longRounds; round++)
+    for (const ratePerSecond of rates) {
+      const beforeUs = targets.map(({ pids }) => cpuMicrosOfAll(pids));
+      const [all] = await Promise.all([
+        load.ask({ targets, usesIoredis, ratePerSecond, seconds }),
+        causeChores(stage, deployments, seconds),
+      ]);
+      for (const [at, figures] of all.entries()) {
+        const { system, server } = sides[at]!;
+        const serverUs = (cpuMicrosOfAll(server.pids) - beforeUs[at]!) / (figures.callsPerSecond! * seconds);
+        stage.record([`${label}, ${ratePerSecond}/s`, system], { ...figures, serverUs });
+      }
+    }
 }
 
 /** The operator's side would run on another machine, so it yields to the servers. Only root can undo that. */

@@ -6,6 +6,7 @@ import type { Duplex } from 'node:stream';
 import { Redis } from 'ioredis';
 import { unreachable } from '../../../src/base/assert.js';
 import { SeqClient } from '../../../src/client/client.js';
+import { readCertificate } from '../../harness/cluster/init-certificates.js';
 import { portOf } from '../../harness/ports.js';
 import type { Target } from '../servers/server.js';
 import { openExchange } from '../wire/exchange-client.js';
@@ -55,10 +56,11 @@ export async function connect(options: ClientOptions): Promise<Connection> {
 }
 
 /** The key and its counter are built for every call, as a request handler does. */
-async function connectSeqsvr({ target: { addresses, tls }, method }: ClientOptions): Promise<Connection> {
+async function connectSeqsvr({ target: { addresses, tls, certificate }, method }: ClientOptions): Promise<Connection> {
   const client = await SeqClient.connect({
     endpoints: addresses,
     ...(tls && { tls: { ca: readFileSync(tls.caFile, 'utf8') }, token: tls.token }),
+    ...(certificate && { tls: readCertificate(certificate) }),
   });
   const store = (): void => undefined;
   const calls = {
@@ -70,12 +72,16 @@ async function connectSeqsvr({ target: { addresses, tls }, method }: ClientOptio
 }
 
 /** ioredis as it is fastest: auto-pipelining helps concurrent callers and delays a lone one. */
-async function connectRedis({ target: { protocol, addresses, tls }, callers }: ClientOptions): Promise<Connection> {
+async function connectRedis({
+  target: { protocol, addresses, tls, certificate },
+  callers,
+}: ClientOptions): Promise<Connection> {
   const redis = new Redis({
     host: '127.0.0.1',
     port: portOf(addresses[0] ?? ''),
     enableAutoPipelining: callers > 1,
     ...(tls && { tls: { ca: readFileSync(tls.caFile) }, password: tls.token }),
+    ...(certificate && { tls: readCertificate(certificate) }),
   });
   await once(redis, 'ready');
   const incr = (index: number) => redis.incr(`user/${index}`);

@@ -41,11 +41,15 @@ export class Fleet {
     this.#stage = stage;
   }
 
-  async generator({ protocol, addresses, tls }: Target, shape: Shape): Promise<Generator> {
+  async generator({ protocol, addresses, tls, certificate }: Target, shape: Shape): Promise<Generator> {
     const processCount = Math.min(CLIENT_PROCESSES, shape.clientCount);
     while (this.#children.length < processCount) this.#children.push(this.#stage.keep(new Child(CLIENT_SCRIPT)));
     const children = await Promise.all(this.#children.slice(0, processCount));
-    const order = { ...shape, target: { protocol, addresses, ...(tls && { tls }) }, counterCount: KEY_COUNT };
+    const order = {
+      ...shape,
+      target: { protocol, addresses, certificate, ...(tls && { tls }) },
+      counterCount: KEY_COUNT,
+    };
     const run = async (seconds: number): Promise<number> => {
       const counts = children.map((child, at) =>
         child.ask({ ...order, seconds, clientCount: Math.ceil((shape.clientCount - at) / processCount) }),

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { freePorts, portOf } from '../../harness/ports.js';
 import { GuardedProcess } from '../../harness/processes/guarded-process.js';
-import { type RedisOptions, startRedis } from '../../harness/processes/redis.js';
+import { type RedisOptions, type RedisTls, startRedis } from '../../harness/processes/redis.js';
 import { run } from '../../harness/processes/tools.js';
 import { until } from '../../harness/until.js';
 import { Child } from '../child.js';
@@ -16,14 +16,16 @@ export async function redisServer(stage: Stage, options: RedisOptions = {}): Pro
   return { protocol: 'redis', addresses: [`127.0.0.1:${port}`], pids: [pid] };
 }
 
-/** A primary with two replicas. Its clients send `WAIT` themselves. */
-export async function replicatedRedisServer(stage: Stage): Promise<Server> {
-  const primary = await redisServer(stage, { settings: { 'repl-diskless-sync-delay': 0 } });
+/** A primary with two replicas. Its clients send `WAIT` themselves. `tls` also applies to replication. */
+export async function replicatedRedisServer(stage: Stage, tls?: RedisTls): Promise<Server> {
+  const primary = await redisServer(stage, { tls, settings: { 'repl-diskless-sync-delay': 0 } });
   const port = portOf(primary.addresses[0] ?? '');
-  const settings = { replicaof: `127.0.0.1 ${port}` };
-  const replicas = [await redisServer(stage, { settings }), await redisServer(stage, { settings })];
+  const settings = { replicaof: `127.0.0.1 ${port}`, ...(tls && { 'tls-replication': 'yes' }) };
+  const replicas = [await redisServer(stage, { tls, settings }), await redisServer(stage, { tls, settings })];
+  const flags = ['-h', '127.0.0.1', '-p', String(port)];
+  if (tls !== undefined) flags.push('--tls', '--cacert', tls.ca, '--cert', tls.cert, '--key', tls.key);
   await until('both replicas follow', START_LIMIT_MS, () => {
-    const { text } = run(stage.program('redis-cli'), ['-h', '127.0.0.1', '-p', String(port), 'INFO', 'replication']);
+    const { text } = run(stage.program('redis-cli'), [...flags, 'INFO', 'replication']);
     return text.match(/state=online/g)?.length === replicas.length || undefined;
   });
   return { ...primary, pids: [primary, ...replicas].flatMap(({ pids }) => pids) };

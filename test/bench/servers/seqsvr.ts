@@ -40,8 +40,13 @@ export async function startCluster(
 }
 
 /** Starts the cluster that `init --hosts` writes, and puts it through one failover. */
-export async function startSmallCluster(stage: Stage): Promise<TestCluster> {
-  const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: await stage.mainOf() });
+export async function startSmallCluster(stage: Stage, options: Pick<ClusterOptions, 'tls'> = {}): Promise<TestCluster> {
+  const cluster = await TestCluster.prepare({
+    ...options,
+    small: true,
+    parentFolder: stage.folder,
+    program: await stage.mainOf(),
+  });
   await stage.keep({ stop: () => cluster.dispose() });
   await cluster.startAll();
   await cluster.failOver();

@@ -1,3 +1,4 @@
+import type { CertificateFiles } from '../../harness/cluster/init-certificates.js';
 import { cpuMicrosOf, familyOf } from '../../harness/processes/process-figures.js';
 
 /** `exchange` is a raw stream of our own protocol. The echoes are `http2` and `socket`. */
@@ -9,6 +10,8 @@ export interface Target {
   /** `host:port`, on loopback. */
   readonly addresses: readonly string[];
   readonly tls?: { readonly caFile: string; readonly token: string };
+  /** Node clients present it for mutual TLS, instead of the token in `tls`. */
+  readonly certificate?: CertificateFiles | undefined;
 }
 
 /** One way into a system, with the processes that work for its calls. */
