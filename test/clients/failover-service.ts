@@ -33,12 +33,13 @@ export class UnitService {
     this.#main = this.#spawn(this.#valuesOf('ExecStart')[0]!);
   }
 
-  /** Resolves when the next process has been spawned. */
-  async crash(): Promise<void> {
+  /** Resolves when the next process has been spawned. The restart also waits for `downUntil`. */
+  async crash(downUntil?: Promise<unknown>): Promise<void> {
     process.kill(this.pid, 'SIGKILL');
     await once(this.#main!, 'exit');
     for (const command of this.#valuesOf('ExecStopPost')) await once(this.#spawn(command, KILLED), 'exit');
     await pause(parseDurationMs(this.#valuesOf('RestartSec')[0] ?? RESTART_AFTER));
+    await downUntil;
     await this.start();
   }
 

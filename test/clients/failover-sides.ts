@@ -1,19 +1,22 @@
-import { appendFileSync, readFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { systemClock } from '../../src/base/clock.js';
+import { Redis } from 'ioredis';
 import type { SeqClient } from '../../src/client/client.js';
-import { readTls } from '../../src/daemon/tls-files.js';
-import { TlsIdentity } from '../../src/rpc/auth/tls.js';
-import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { AdminServiceService } from '../../src/rpc/gen/seqsvr/v1/admin.js';
-import { clientTransport } from '../../src/rpc/transport.js';
+import {
+  certificateFlags,
+  certificateIn,
+  openChannels,
+  readCertificate,
+} from '../harness/cluster/init-certificates.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
 import { freeServePort, SERVE_OFFSETS } from '../harness/cluster/served-node.js';
 import { freeBasePort, freePorts } from '../harness/ports.js';
 import { run } from '../harness/processes/run.js';
 import { until } from '../harness/until.js';
 import { UnitService } from './failover-service.js';
-import type { Site } from './failover-systems.js';
+import { type Site, TUNED } from './failover-systems.js';
 
 /** The time limit of one attempt, as in the Node client. */
 const ATTEMPT_MS = 1_000;
@@ -71,12 +74,9 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
       appendFileSync(join(folder, `${role}-${index + 1}.yaml`), lines);
     return unitOf('seqsvr').replace(/\/etc\/seqsvr\/(\w+)\.yaml/g, `${folder}/$1-${index + 1}.yaml`);
   });
-  const admin = join(folder, 'tls/admin');
-  const files = { ca: `${admin}/ca.crt`, cert: `${admin}/admin.crt`, key: `${admin}/admin.key` };
-  const tls = layout === 'tls' ? readTls(files) : undefined;
-  const flags = tls === undefined ? [] : Object.entries(files).map(([flag, file]) => `--${flag}=${file}`);
-  const wire = clientTransport({ security: tls && { identity: new TlsIdentity(tls) } });
-  const pool = new ChannelPool({ clock: systemClock, wire });
+  const admin = layout === 'tls' ? certificateIn(folder, 'admin') : undefined;
+  const flags = certificateFlags(admin);
+  const pool = openChannels(admin);
   site.onStop(async () => pool.close());
   const statusAt = async (port: number) =>
     (await pool.to(at(port)).call(AdminServiceService.getStatus, {}, { timeoutMs: ATTEMPT_MS })).role;
@@ -94,7 +94,7 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
       await seqctl('leader', 'transfer', `store-${to + 1}`, '--endpoints', endpoints.join(), ...flags);
       return undefined;
     },
-    connect: connectWith({ endpoints, ...(tls && { tls: { ca: tls.ca, cert: tls.cert!, key: tls.key! } }) }),
+    connect: connectWith({ endpoints, ...(admin && { tls: readCertificate(admin) }) }),
   };
 }
 
@@ -122,6 +122,56 @@ export async function etcdSide(layout: Layout, site: LocalSite): Promise<Side> {
     connect: (victim) => ({
       next: () => until('etcd commits', PUT_LIMIT_MS, () => put(ports[(victim + 1) % ports.length]!)),
     }),
+  };
+}
+
+/** Starts Redis with two replicas and three tuned sentinels, all with mutual TLS. Its victim is the primary. */
+export async function sentinelSide(site: LocalSite): Promise<Side> {
+  const { folder } = site;
+  const ports = await freePorts(3);
+  const sentinelPorts = await freePorts(3);
+  // Redis uses only the certificates of this cluster, which never starts.
+  await run([process.execPath, PROGRAM, 'init', '--hosts', '127.0.0.1', '--tls', '--out', folder, '--data', folder]);
+  const files = certificateIn(folder, 'alloc-1');
+  const tls = readCertificate(certificateIn(folder, 'admin'));
+  const unitOf = (port: number, lines: readonly string[]): string => {
+    const dir = join(folder, `redis-${port}`);
+    const place = ['bind 127.0.0.1', 'port 0', `tls-port ${port}`, `dir ${dir}`];
+    const security = [`tls-ca-cert-file ${files.ca}`, `tls-cert-file ${files.cert}`, `tls-key-file ${files.key}`];
+    mkdirSync(dir);
+    writeFileSync(join(dir, 'redis.conf'), [...place, ...security, 'tls-replication yes', ...lines, ''].join('\n'));
+    return `ExecStart=redis-server ${dir}/redis.conf`;
+  };
+  const source = `127.0.0.1 ${ports[0]}`;
+  // The benchmark's Redis has the same persistence, and also syncs its replicas without delay.
+  const settings = ['appendonly yes', 'save ""', 'repl-diskless-sync-delay 0', ...TUNED.redis];
+  const monitor = [`sentinel monitor counters ${source} 2`, ...TUNED.sentinel];
+  const units = [
+    ...ports.map((port, index) => unitOf(port, index === 0 ? settings : [...settings, `replicaof ${source}`])),
+    ...sentinelPorts.map((port) => `${unitOf(port, monitor)} --sentinel`),
+  ];
+  // A connection's errors also fail its commands, which report them.
+  const quiet = (redis: Redis): Redis => redis.on('error', () => undefined);
+  const infoAt = (port: number): Promise<string> => {
+    const redis = quiet(new Redis({ host: '127.0.0.1', port, tls, commandTimeout: ATTEMPT_MS }));
+    return redis.info().finally(() => redis.disconnect());
+  };
+  return {
+    services: await startServices(units, site),
+    async arrange() {
+      const servers = await Promise.all(ports.map(infoAt));
+      const primary = soleIndex(servers.map((info) => /role:master[^]*state=online[^]*state=online/.test(info)));
+      if (primary === undefined) return undefined;
+      const healthy = `status=ok,address=${at(ports[primary]!)},slaves=2,sentinels=3`;
+      const sentinels = await Promise.all(sentinelPorts.map(infoAt));
+      return sentinels.every((info) => info.includes(healthy)) ? primary : undefined;
+    },
+    connect() {
+      const sentinels = sentinelPorts.map((port) => ({ host: '127.0.0.1', port }));
+      const security = { tls, sentinelTLS: tls, enableTLSForSentinelMode: true };
+      const redis = quiet(new Redis({ name: 'counters', sentinels, failoverDetector: true, ...security }));
+      return { next: () => redis.incr('orders').then(BigInt), close: async () => redis.disconnect() };
+    },
   };
 }
 

@@ -13,6 +13,10 @@ export const HOSTS = ['host-1', 'host-2', 'host-3'] as const;
 const REDIS_PORT = 6_379;
 const SENTINEL_PORT = 26_379;
 const START_LIMIT_MS = 60_000;
+export const TUNED = {
+  redis: ['min-replicas-to-write 1', 'min-replicas-max-lag 2'],
+  sentinel: ['sentinel down-after-milliseconds counters 3000'],
+};
 
 /** A counter service on three hosts. */
 export interface System {

@@ -6,7 +6,7 @@ import { cpuMicrosOf } from '../harness/processes/process-figures.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
-import { etcdSide, type Layout, type LocalSite, seqsvrSide, type Side } from './failover-sides.js';
+import { etcdSide, type Layout, type LocalSite, sentinelSide, seqsvrSide, type Side } from './failover-sides.js';
 
 const LIMIT_MS = 120_000;
 const PACE_MS = 25;
@@ -20,10 +20,12 @@ const IDLE_MS = 6_000;
 interface Row {
   readonly title: string;
   readonly layout: Layout;
-  /** Without a fault, the row measures idle CPU. */
-  readonly fault?: 'crash' | 'freeze';
+  /** Without a fault, the row measures idle CPU. `down` is a crash whose restart waits for the failover. */
+  readonly fault?: 'crash' | 'down' | 'freeze';
   /** Whether the active node also leads Raft. */
   readonly isLeader?: boolean;
+  /** Whether the row compares with Redis, instead of a release and etcd. */
+  readonly isBesideRedis?: boolean;
 }
 
 export const ROWS: Readonly<Record<string, Row>> = {
@@ -34,6 +36,15 @@ export const ROWS: Readonly<Record<string, Row>> = {
   tls: { title: 'It crashes, with TLS, s', layout: 'tls', fault: 'crash', isLeader: false },
   fast: { title: 'It freezes, with the fast profile, s', layout: 'fast', fault: 'freeze', isLeader: false },
   serve: { title: 'A single node crashes, s', layout: 'single', fault: 'crash' },
+  restarted: { title: 'Killed and restarted at once, with TLS, s', layout: 'tls', fault: 'crash', isBesideRedis: true },
+  down: { title: 'Killed and left down, with TLS, s', layout: 'tls', fault: 'down', isBesideRedis: true },
+  'down-leader': {
+    title: 'Killed while it leads Raft and left down, with TLS, s',
+    layout: 'tls',
+    fault: 'down',
+    isLeader: true,
+    isBesideRedis: true,
+  },
 };
 
 interface Trial {
@@ -46,20 +57,42 @@ interface TableOptions extends LocalSite {
   /** Keys of ROWS. */
   readonly rows: readonly string[];
   readonly trialCount: number;
-  readonly release: { readonly version: string; readonly program: string | undefined };
+  readonly release: { readonly version: string; readonly build: () => Promise<string | undefined> };
   readonly stopAll: () => Promise<void>;
 }
 
-/** Prints the medians of this build, a release and etcd. Returns whether all numbers were in order. */
-export async function compareWithEtcd(options: TableOptions): Promise<boolean> {
-  const { version, program } = options.release;
+/** How each compared system starts, by its name. This build is the first. */
+type Starts = Map<string, (layout: Layout, site: LocalSite) => Promise<Side>>;
+
+/** Prints the medians of this build and of each row's peers. Returns whether all numbers were in order. */
+export async function compareOnLoopback(options: TableOptions): Promise<boolean> {
+  const rows = Object.entries(ROWS).flatMap(([key, row]) => (options.rows.includes(key) ? [row] : []));
+  const etcdRows = rows.filter((row) => !row.isBesideRedis);
+  const redisRows = rows.filter((row) => row.isBesideRedis);
+  const verdicts: boolean[] = [];
+  if (etcdRows.length > 0) verdicts.push(await printTable(etcdRows, await startsWithEtcd(options), options));
+  if (redisRows.length > 0) verdicts.push(await printTable(redisRows, startsWithRedis(), options));
+  return !verdicts.includes(false);
+}
+
+async function startsWithEtcd({ release: { version, build } }: TableOptions): Promise<Starts> {
+  const program = await build();
   const starts = new Map([['this build', seqsvrSide.bind(undefined, PROGRAM)]]);
   if (program === undefined) console.log(`${version} is left out, because this clone lacks its commit`);
   else starts.set(version, seqsvrSide.bind(undefined, program));
   if (hasTool('etcd')) starts.set('etcd', etcdSide);
   else console.log('etcd is left out, because it is not installed');
+  return starts;
+}
 
-  const rows = Object.entries(ROWS).flatMap(([key, row]) => (options.rows.includes(key) ? [row] : []));
+function startsWithRedis(): Starts {
+  const starts = new Map([['this build', seqsvrSide.bind(undefined, PROGRAM)]]);
+  if (hasTool('redis-server')) starts.set('Redis with Sentinel', (_, site) => sentinelSide(site));
+  else console.log('Redis is left out, because it is not installed');
+  return starts;
+}
+
+async function printTable(rows: readonly Row[], starts: Starts, options: TableOptions): Promise<boolean> {
   const lines: string[][] = [];
   let isSafe = true;
   for (const layout of new Set(rows.map((row) => row.layout))) {
@@ -121,11 +154,13 @@ async function measureOutage({ fault, isLeader }: Row, side: Side): Promise<Tria
   // The leader may have moved by itself meanwhile.
   const service = side.services[await arranged(side, isLeader)]!;
   const faultMs = performance.now();
+  const resumed = pause(PACE_MS)
+    .then(takeNumber)
+    .then(() => performance.now());
+  const downUntil = fault === 'down' ? resumed : undefined;
   const [, resumedMs] = await Promise.all([
-    fault === 'crash' ? service.crash() : Promise.resolve(process.kill(service.pid, 'SIGSTOP')),
-    pause(PACE_MS)
-      .then(takeNumber)
-      .then(() => performance.now()),
+    fault === 'freeze' ? Promise.resolve(process.kill(service.pid, 'SIGSTOP')) : service.crash(downUntil),
+    resumed,
   ]);
   if (fault === 'freeze') process.kill(service.pid, 'SIGCONT');
   // A node that is still starting would slow down the trial of the next side.

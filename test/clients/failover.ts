@@ -10,8 +10,8 @@ import { isAtLeast, RELEASES, releasedProgram, sourceOf } from '../harness/relea
 import { makeScratch } from '../harness/scratch.js';
 import { Network } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
-import { HOSTS, type Site, startSentinel, startSeqsvr, type System } from './failover-systems.js';
-import { compareWithEtcd, ROWS } from './failover-table.js';
+import { HOSTS, type Site, startSentinel, startSeqsvr, type System, TUNED } from './failover-systems.js';
+import { compareOnLoopback, ROWS } from './failover-table.js';
 import { run } from '../harness/processes/run.js';
 
 const CUT_MS = 10_000;
@@ -27,8 +27,10 @@ The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s la
 
 Part 2 times crashes and freezes with the Node client, and measures idle CPU, beside ${TABLE_RELEASE} and etcd.
 The nodes run on loopback, with the commands and pauses of their systemd units. etcd always has its default settings
-and no TLS, and loses its leader.
-  --rows     all, or some of ${Object.keys(ROWS).join()}. Without --only, it skips part 1
+and no TLS, and loses its leader. The last three rows compare instead with Redis, two replicas and tuned Sentinel,
+called by ioredis. Both sides have TLS there. In restarted and down, the Raft leader may be on any node.
+  --rows     all, or some of ${Object.keys(ROWS).join()}.
+             Without --only, it skips part 1
   --trials   how often each system is tried, in turns. Default 7
 
   --release  also measure this release of seqsvr, such as 0.4.0. In part 2, it replaces ${TABLE_RELEASE}
@@ -40,10 +42,6 @@ const SERVICE_LIMIT_MS = 120_000;
 const IN_FLIGHT_MS = 500;
 const CALLER = fileURLToPath(new URL('./failover-caller.js', import.meta.url));
 const COLUMNS = ['system', 'numbers', 'repeated', 'repeated by the other host alone', 'seconds without service'];
-const TUNED = {
-  redis: ['min-replicas-to-write 1', 'min-replicas-max-lag 2'],
-  sentinel: ['sentinel down-after-milliseconds counters 3000'],
-};
 const SYSTEMS: Readonly<Record<string, (site: Site) => Promise<System>>> = {
   'Redis with Sentinel, defaults': (site) => startSentinel(site, { redis: [], sentinel: [] }),
   'Redis with Sentinel, tuned': (site) => startSentinel(site, TUNED),
@@ -97,10 +95,10 @@ async function main(args: readonly string[]): Promise<number> {
   if (values.only !== undefined || values.rows === undefined) verdicts.push(await compareWithSentinel(values, folder));
   if (values.rows !== undefined || values.only === undefined) {
     const version = values.release ?? TABLE_RELEASE;
-    const release = { version, program: await programOf(version) };
+    const release = { version, build: () => programOf(version) };
     const table = { rows, trialCount: Number(values.trials), release, folder, onStop, stopAll };
     try {
-      verdicts.push(await compareWithEtcd(table));
+      verdicts.push(await compareOnLoopback(table));
     } finally {
       await stopAll();
     }
