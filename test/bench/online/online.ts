@@ -58,7 +58,7 @@ export async function measureOnlineTurns(stage: Stage): Promise<void> {
       await play(stage, { library, deviceCount: DEVICE_COUNTS[1], system: ONLINE_SYSTEMS[0], isMetered: true });
 }
 
-export async function play(stage: Stage, { library, deviceCount, system, isMetered }: Scene): Promise<void> {
+async function play(stage: Stage, { library, deviceCount, system, isMetered }: Scene): Promise<void> {
   const { port, devicesPerInbox, commandOf } = LIBRARIES[library];
   const { root, main } = await stage.buildOf(system === NEWEST_RELEASE ? system : undefined);
   const command = await commandOf(root, stage);
