@@ -26,6 +26,10 @@ export const LIBRARIES = {
   Go: { port: 'redisListen', devicesPerInbox: 2, commandOf: goCommand },
 } as const;
 
+/** A long turn nearly always includes a collection, whose share the samples show. */
+const METER = { isTraced: true, sampleEveryUs: 1_000 };
+/** Starting the profiler blocks a node for part of this time. */
+const METER_START_MS = 1_000;
 const IDLE_MS = 2_000;
 /** A process that ends takes its CPU time with it, so that is read this often. */
 const READ_CPU_EVERY_MS = 100;
@@ -62,7 +66,7 @@ async function play(stage: Stage, { library, deviceCount, system, isMetered }: S
   const { port, devicesPerInbox, commandOf } = LIBRARIES[library];
   const { root, main } = await stage.buildOf(system === NEWEST_RELEASE ? system : undefined);
   const command = await commandOf(root, stage);
-  const place = isMetered ? { placeOf: () => meteredPlace(stage.options) } : {};
+  const place = isMetered ? { placeOf: () => meteredPlace(METER) } : {};
   const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: main, ...place });
   await stage.keep({ stop: () => cluster.dispose() });
   await cluster.startAll();
@@ -87,20 +91,23 @@ async function play(stage: Stage, { library, deviceCount, system, isMetered }: S
   await devices.reportEvery(TIMED_STRIDE);
 
   for (const event of ['running', 'restart', 'crash'] as const) {
+    if (isMetered && event === 'running') continue;
     await cluster.startAll();
     const active = await cluster.active();
     const bytes = residentBytesOf([cluster.pidOf(active)]);
-    const countLapses = await watchLapses(cluster, event === 'running' ? undefined : active);
     const readTurns = isMetered ? startMeters(cluster, stage) : undefined;
+    if (isMetered) await pause(METER_START_MS);
+    const countLapses = await watchLapses(cluster, event === 'running' ? undefined : active);
     const end = Promise.all([pause(EVENTS_MS[event]), cause(event, cluster, active)]);
     const [delays, serverMs, clientMs] = await Promise.all([
       sender.sendUntil(end),
       cpuMsDuring(cluster.pids.keys(), end),
       cpuMsDuring([devices.pid], end),
     ]);
+    const lapseCount = await countLapses();
     const figures = (await readTurns?.()) ?? { cpuMs: serverMs - idleShare * EVENTS_MS[event], clientMs, bytes };
     const load = onlineLoad(library, deviceCount, event);
-    stage.record([load, isMetered ? 'turns' : system], { ...delays, ...figures, lapseCount: await countLapses() });
+    stage.record([load, isMetered ? 'turns' : system], { ...delays, ...figures, lapseCount });
   }
   await devices.reportEvery(1);
   await sender.sendToAll();

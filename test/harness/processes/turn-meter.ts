@@ -24,7 +24,8 @@ process.on('SIGUSR2', () => (finish === undefined ? start() : report()));
 process.on('exit', report);
 
 function start(): void {
-  const trace = process.env['SEQSVR_TRACE_TURNS'] === undefined ? undefined : new TurnTrace();
+  const sampleEveryUs = process.env['SEQSVR_TRACE_TURNS'];
+  const trace = sampleEveryUs === undefined ? undefined : new TurnTrace(Number(sampleEveryUs));
   const long: (LongTurn & { readonly fromMs: number; readonly toMs: number })[] = [];
   const stopWatching = watchCollections();
   const first = read();
@@ -54,14 +55,16 @@ function start(): void {
     clearInterval(timer);
     trace?.stop();
     const longest = long.sort((one, other) => other.cpuMs - one.cpuMs).slice(0, LONG_TURNS_LOGGED);
-    const collections = stopWatching();
-    const gcMsOf = ({ fromMs, toMs }: (typeof long)[number]): number =>
-      collections.reduce((sum, { atMs, tookMs }) => (atMs >= fromMs && atMs <= toMs ? sum + tookMs : sum), 0);
-    const own = long.find((turn) => gcMsOf(turn) === 0);
+    const collectedAtMs = stopWatching();
+    const own = long.find(({ fromMs, toMs }) => !collectedAtMs.some((atMs) => atMs >= fromMs && atMs <= toMs));
+    let longestLessGcMs = LONG_TURN_MS;
+    for (const turn of long)
+      if (turn.cpuMs > longestLessGcMs)
+        longestLessGcMs = Math.max(longestLessGcMs, turn.cpuMs * (1 - (trace?.gcShareIn(turn) ?? 0)));
     return {
       turnCount,
+      longestLessGcMs,
       longestWithoutGcMs: own?.cpuMs ?? LONG_TURN_MS,
-      longestLessGcMs: long.reduce((max, turn) => Math.max(max, turn.cpuMs - gcMsOf(turn)), LONG_TURN_MS),
       cpuMs: last.cpuMs - first.cpuMs,
       longestCpuMs: longest[0]?.cpuMs ?? (schedstat === undefined ? 0 : LONG_TURN_MS),
       longest: longest.map((turn) => ({ cpuMs: turn.cpuMs, ...(trace && { calls: trace.callsIn(turn) }) })),
@@ -70,15 +73,15 @@ function start(): void {
   };
 }
 
-/** Returns a function that stops watching, and returns the garbage collections. */
-function watchCollections(): () => { readonly atMs: number; readonly tookMs: number }[] {
+/** Returns a function that stops watching, and returns when each garbage collection began. */
+function watchCollections(): () => number[] {
   const seen: PerformanceEntry[] = [];
   const observer = new PerformanceObserver((list) => seen.push(...list.getEntries()));
   observer.observe({ type: 'gc' });
   return () => {
     seen.push(...observer.takeRecords());
     observer.disconnect();
-    return seen.map(({ startTime, duration }) => ({ atMs: startTime, tookMs: duration }));
+    return seen.map(({ startTime }) => startTime);
   };
 }
 

@@ -1,7 +1,6 @@
 import { type Profiler, Session } from 'node:inspector';
 import { basename } from 'node:path';
 
-const SAMPLE_EVERY_US = 200;
 /** A function with a smaller share of its turn is left out. */
 const SHARE_MIN = 0.08;
 
@@ -11,17 +10,17 @@ interface Call {
 }
 
 /**
- * Tells what ran in a turn of this process, from the samples of V8's profiler. Sampling makes turns about a fifth
- * longer.
+ * Tells what ran in a turn of this process, from the samples of V8's profiler. A sample every 200 µs makes turns about
+ * a fifth longer.
  */
 export class TurnTrace {
   readonly #session = new Session();
   readonly #samples: { readonly atMs: number; readonly stack: readonly string[] }[] = [];
 
-  constructor() {
+  constructor(sampleEveryUs: number) {
     this.#session.connect();
     this.#session.post('Profiler.enable');
-    this.#session.post('Profiler.setSamplingInterval', { interval: SAMPLE_EVERY_US });
+    this.#session.post('Profiler.setSamplingInterval', { interval: sampleEveryUs });
     this.#session.post('Profiler.start');
   }
 
@@ -49,6 +48,12 @@ export class TurnTrace {
       }
     }
     return linesOf(root, root.sampleCount);
+  }
+
+  /** Unlike Node's performance entries, the samples also show the collector's incremental work. */
+  gcShareIn({ fromMs, toMs }: { readonly fromMs: number; readonly toMs: number }): number {
+    const samples = this.#samples.filter(({ atMs }) => atMs >= fromMs && atMs <= toMs);
+    return samples.filter(({ stack }) => stack[0] === '(garbage collector)').length / Math.max(1, samples.length);
   }
 
   #read({ nodes, startTime, samples = [], timeDeltas = [] }: Profiler.Profile): void {

@@ -13,7 +13,7 @@ export interface Turns {
   readonly longestCpuMs: number;
   /** The longest turn in which no garbage was collected. */
   readonly longestWithoutGcMs: number;
-  /** The longest turn after subtracting its collections. A long turn that allocates always has one. */
+  /** The longest turn less its garbage collection, which only a traced node can subtract. */
   readonly longestLessGcMs: number;
   /** The longest turns, longest first. */
   readonly longest: readonly LongTurn[];
@@ -28,10 +28,10 @@ export interface LongTurn {
 }
 
 /** Runs a node with turn-meter.ts, so that SIGUSR2 starts and ends measurements. */
-export function meteredPlace({ isTraced = false }): Place {
+export function meteredPlace({ isTraced = false, sampleEveryUs = 200 }): Place {
   return {
     host: '127.0.0.1',
-    env: { NODE_OPTIONS: `--import=${METER}`, ...(isTraced && { SEQSVR_TRACE_TURNS: '1' }) },
+    env: { NODE_OPTIONS: `--import=${METER}`, ...(isTraced && { SEQSVR_TRACE_TURNS: `${sampleEveryUs}` }) },
   };
 }
 
