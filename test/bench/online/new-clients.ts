@@ -18,6 +18,8 @@ export async function measureNewClients(stage: Stage): Promise<void> {
     const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: main });
     await stage.keep({ stop: () => cluster.dispose() });
     await cluster.startAll();
+    // The active node is then not the first endpoint.
+    await cluster.failOver();
     const child = await stage.keep(new Child<NewClientsOrder, { failedCount: number }>(SCRIPT));
     const start = (perSecond: number) => child.ask({ root, endpoints: cluster.endpoints, count: COUNT, perSecond });
     await start(Math.min(...NEW_CLIENT_RATES));

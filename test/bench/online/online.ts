@@ -30,6 +30,7 @@ export const LIBRARIES = {
 const METER = { isTraced: true, sampleEveryUs: 1_000 };
 /** Starting the profiler blocks a node for part of this time. */
 const METER_START_MS = 1_000;
+const LAPSE_LINES = /^.*"(?:roleChanged|leadershipHandedOver|leaseLost|leaseRegained|eventLoopLagged)".*$/gm;
 const IDLE_MS = 2_000;
 /** A process that ends takes its CPU time with it, so that is read this often. */
 const READ_CPU_EVERY_MS = 100;
@@ -105,6 +106,8 @@ async function play(stage: Stage, { library, deviceCount, system, isMetered }: S
       cpuMsDuring([devices.pid], end),
     ]);
     const lapseCount = await countLapses();
+    for (const name of lapseCount > 0 ? cluster.storeNames : [])
+      console.log(readFileSync(cluster.logOf(name), 'utf8').match(LAPSE_LINES)?.join('\n'));
     const figures = (await readTurns?.()) ?? { cpuMs: serverMs - idleShare * EVENTS_MS[event], clientMs, bytes };
     const load = onlineLoad(library, deviceCount, event);
     stage.record([load, isMetered ? 'turns' : system], { ...delays, ...figures, lapseCount });
