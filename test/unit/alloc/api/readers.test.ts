@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
+import { CHECKS_PER_SWEEP, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
 import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { UNKNOWN } from '../../../harness/fixtures/fake-store.js';
 import {
@@ -311,6 +311,8 @@ describe('readers of an AllocSvr', () => {
         .flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs - STABLE_AFTER_MS));
       expect(Math.max(...promisedMs)).to.be.within(0.9 * WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MS);
       expect((await eventsWithin(1_300)).length).to.be.closeTo(UNSPREAD_WATCHES_MAX, 50);
+      // So many plain numbers make the node check every watch before its time.
+      for (let count = 0; count <= CHECKS_PER_SWEEP; count++) fixture.node.stability.stamp(0 as never, 0 as never);
       for (let quarter = 0; quarter < 4; quarter++)
         expect((await eventsWithin(WRITE_TIMEOUT_MS / 4)).length).to.be.closeTo(500, 50);
     });
