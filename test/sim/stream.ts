@@ -128,6 +128,22 @@ class ClientStream extends EventEmitter {
   onWrite: (message: unknown, onTaken?: () => void) => void = () => undefined;
   onEnd: () => void = () => undefined;
   onCancel: () => void = () => undefined;
+  readonly #unread: unknown[] = [];
+  #isPaused = false;
+
+  receive(message: unknown): void {
+    this.#unread.push(message);
+    if (!this.#isPaused) this.resume();
+  }
+
+  pause(): void {
+    this.#isPaused = true;
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    while (!this.#isPaused && this.#unread.length > 0) this.emit('data', this.#unread.shift());
+  }
 
   write(message: unknown, taken?: () => void): boolean {
     this.onWrite(message, taken);
@@ -378,7 +394,7 @@ function accept(parts: {
     deliver: (bytes) => {
       if (isOver()) return;
       unheard?.heard(bytes);
-      client.emit('data', method.responseDeserialize(bytes));
+      client.receive(method.responseDeserialize(bytes));
     },
     onBroken: broken,
   });
