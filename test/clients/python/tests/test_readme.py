@@ -325,13 +325,13 @@ def test_sync_endpoint_returns_pages_and_raises_the_mark(marked, site, get_page)
         marked.execute("INSERT INTO messages (id, inbox, seq) VALUES ('late', %s, 501)", [inbox])
 
 
-@pytest.mark.parametrize("cursor", ["abc", "-1", "1.5"])
-def test_sync_endpoints_answer_an_invalid_cursor_with_400(page, site, cursor):
+@pytest.mark.parametrize("cursor,status", [("abc", 400), ("-1", 400), ("1.5", 400), (10**15, 410)])
+def test_sync_endpoints_blame_the_device_for_a_wrong_cursor(page, site, cursor, status):
     path = f"/inbox?cursor={cursor}"
-    assert page.app.test_client().get(path).status_code == 400
-    assert site.sync(test.RequestFactory().get(path), "inbox").status_code == 400
+    assert page.app.test_client().get(path).status_code == status
+    assert site.sync(test.RequestFactory().get(path), "inbox").status_code == status
     with TestClient(run_sections("SQLAlchemy", "FastAPI", "asyncio").app) as web:
-        assert web.get(path).status_code == 400
+        assert web.get(path).status_code == status
 
 
 def test_sync_view_works_in_a_test_case_without_another_connection(marked, site):
