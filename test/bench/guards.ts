@@ -35,6 +35,12 @@ const GROWTH_BOUNDS: Record<keyof typeof SMALL_SIZES, { readonly call: number; r
   AllocSvrs: { call: 3.1, memory: 10.5 },
 };
 
+/**
+ * On Node 24, an idle connection takes 5 kB more even in a bare `node:http` server, and V8 lets the young generation
+ * grow to 128 MiB instead of 32. The guards on the heap depend on neither.
+ */
+const IDLE_HTTP_MAX_MB = Number.parseInt(process.versions.node, 10) >= 24 ? 260 : 110;
+
 const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = SYSTEMS;
 
 export const GUARDS: readonly Guard[] = [
@@ -65,7 +71,10 @@ export const GUARDS: readonly Guard[] = [
     ]),
   ]),
   atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
-  atMost('10,000 idle HTTP connections, MB', 110, bytes(['idle connections', 'HTTP'], 1e6)),
+  atMost('10,000 idle HTTP connections, MB', IDLE_HTTP_MAX_MB, bytes(['idle connections', 'HTTP'], 1e6)),
+  ...['Redis', 'HTTP'].map((port) =>
+    atMost(`10,000 idle ${port} connections, MB of heap`, 58, bytes(['heap of connections', port], 1e6)),
+  ),
   atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, bytes(['counter', 'uid'])),
   atMost('Bytes for each of 1,000,000 keys', 20, bytes(['counter', 'key'])),
   ...Object.entries(GROWTH_BOUNDS).flatMap(([dimension, { call, memory }]) => [

@@ -45,9 +45,7 @@ export async function measureCounters(stage: Stage): Promise<void> {
   stage.record(['counter', 'key'], { bytes: ((await usedBytesOf(cluster)) - withUids) / KEY_COUNT });
 }
 
-/**
- * Measures how the resident memory of a fresh AllocSvr grows by connections that make one request and then stay silent.
- */
+/** Measures how the memory of a fresh AllocSvr grows by connections that make one request and then stay silent. */
 export async function measureIdleConnections(stage: Stage): Promise<void> {
   for (const { name, port, request, reply } of FIRST_REQUESTS) {
     const cluster = await startMetered(stage);
@@ -71,6 +69,7 @@ export async function measureIdleConnections(stage: Stage): Promise<void> {
     const closedCount = sockets.filter(({ destroyed }) => destroyed).length;
     if (closedCount > 0) throw new Error(`the server closed ${closedCount} idle connections`);
     stage.record(['idle connections', name], { bytes: after.residentBytes - before.residentBytes });
+    stage.record(['heap of connections', name], { bytes: after.usedBytes - before.usedBytes });
     await stage.clear();
   }
 }
