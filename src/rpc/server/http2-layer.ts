@@ -201,12 +201,12 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
   };
   server.removeAllListeners('stream');
   server.on('stream', (stream, headers, ...rest) => {
+    // An 'error' without a listener ends the process, and a dropped or queued stream gets no other one.
+    stream.on('error', () => undefined);
     if (isReset(stream)) return;
     if (Object.keys(headers).length > HEADER_FIELDS_MAX) return refuse(stream, constants.NGHTTP2_ENHANCE_YOUR_CALM);
     if (queue.tryStart(clock.nowMs())) return begin(stream, headers, rest);
     if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
-    // The stream may fail while it is queued and has no other listener.
-    stream.on('error', () => undefined);
     const peer = peerOf(stream.session?.socket ?? {});
     queue.enqueue(() => {
       if (isReset(stream)) onStreamReset(peer, headers);

@@ -70,14 +70,12 @@ export class UnaryFastPath {
     this.#peers.set(session, peer);
   }
 
-  /** Returns false if grpc-js must serve the call. */
+  /** Returns false if grpc-js must serve the call. The caller listens for the stream's errors. */
   tryServe(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): boolean {
     const method = this.#methods.get(headers[':path'] ?? '');
     if (method === undefined || !canUseFastPath(headers)) return false;
     const { limiter, clock, responseBytesMax } = this.#options;
     const peer = (stream.session && this.#peers.get(stream.session)) ?? {};
-    // The 'close' event that follows an error ends the call.
-    stream.on('error', () => undefined);
     const call = new UnaryCall({
       stream,
       headers,

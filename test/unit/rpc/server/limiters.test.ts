@@ -501,6 +501,25 @@ describe('limiters of a gRPC server', () => {
     expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
   });
 
+  for (const [what, ending] of Object.entries({
+    'a reset with an error code': frame({
+      type: TYPES.rstStream,
+      stream: 1,
+      payload: Buffer.of(0, 0, 0, constants.NGHTTP2_INTERNAL_ERROR),
+    }),
+    'a violation of HTTP/2': frame({ type: TYPES.continuation, stream: 1 }),
+  }))
+    it(`survives a call that arrives in one read with ${what}`, async () => {
+      const socket = await dial();
+      const end = cut(socket);
+      socket.end(Buffer.concat([GREETING, headerFrames(callHeaders(RouteServiceService.getRoute.path), 1), ending]));
+      await end;
+      const channel = new GrpcChannel({ address: server.address, clock: systemClock });
+      await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
+      channel.close();
+      expect(server.stats.calls).to.include({ openCount: 0, unfinishedCount: 0 });
+    });
+
   it('counts a call that the client resets as CANCELLED and no longer open', async () => {
     // Node's own client ends its stream before it takes it back.
     const socket = await dial();
