@@ -33,7 +33,8 @@ describe('problemsOf a run with a p99 of 300 ms', () => {
   });
 
   it('reports memory, lost calls and wrong numbers even if the run does not check latency', () => {
-    expect(problemsWith({ rssMib: 257 })).to.include('257 MiB');
+    const rssMib = BOUNDS['alloc-1'].rssMib + 1;
+    expect(problemsWith({ rssMib })).to.include(`${rssMib} MiB`);
     expect(problemsWith({ unmadeCount: 1 })).to.include('1 were never made');
     expect(problemsWith({ wrongCount: 1 })).to.include(violation('1 numbers'));
   });
