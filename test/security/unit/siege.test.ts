@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { LoadStats } from '../../../src/cli/bench/load.js';
 import { violation } from '../../harness/violation.js';
 import { ATTACKS } from '../attacks/all.js';
-import { formsOf, problemsOf } from '../siege.js';
+import { BOUNDS, formsOf, problemsOf } from '../siege.js';
 
 describe('formsOf', () => {
   for (const victim of ['alloc-1', 'gateway-1'] as const)
