@@ -208,6 +208,8 @@ function inUse(): number {
 }
 
 function collected(): number {
+  // V8 frees dead buffers on another thread, and waits for that only when the next collection starts.
+  collect();
   collect();
   return inUse();
 }
