@@ -101,7 +101,9 @@ describe('certificates through simulated years', function () {
   async function renewAfterExpiry(renew: () => Promise<unknown>, exitCode: number): Promise<void> {
     setDay(1_500);
     await untilTrue(() => linesOf().some((line) => line.startsWith('failed')));
-    expect(await sh('seqctl cluster status', exitCode)).to.match(/expired on .*seqctl cert renew/);
+    // A node checks its own certificate every 10 s, so calls can fail before it raises the alarm.
+    const status = await eventually('it is not healthy', () => sh('seqctl cluster status', exitCode));
+    expect(status).to.match(/expired on .*seqctl cert renew/);
     await renew();
     const rejection = /callerCertificateRejected.*client\/orders.*CERT_HAS_EXPIRED/g;
     await untilTrue(() => [...machines.running.keys()].some((machine) => countOf(machine, rejection) > 0));
