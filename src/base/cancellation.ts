@@ -64,6 +64,24 @@ export function onAbort(signals: readonly (CancelSignal | undefined)[], listener
   };
 }
 
+/** Returns a view of two signals. Unlike AbortSignal.any(), it leaves no listener of its own on them. */
+export function eitherOf(one: CancelSignal, other: CancelSignal): CancelSignal {
+  return {
+    get aborted() {
+      return one.aborted || other.aborted;
+    },
+    get reason() {
+      return one.aborted ? one.reason : other.reason;
+    },
+    addEventListener(type, listener) {
+      for (const signal of [one, other]) signal.addEventListener(type, listener);
+    },
+    removeEventListener(type, listener) {
+      for (const signal of [one, other]) signal.removeEventListener(type, listener);
+    },
+  };
+}
+
 /** Disables Node's warning of a listener leak, for a signal that many calls share. */
 export function allowManyListeners(signal: AbortSignal): void {
   try {

@@ -13,6 +13,8 @@ import { Library } from './library.js';
 const LIMIT_MS = 900_000;
 const SCENARIO_LIMIT_MS = 90_000;
 const ADVANCE_MAX = 2 ** 46;
+/** In these, an unshared sync reads on its caller's own thread or goroutine. */
+const AWAIT_SLOW_READS = ['Python', 'Go', 'Java'];
 
 describe('feed', function () {
   this.timeout(LIMIT_MS);
@@ -31,18 +33,22 @@ describe('feed', function () {
   });
 
   describe('in Node', () => {
+    const warnings: string[] = [];
+    const write = () => own.key('other').write(() => undefined);
     let own: SeqClient;
 
-    beforeEach(() => void (own = SeqClient.lazy({ endpoints: cluster.endpoints })));
+    beforeEach(
+      () => void (own = SeqClient.lazy({ endpoints: cluster.endpoints, onWarning: (text) => warnings.push(text) })),
+    );
     afterEach(() => own.close());
-    declareScenarios(async (table, settings) => openNodeFeed(own, table, settings));
+    declareScenarios('Node', async (table, settings) => openNodeFeed(own, table, { ...settings, warnings, write }));
   });
 
   for (const language of LANGUAGES)
     for (const [name, command] of Object.entries(language.feeds ?? {}))
       describe(`in ${name}`, () => {
         let library: Library;
-        let feed: DrivenFeed | undefined;
+        const feeds: DrivenFeed[] = [];
 
         before(async function () {
           await language.fetch().catch((error: unknown) => skip(this, messageOf(error)));
@@ -50,14 +56,21 @@ describe('feed', function () {
           library = new Library(command, `redis://${cluster.addressOf('gateway-1', 'redisListen')}`);
         });
 
-        afterEach(() => feed?.close());
+        afterEach(() => feeds.splice(0).forEach((feed) => feed.dispose()));
         after(() => library?.kill());
-        declareScenarios(async (table, settings) => (feed = await DrivenFeed.open(library, table, settings)));
+        declareScenarios(name, async (table, settings) => {
+          const feed = await DrivenFeed.open(library, table, settings);
+          feeds.push(feed);
+          return feed;
+        });
       });
 
-  function declareScenarios(open: Backend['open']): void {
+  function declareScenarios(name: string, open: Backend['open']): void {
+    const awaitsSlowReads = AWAIT_SLOW_READS.includes(name);
     for (const [title, run] of Object.entries(FEED_SCENARIOS))
-      it(title, () => run(new Scene({ clock: systemClock, open, reserve }))).timeout(SCENARIO_LIMIT_MS);
+      it(title, () => run(new Scene({ clock: systemClock, awaitsSlowReads, open, reserve }))).timeout(
+        SCENARIO_LIMIT_MS,
+      );
   }
 
   async function reserve(key: string): ReturnType<Backend['reserve']> {

@@ -10,6 +10,9 @@ export const BATCH_MAX = 100;
 const WAITING_REQUESTS_MAX = 100_000;
 /** Under load, a batch that is not full starts this long after the previous one. */
 export const BATCH_EVERY_MS = 10;
+/** How many calls may run on after their timeout, besides ABANDONED_PER_PLACE. New requests are then rejected. */
+export const ABANDONED_MAX = 100;
+const ABANDONED_PER_PLACE = 10;
 
 /** Shared calls must not inherit the tenant or the transaction of the caller that happens to start them. */
 const NO_CONTEXT = new AsyncResource('seqsvr.feed');
@@ -23,23 +26,42 @@ interface QueueOptions<Request, Answer> {
   readonly timeoutMs: number;
   /** Returns an answer for each request. */
   readonly call: (requests: Request[]) => Promise<readonly Answer[]>;
+  /** Waiting requests with the same key and the same result of this function become one. */
+  readonly shareBy?: ((request: Request) => string) | undefined;
+  /** Returns the request that answers both. Default: the one that was waiting. */
+  readonly merge?: (waiting: Request, added: Request) => Request;
 }
 
-interface Job<Request, Answer> {
-  readonly request: Request;
+interface JobCaller<Answer> {
   readonly resolve: (answer: Answer) => void;
   readonly reject: (error: unknown) => void;
+  readonly signal: CancelSignal;
+  readonly leave: () => void;
+}
+
+/** One request, and all the callers that wait for its answer. */
+interface Job<Request, Answer> {
+  request: Request;
+  /** Its name among the waiting jobs of its key. */
+  readonly name: string | number;
+  readonly callers: Set<JobCaller<Answer>>;
   readonly cancelTimer: () => void;
 }
+
+/** The jobs of one call, by key. */
+type Batch<Request, Answer> = ReadonlyMap<string, Job<Request, Answer>[]>;
 
 /** Limits the calls of an application's callback, and batches its requests. Requests with different keys take turns. */
 export class CallbackQueue<Request extends { readonly key: string }, Answer> {
   readonly #options: QueueOptions<Request, Answer>;
-  /** The key whose turn is next comes first. */
-  readonly #waiting = new Map<string, Set<Job<Request, Answer>>>();
-  /** The jobs of each running call, by key. */
-  readonly #running = new Set<ReadonlyMap<string, unknown>>();
-  #waitingCount = 0;
+  /** The key whose turn is next comes first. A job leaves BEFORE its call begins, so nobody joins an older read. */
+  readonly #waiting = new Map<string, Map<string | number, Job<Request, Answer>>>();
+  readonly #running = new Set<Batch<Request, Answer>>();
+  /** The calls that have timed out, and have not returned yet. */
+  readonly #abandoned = new Set<Batch<Request, Answer>>();
+  #waitingJobCount = 0;
+  #waitingCallerCount = 0;
+  #lastName = 0;
   #last = { startedAtMs: Number.NEGATIVE_INFINITY, keyCount: 0 };
   #isScheduled = false;
   #cancelPause: (() => void) | undefined;
@@ -50,38 +72,64 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
 
   /** Rejects with the callback's error, the signal's reason, RESOURCE_EXHAUSTED before its turn, or TIMEOUT in it. */
   run(request: Request, signal: CancelSignal): Promise<Answer> {
-    const { name, clock, timeoutMs } = this.#options;
     return new Promise((resolve, reject) => {
       if (signal.aborted) throw signal.reason;
-      if (this.#waitingCount >= WAITING_REQUESTS_MAX)
-        throw busyError(`${WAITING_REQUESTS_MAX} requests already wait for ${name}`);
-      const abort = (): void => job.reject(signal.reason);
-      const expire = (): void => job.reject(busyError(`${name} could not start within ${timeoutMs} ms`));
-      const job: Job<Request, Answer> = {
-        request,
-        resolve: (answer) => {
-          signal.removeEventListener('abort', abort);
-          resolve(answer);
-        },
-        reject: (error) => {
-          signal.removeEventListener('abort', abort);
-          this.#remove(job);
-          reject(error);
-        },
-        cancelTimer: clock.after(timeoutMs, expire),
+      this.#checkRoom(request.key);
+      const job = this.#jobFor(request);
+      const leave = (): void => {
+        signal.removeEventListener('abort', leave);
+        job.callers.delete(caller);
+        if (this.#isWaiting(job)) this.#waitingCallerCount -= 1;
+        if (job.callers.size === 0) this.#remove(job);
+        reject(signal.reason);
       };
-      signal.addEventListener('abort', abort);
-      this.#waiting.set(request.key, (this.#waiting.get(request.key) ?? new Set()).add(job));
-      this.#waitingCount += 1;
+      const caller = { resolve, reject, signal, leave };
+      signal.addEventListener('abort', leave);
+      job.callers.add(caller);
+      this.#waitingCallerCount += 1;
       this.#schedule();
     });
   }
 
+  #checkRoom(key: string): void {
+    const { name, concurrency } = this.#options;
+    if (this.#waitingCallerCount >= WAITING_REQUESTS_MAX)
+      throw busyError(`${WAITING_REQUESTS_MAX} requests already wait for ${name}`);
+    const abandonedMax = Math.max(ABANDONED_MAX, ABANDONED_PER_PLACE * concurrency);
+    if (this.#abandoned.size >= abandonedMax || hasHalf(key, this.#abandoned, abandonedMax))
+      throw busyError(`${this.#abandoned.size} calls of ${name} have timed out and still not returned`);
+  }
+
+  #jobFor(request: Request): Job<Request, Answer> {
+    const { clock, timeoutMs, shareBy, merge } = this.#options;
+    const name = shareBy?.(request) ?? ++this.#lastName;
+    const jobs = this.#waiting.get(request.key) ?? new Map<string | number, Job<Request, Answer>>();
+    const waiting = jobs.get(name);
+    if (waiting !== undefined) {
+      if (merge !== undefined) waiting.request = merge(waiting.request, request);
+      return waiting;
+    }
+    const cancelTimer = clock.after(timeoutMs, () => {
+      this.#remove(job);
+      rejectAll([[job]], busyError(`${this.#options.name} could not start within ${timeoutMs} ms`));
+    });
+    const job: Job<Request, Answer> = { request, name, callers: new Set(), cancelTimer };
+    this.#waiting.set(request.key, jobs.set(name, job));
+    this.#waitingJobCount += 1;
+    return job;
+  }
+
+  #isWaiting(job: Job<Request, Answer>): boolean {
+    return this.#waiting.get(job.request.key)?.get(job.name) === job;
+  }
+
   #remove(job: Job<Request, Answer>): void {
+    if (!this.#isWaiting(job)) return;
     const jobs = this.#waiting.get(job.request.key);
-    if (!jobs?.delete(job)) return;
-    if (jobs.size === 0) this.#waiting.delete(job.request.key);
-    this.#waitingCount -= 1;
+    if (jobs?.size === 1) this.#waiting.delete(job.request.key);
+    else jobs?.delete(job.name);
+    this.#waitingJobCount -= 1;
+    this.#waitingCallerCount -= job.callers.size;
     job.cancelTimer();
   }
 
@@ -98,10 +146,10 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
   #dispatch(): void {
     const { clock, concurrency, batchMax } = this.#options;
     this.#cancelPause?.();
-    while (this.#waitingCount > 0 && this.#running.size < concurrency) {
+    while (this.#waitingJobCount > 0 && this.#running.size < concurrency) {
       const isUnderLoad = this.#running.size > 0 || this.#last.keyCount > 1;
       const pauseMs = Math.floor(this.#last.startedAtMs + BATCH_EVERY_MS - clock.nowMs());
-      if (isUnderLoad && pauseMs > 0 && this.#waitingCount < batchMax) {
+      if (isUnderLoad && pauseMs > 0 && this.#waitingJobCount < batchMax) {
         this.#cancelPause = clock.after(pauseMs, () => this.#dispatch());
         return;
       }
@@ -112,13 +160,13 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     }
   }
 
-  #take(): Map<string, Job<Request, Answer>[]> {
+  #take(): Batch<Request, Answer> {
     const batch = new Map<string, Job<Request, Answer>[]>();
     let jobCount = 0;
     // A key that has further jobs moves to the end, where this loop meets it again.
     for (const [key, jobs] of this.#waiting) {
-      const [job] = jobs;
-      if (job === undefined || this.#hasItsShare(key)) continue;
+      const [job] = jobs.values();
+      if (job === undefined || hasHalf(key, this.#running, this.#options.concurrency)) continue;
       this.#remove(job);
       if (this.#waiting.delete(key)) this.#waiting.set(key, jobs);
       batch.set(key, [...(batch.get(key) ?? []), job]);
@@ -127,34 +175,32 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     return batch;
   }
 
-  /** A key whose calls hang must leave room for the others. */
-  #hasItsShare(key: string): boolean {
-    let callCount = 0;
-    for (const batch of this.#running) if (batch.has(key)) callCount += 1;
-    return callCount >= this.#options.concurrency / 2;
-  }
-
-  /** A call that has timed out keeps its place until it ends, because the database may still be working on it. */
-  async #serve(batch: ReadonlyMap<string, Job<Request, Answer>[]>): Promise<void> {
+  /** A call gives up its place and its keys at its timeout, because its reply may be lost for good. */
+  async #serve(batch: Batch<Request, Answer>): Promise<void> {
     const { name, clock, timeoutMs } = this.#options;
     const groups = [...batch.values()];
-    const cancelTimer = clock.after(timeoutMs, () =>
-      rejectAll(groups, new SeqError('TIMEOUT', `${name} did not return within ${timeoutMs} ms`)),
-    );
+    const cancelTimer = clock.after(timeoutMs, () => {
+      rejectAll(groups, new SeqError('TIMEOUT', `${name} did not return within ${timeoutMs} ms`));
+      this.#running.delete(batch);
+      this.#abandoned.add(batch);
+      this.#dispatch();
+    });
     this.#running.add(batch);
     const failure = await this.#attempt(groups);
     if (failure !== undefined && groups.length > 1) await this.#isolate(groups, failure.error);
     cancelTimer();
     this.#running.delete(batch);
+    this.#abandoned.delete(batch);
     this.#dispatch();
   }
 
-  /** Answers the jobs, or returns the failure. A key that fails alone gets the error. */
+  /** Answers the jobs that still have callers, or returns the failure. A key that fails alone gets the error. */
   async #attempt(groups: readonly Job<Request, Answer>[][]): Promise<{ readonly error: unknown } | undefined> {
-    const jobs = groups.flat();
+    const jobs = groups.flat().filter(({ callers }) => callers.size > 0);
+    if (jobs.length === 0) return undefined;
     try {
       const answers = await this.#options.call(jobs.map(({ request }) => request));
-      for (const [at, answer] of answers.entries()) jobs[at]?.resolve(answer);
+      for (const [at, job] of jobs.entries()) finish(job, ({ resolve }) => resolve(answers[at] as Answer));
       return undefined;
     } catch (error) {
       if (groups.length === 1) rejectAll(groups, error);
@@ -164,7 +210,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
 
   /** Finds the keys that failed a batch. If three samples all fail alone, it is an outage, and the search ends. */
   async #isolate(groups: readonly Job<Request, Answer>[][], error: unknown): Promise<void> {
-    const rest = [...groups];
+    const rest = groups.filter((jobs) => jobs.some(({ callers }) => callers.size > 0));
     for (const position of [0, 1, 0.5]) {
       const sample = rest.splice(Math.floor(position * (rest.length - 1)), 1);
       if (sample.length > 0 && (await this.#attempt(sample)) === undefined) return this.#bisect(rest);
@@ -175,12 +221,28 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
   async #bisect(groups: readonly Job<Request, Answer>[][]): Promise<void> {
     const middle = Math.floor(groups.length / 2);
     for (const half of [groups.slice(0, middle), groups.slice(middle)]) {
-      const hasFailed = half.length > 0 && (await this.#attempt(half)) !== undefined;
+      const hasFailed = (await this.#attempt(half)) !== undefined;
       if (hasFailed && half.length > 1) await this.#bisect(half);
     }
   }
 }
 
+/** Whether a key is in half as many calls as `countMax`. One whose calls hang must leave room for the others. */
+function hasHalf(key: string, calls: ReadonlySet<ReadonlyMap<string, unknown>>, countMax: number): boolean {
+  if (calls.size < countMax / 2) return false;
+  let callCount = 0;
+  for (const batch of calls) if (batch.has(key)) callCount += 1;
+  return callCount >= countMax / 2;
+}
+
 function rejectAll<Request, Answer>(groups: readonly Job<Request, Answer>[][], error: unknown): void {
-  for (const job of groups.flat()) job.reject(error);
+  for (const job of groups.flat()) finish(job, ({ reject }) => reject(error));
+}
+
+function finish<Answer>({ callers }: Job<unknown, Answer>, answer: (caller: JobCaller<Answer>) => void): void {
+  for (const caller of callers) {
+    caller.signal.removeEventListener('abort', caller.leave);
+    answer(caller);
+  }
+  callers.clear();
 }

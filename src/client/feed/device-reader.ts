@@ -1,11 +1,13 @@
 import { Canceller, type CancelSignal, onAbort } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
+import { SeqError, show } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
-import type { Counter } from '../counter.js';
 import { abortedError, closedError } from '../errors.js';
-import type { StableRange } from '../reading/reader.js';
+import type { Reader } from '../reading/reader.js';
+import type { SharedWatches, WatchReader } from '../reading/shared-watches.js';
 import { higherOf } from '../reading/stable-tracker.js';
+import type { Target } from '../routing/table.js';
+import type { CounterCheck } from './counter-check.js';
 import type { Marks } from './marks.js';
 import { type Page, Paging, type PagingOptions } from './paging.js';
 
@@ -18,29 +20,36 @@ const RETRY_BACKOFF = { baseMs: 200, maxMs: 5_000 };
 export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly clock: Clock;
   readonly random: Random;
-  readonly closing: CancelSignal;
+  readonly reader: Reader;
+  readonly watches: SharedWatches;
+  readonly check: CounterCheck;
+  readonly clientClosing: CancelSignal;
+  readonly feedClosing: CancelSignal;
   readonly marks: Marks<Id> | undefined;
   readonly report: (error: unknown, id: Id) => void;
+  readonly warn: (message: string) => void;
 }
 
 interface Device<Row, Id> {
   readonly id: Id;
   /** The id as JSON. */
   readonly key: string;
-  readonly counter: Counter;
+  readonly target: Target;
   readonly cursor: bigint;
   readonly signal: AbortSignal | undefined;
   readonly read: (after: bigint, limit: number, signal: CancelSignal) => Promise<readonly Row[]>;
 }
 
 /** Serves one call of sync() or follow(). It learns the stable number, THEN raises the mark, and THEN reads. */
-export class DeviceReader<Row, Id> {
+export class DeviceReader<Row, Id> implements WatchReader {
   readonly #feed: FeedParts<Row, Id>;
   readonly #device: Device<Row, Id>;
   readonly #paging: Paging<Row>;
   readonly #ended = new Canceller();
   #detach: (() => void) | undefined;
-  #ranges: AsyncIterableIterator<StableRange> | undefined;
+  #leaveWatch: (() => void) | undefined;
+  /** The counter's highest number, as far as this device has heard. */
+  #latest = 0n;
   /** The stable number, or the device's first cursor while that is higher. */
   #upTo: bigint;
   /** How far the cursor may go: `upTo`, or the mark if that is lower. */
@@ -62,17 +71,17 @@ export class DeviceReader<Row, Id> {
   }
 
   async sync(waitMs: number): Promise<Page<Row>> {
-    const { clock, closing } = this.#feed;
-    const { counter, cursor, signal } = this.#device;
+    const { clock, clientClosing } = this.#feed;
+    const { cursor, signal } = this.#device;
     const startedAtMs = clock.nowMs();
-    this.#attach(() => this.end(closing.aborted ? closedError() : abortedError(signal).with({ definite: true })));
+    this.#attach(() => this.end(clientClosing.aborted ? closedError() : abortedError(signal).with({ definite: true })));
     try {
-      this.#upTo = await counter.stable({ after: cursor, waitMs: 0, ...optional('signal', signal) });
+      await this.#ask();
       for (;;) {
         await this.#raise();
         const waitedMs = clock.nowMs() - startedAtMs;
-        if (this.#safe > cursor || waitedMs >= waitMs) return await this.#read();
-        if (this.#ranges === undefined) void this.#listen();
+        if (this.#safe > cursor || waitedMs >= waitMs) return await this.#readUnlessIdle();
+        this.#listen({ isChecked: true });
         if (waitedMs >= HOLD_BACK_MS && this.#expectsEarlyRows) {
           const page = await this.#read();
           if (page.rows.length > 0) return page;
@@ -91,7 +100,7 @@ export class DeviceReader<Row, Id> {
   async next(): Promise<Page<Row> | undefined> {
     const { clock, random, report } = this.#feed;
     if (this.#detach === undefined && !this.#ended.aborted) this.#attach(() => this.end());
-    if (this.#ranges === undefined && !this.#ended.aborted) void this.#listen();
+    this.#listen({ isChecked: false });
     for (let attempt = 0; !this.#ended.aborted; ) {
       try {
         if (attempt === 0 && !this.#paging.hasRest) await this.#untilDue();
@@ -103,7 +112,7 @@ export class DeviceReader<Row, Id> {
         }
         attempt = 0;
       } catch (error) {
-        if (SeqError.is(error, 'INVALID_ARGUMENT')) this.#fail(error);
+        if (SeqError.is(error, 'INVALID_ARGUMENT')) this.onError(error);
         if (this.#ended.aborted) break;
         this.#hasHint = true;
         report(error, this.#device.id);
@@ -121,37 +130,55 @@ export class DeviceReader<Row, Id> {
     this.#ended.abort(reason);
     this.#detach?.();
     this.#feed.marks?.removeListener(this.#device.key, this.#wake);
-    void this.#ranges?.return?.();
+    this.#leaveWatch?.();
     this.#wake();
+  }
+
+  /** Keeps only the newest numbers, so a slow device costs no memory. */
+  onNews(upTo: bigint, latest: bigint): void {
+    this.#upTo = higherOf(this.#upTo, upTo);
+    this.#latest = higherOf(this.#latest, latest);
+    this.#hasHint = true;
+    this.#wake();
+  }
+
+  onError(error: unknown): void {
+    if (!this.#ended.aborted) this.#failure = error;
+    this.end(error);
   }
 
   get #expectsEarlyRows(): boolean {
     return this.#hasHint && this.#paging.acceptsEarlyRows;
   }
 
+  /** A closed feed is an error for a follow too, so that its endpoint can send the device to another process. */
   #attach(stop: () => void): void {
-    const { closing } = this.#feed;
+    const { clientClosing, feedClosing } = this.#feed;
     const { signal } = this.#device;
-    this.#detach = onAbort([closing, signal], stop);
-    if (closing.aborted || signal?.aborted) stop();
+    const onClose = (): void => (feedClosing.aborted ? this.onError(feedClosing.reason) : stop());
+    this.#detach = onAbort([clientClosing, feedClosing, signal], onClose);
+    if (clientClosing.aborted || feedClosing.aborted || signal?.aborted) onClose();
   }
 
-  #fail(error: unknown): void {
-    if (!this.#ended.aborted) this.#failure = error;
-    this.end(error);
-  }
-
-  /** Keeps only the newest range, so a slow device costs no memory. */
-  async #listen(): Promise<void> {
+  async #ask(): Promise<void> {
+    const { reader } = this.#feed;
+    const { target, cursor } = this.#device;
     try {
-      this.#ranges = this.#device.counter.follow(this.#device.cursor, { early: this.#feed.early });
-      for await (const { upTo } of this.#ranges) {
-        this.#upTo = higherOf(this.#upTo, upTo);
-        this.#hasHint = true;
-        this.#wake();
-      }
+      const { answer, tracker } = await reader.ask(target, cursor, { ...reader.termsOf({}), signal: this.#ended });
+      this.#upTo = higherOf(cursor, tracker.stable);
+      this.#latest = answer.latest;
     } catch (error) {
-      this.#fail(error);
+      throw this.#ended.aborted ? this.#ended.reason : error;
+    }
+  }
+
+  #listen({ isChecked }: { readonly isChecked: boolean }): void {
+    if (this.#leaveWatch !== undefined || this.#ended.aborted) return;
+    const { target, cursor } = this.#device;
+    try {
+      this.#leaveWatch = this.#feed.watches.join(target, this, { cursor, isChecked });
+    } catch (error) {
+      this.onError(error);
     }
   }
 
@@ -176,11 +203,27 @@ export class DeviceReader<Row, Id> {
     else this.#safe = higherOf(this.#safe, await marks.raise({ id, key, upTo }, this.#ended, this.#wake));
   }
 
+  /** No row is above a cursor that equals `latest`. A new device reads anyway, in case its rows are above the counter. */
+  #readUnlessIdle(): Page<Row> | Promise<Page<Row>> {
+    const { cursor } = this.#device;
+    const isIdle = cursor > 0n && this.#latest === cursor && this.#safe === cursor;
+    return isIdle && !this.#feed.check.takeSample() ? { rows: [], cursor: String(cursor), more: false } : this.#read();
+  }
+
   async #read(): Promise<Page<Row>> {
     this.#hasHint = false;
     for (;;) {
-      const rows = await this.#device.read(this.#paging.cursor, this.#paging.limit, this.#ended);
-      const page = this.#paging.cut(rows, this.#safe);
+      const scan = this.#paging.newScan(this.#safe);
+      let state;
+      do state = scan.add(await this.#device.read(scan.after, scan.terms.limit, this.#ended));
+      while (state === 'incomplete');
+      if (state === 'repeated')
+        this.#feed.warn(
+          `a read of ${show(this.#device.id)} above ${scan.after} repeated its rows: it must use \`after\``,
+        );
+      if (scan.groups.length > 0 && scan.after > this.#latest) await this.#feed.check.confirm(this.#device, scan.after);
+      if (this.#ended.aborted) throw this.#ended.reason;
+      const page = this.#paging.cut(scan);
       if (page !== undefined) return page;
     }
   }

@@ -1,10 +1,12 @@
 import { AsyncResource } from 'node:async_hooks';
-import { invalid, messageOf, show } from '../../base/errors.js';
+import { Canceller, eitherOf } from '../../base/cancellation.js';
+import { invalid, messageOf, SeqError, show } from '../../base/errors.js';
 import { parseKey } from '../../model/keys.js';
 import type { ClientCore } from '../core.js';
-import { CounterHandle, targetOf } from '../counter.js';
+import { targetOf } from '../counter.js';
 import { checkObject, checkSignal, parseCursor, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
+import { CounterCheck } from './counter-check.js';
 import { DeviceReader, type FeedParts } from './device-reader.js';
 import { Marks } from './marks.js';
 import { encodeId, type FeedOptions, parseFeedOptions, type RowsRequest } from './options.js';
@@ -20,8 +22,9 @@ import type { Page } from './paging.js';
  */
 export interface Feed<Row, Id = string> {
   /**
-   * Returns the next page for a device that polls. Rejects like Counter.stable(), with a callback's own error, with
-   * RESOURCE_EXHAUSTED if a callback could not start within the feed's `timeoutMs`, and with TIMEOUT if it ran longer.
+   * Returns the next page for a device that polls, without a query if the counter has not moved. Rejects like
+   * Counter.stable(), with a callback's own error, with RESOURCE_EXHAUSTED if a callback could not start within the
+   * feed's `timeoutMs` or too many have never returned, and with TIMEOUT if it ran longer.
    */
   sync(id: Id, cursor?: SeqLike | null, options?: SyncOptions): Promise<Page<Row>>;
   /**
@@ -29,6 +32,12 @@ export interface Feed<Row, Id = string> {
    * for. It outlasts outages of seqsvr and of the database, and ends with its signal, `break` or the client.
    */
   follow(id: Id, cursor?: SeqLike | null, options?: Pick<SyncOptions, 'signal'>): AsyncIterableIterator<Page<Row>>;
+}
+
+/** What SeqClient.feed() returns. Code that only serves devices can take a Feed, which is easier to replace in tests. */
+export interface ClosableFeed<Row, Id = string> extends Feed<Row, Id> {
+  /** Fails all running and later syncs and follows with CLOSED. The client's writes go on. Idempotent. */
+  close(): void;
 }
 
 export interface SyncOptions {
@@ -46,32 +55,49 @@ const DONE = { done: true, value: undefined } as const;
 
 interface QueuedRead<Id> extends RowsRequest<Id> {
   readonly key: string;
-  readonly context: AsyncResource;
+  /** The caller's context, unless the read may serve others too. */
+  readonly context: AsyncResource | undefined;
 }
 
-export class TableFeed<Row, Id> implements Feed<Row, Id> {
+export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
   readonly #core: ClientCore;
   readonly #options: FeedOptions<Row, Id>;
   readonly #parts: FeedParts<Row, Id>;
   readonly #reads: CallbackQueue<QueuedRead<Id>, readonly Row[]>;
+  readonly #closing = new Canceller();
   #warnedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(core: ClientCore, options: FeedOptions<Row, Id>) {
-    const { pageSize, early, concurrency, timeoutMs } = parseFeedOptions(options);
+    const { pageSize, early, shared, concurrency, timeoutMs } = parseFeedOptions(options);
     const { read, raiseMarks } = options;
     const seqOf = options.seq ?? ((row: Row): unknown => (row as { seq?: unknown } | null)?.seq);
-    const { clock, random } = core.config;
-    const { closing } = core;
+    const { clock, random, onWarning } = core.config;
+    const { reader } = core;
+    const closing = eitherOf(core.closing, this.#closing);
     const report = (error: unknown, id: Id): void => void this.#report(error, id);
-    const marks = raiseMarks && new Marks({ clock, closing, timeoutMs, raiseMarks, report });
     this.#core = core;
     this.#options = { ...options };
-    this.#parts = { clock, random, closing, marks, report, pageSize, early, seqOf };
+    this.#parts = {
+      clock,
+      random,
+      reader,
+      watches: reader.newSharedWatches(early),
+      check: new CounterCheck({ clock, reader, warn: onWarning }),
+      clientClosing: core.closing,
+      feedClosing: this.#closing,
+      marks: raiseMarks && new Marks({ clock, random, closing, timeoutMs, raiseMarks, report }),
+      report,
+      warn: (message) => this.#warn(message),
+      pageSize,
+      early,
+      seqOf,
+    };
     this.#reads = new CallbackQueue({
       ...(read === undefined ? { name: 'readMany', batchMax: BATCH_MAX } : { name: 'read', batchMax: 1 }),
       clock,
       concurrency,
       timeoutMs,
+      shareBy: shared ? ({ after, limit }) => `${after} ${limit}` : undefined,
       call: (reads) => this.#read(reads),
     });
   }
@@ -107,20 +133,24 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     return iterator;
   }
 
+  close(): void {
+    this.#closing.abort(new SeqError('CLOSED', 'the feed was closed'));
+  }
+
   #readerOf(id: Id, cursor: unknown, { signal }: SyncOptions): DeviceReader<Row, Id> {
-    const { counter } = this.#options;
+    const { counter, read, shared } = this.#options;
     const key = encodeId(id);
     checkSignal(signal);
     if (counter === undefined && typeof id !== 'string')
       throw invalid(`an id must be a string unless the feed has the option counter, got ${show(id)}`);
     if (this.#core.writer.scopes.innermost?.isInTransaction)
       throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
-    const context = new AsyncResource('seqsvr.read');
+    const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
     return new DeviceReader(this.#parts, {
       id,
       key,
       signal,
-      counter: new CounterHandle(this.#core, counter === undefined ? parseKey(id) : targetOf(counter(id))),
+      target: counter === undefined ? parseKey(id) : targetOf(counter(id)),
       cursor: parseCursor(cursor ?? 0n, 'a cursor'),
       read: (after, limit, ended) => this.#reads.run({ id, key, after, limit, context }, ended),
     });
@@ -129,8 +159,11 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
   async #read(reads: readonly QueuedRead<Id>[]): Promise<readonly (readonly Row[])[]> {
     const { read, readMany } = this.#options;
     const [only] = reads;
-    // A query builder starts its work only when it is awaited, so that must happen in the caller's context too.
-    if (read && only) return only.context.runInAsyncScope(async () => [await read(only.id, only.after, only.limit)]);
+    if (read && only) {
+      // A query builder starts its work only when it is awaited, so that must happen in the caller's context too.
+      const query = async () => [await read(only.id, only.after, only.limit)];
+      return only.context?.runInAsyncScope(query) ?? query();
+    }
     const answers = await readMany?.(reads.map(({ id, after, limit }) => ({ id, after, limit })));
     if (Array.isArray(answers) && answers.length === reads.length) return answers;
     const got = Array.isArray(answers) ? answers.length : show(answers);
@@ -139,7 +172,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
 
   async #report(error: unknown, id: Id): Promise<void> {
     const { onError } = this.#options;
-    if (this.#core.isClosed) return;
+    if (this.#core.isClosed || this.#closing.aborted) return;
     if (onError === undefined) return this.#warn(`the feed of ${show(id)} is retrying after: ${messageOf(error)}`);
     try {
       await onError(error, id);

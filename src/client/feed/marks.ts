@@ -1,6 +1,7 @@
 import type { CancelSignal } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { invalid, show } from '../../base/errors.js';
+import { fraction, type Random } from '../../base/random.js';
 import { higherOf } from '../reading/stable-tracker.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 
@@ -11,8 +12,12 @@ const WAIT_AFTER_MS = 200;
 /** The bounds of a waiting raise. New writers queue behind it, and must still commit within the write timeout. */
 const WAIT_MIN_MS = 500;
 export const WAIT_MAX_MS = 4_000;
-/** The pause after a waiting raise is this many times its length. */
+/** The pause after a waiting raise is this many times its length, or the previous pause if the mark has not moved. */
 const PAUSE_FACTOR = 3;
+/** Without such long pauses, the feeds of several processes would take turns blocking the counter's writers. */
+export const PAUSE_MAX_MS = 120_000;
+/** Jitter shortens a pause to no less than this share. */
+const PAUSE_SHARE_MIN = 0.75;
 /** A busy counter is dropped once no device has wanted it for this long. */
 export const UNWANTED_MAX_MS = 30_000;
 /** How many raises that do not wait run at once. */
@@ -20,6 +25,7 @@ const CONCURRENCY = 2;
 
 interface MarksOptions<Id> {
   readonly clock: Clock;
+  readonly random: Random;
   readonly closing: CancelSignal;
   readonly timeoutMs: number;
   readonly raiseMarks: (batch: string) => string | PromiseLike<string>;
@@ -39,6 +45,10 @@ interface Busy<Id> extends Raise<Id> {
   mark: bigint;
   /** The earliest start of its next waiting raise. */
   dueAtMs: number;
+  /** The end of the pause for the last wait's own length, which applies even if the mark moves. */
+  restsUntilMs: number;
+  /** The last pause, or 0 if the mark has moved since. */
+  pauseMs: number;
   waitMs: number;
   wantedAtMs: number;
   readonly listeners: Set<() => void>;
@@ -62,6 +72,8 @@ export class Marks<Id> {
       timeoutMs,
       concurrency: CONCURRENCY,
       batchMax: BATCH_MAX,
+      shareBy: () => '',
+      merge: (waiting, added) => (added.upTo > waiting.upTo ? added : waiting),
       call: (raises) => this.#call(raises.map(({ key, upTo }) => `[${key},"${upTo}"]`)),
     });
     this.#waitingRaises = new CallbackQueue({
@@ -103,8 +115,8 @@ export class Marks<Id> {
 
   #addBusy(raise: Raise<Id>): Busy<Id> {
     const nowMs = this.#options.clock.nowMs();
-    const times = { dueAtMs: nowMs + WAIT_AFTER_MS, waitMs: WAIT_MIN_MS, wantedAtMs: nowMs };
-    const busy: Busy<Id> = { ...raise, ...times, mark: 0n, listeners: new Set() };
+    const times = { dueAtMs: nowMs + WAIT_AFTER_MS, restsUntilMs: nowMs, waitMs: WAIT_MIN_MS, wantedAtMs: nowMs };
+    const busy: Busy<Id> = { ...raise, ...times, pauseMs: 0, mark: 0n, listeners: new Set() };
     this.#busy.set(raise.key, busy);
     if (!this.#isRetrying) void this.#retryWhileBusy();
     return busy;
@@ -113,7 +125,8 @@ export class Marks<Id> {
   #observe(busy: Busy<Id>, mark: bigint): void {
     if (mark <= busy.mark) return;
     busy.mark = mark;
-    busy.dueAtMs = Math.max(busy.dueAtMs, this.#options.clock.nowMs() + WAIT_AFTER_MS);
+    busy.pauseMs = 0;
+    busy.dueAtMs = Math.max(busy.restsUntilMs, this.#options.clock.nowMs() + WAIT_AFTER_MS);
     notify(busy);
   }
 
@@ -151,19 +164,24 @@ export class Marks<Id> {
   }
 
   async #waitFor(busy: Busy<Id>): Promise<void> {
-    const { clock, closing } = this.#options;
-    const startedAtMs = clock.nowMs();
+    const { clock, random, closing } = this.#options;
+    const [startedAtMs, markBefore] = [clock.nowMs(), busy.mark];
     this.#isWaiting = true;
     busy.dueAtMs = Number.POSITIVE_INFINITY;
+    busy.restsUntilMs = Number.POSITIVE_INFINITY;
     try {
       this.#observe(busy, await this.#waitingRaises.run(busy, closing));
     } catch (error) {
       this.#options.report(error, busy.id);
     }
-    // A timeout thus doubles the next wait and its pause, and short transactions shrink them again.
+    // A timeout thus doubles the next wait, and short transactions shrink it again.
     const lengthMs = Math.min(Math.round(clock.nowMs() - startedAtMs), WAIT_MAX_MS);
     busy.waitMs = Math.min(Math.max(2 * lengthMs, WAIT_MIN_MS), WAIT_MAX_MS);
-    busy.dueAtMs = clock.nowMs() + Math.max(PAUSE_FACTOR * lengthMs, WAIT_AFTER_MS);
+    if (busy.mark === markBefore)
+      busy.pauseMs = Math.min(PAUSE_FACTOR * Math.max(lengthMs, busy.pauseMs), PAUSE_MAX_MS);
+    const jitteredMs = (PAUSE_SHARE_MIN + (1 - PAUSE_SHARE_MIN) * fraction(random)) * busy.pauseMs;
+    busy.restsUntilMs = clock.nowMs() + Math.max(PAUSE_FACTOR * lengthMs, WAIT_AFTER_MS);
+    busy.dueAtMs = Math.max(busy.restsUntilMs, clock.nowMs() + jitteredMs);
     this.#isWaiting = false;
   }
 }

@@ -18,7 +18,8 @@ type Awaitable<Value> = Value | PromiseLike<Value>;
 export interface FeedOptions<Row, Id = string> {
   /**
    * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number, from the primary
-   * database. Fewer rows mean the end, so NEVER cap `limit` or filter the result. It runs in the caller's context.
+   * database. It may return fewer, but not a part of one number's rows, and none ONLY at the end. It runs in the caller's
+   * context, unless the feed is `shared`.
    */
   readonly read?: ((id: Id, after: bigint, limit: number) => Awaitable<readonly Row[]>) | undefined;
   /**
@@ -26,6 +27,11 @@ export interface FeedOptions<Row, Id = string> {
    * own limit. It runs in no caller's context, so the result must not depend on who asks.
    */
   readonly readMany?: ((requests: RowsRequest<Id>[]) => Awaitable<readonly (readonly Row[])[]>) | undefined;
+  /**
+   * Declares that a read does not depend on who asks, so NEVER set it under row-level security. Devices that wait for
+   * the same rows then share one read and its row objects, and `read` runs in no caller's context. Default false.
+   */
+  readonly shared?: boolean | undefined;
   /** For a table with the mark: calls its `try_raise` procedure outside any transaction, and returns `marks`. */
   readonly raiseMarks?: ((batch: string) => Awaitable<string>) | undefined;
   /** Returns the counter that numbers the rows of `id`. Default: `client.key(id)`, which needs a string. */
@@ -38,7 +44,7 @@ export interface FeedOptions<Row, Id = string> {
   readonly early?: boolean | undefined;
   /** How many reads run at once, in [1, 1000]. One id gets half of them. Raises add up to 3 calls. Default 8. */
   readonly concurrency?: number | undefined;
-  /** How long a callback may wait for its turn, and how long it may then run; in [1, 600000]. Default 10000. */
+  /** How long a callback may wait for its turn, and then run until it is abandoned; in [1, 600000]. Default 10000. */
   readonly timeoutMs?: number | undefined;
   /** Receives each failure that the feed retries. Default: the client's `onWarning`, at most once a second. */
   readonly onError?: ((error: unknown, id: Id) => unknown) | undefined;
@@ -47,12 +53,14 @@ export interface FeedOptions<Row, Id = string> {
 export interface FeedSettings {
   readonly pageSize: number;
   readonly early: boolean;
+  readonly shared: boolean;
   readonly concurrency: number;
   readonly timeoutMs: number;
 }
 
 const CALLBACKS = ['read', 'readMany', 'raiseMarks', 'counter', 'seq', 'onError'] as const;
-const FEED_KEYS: ReadonlySet<string> = new Set([...CALLBACKS, 'pageSize', 'early', 'concurrency', 'timeoutMs']);
+const SETTINGS = ['pageSize', 'early', 'shared', 'concurrency', 'timeoutMs'];
+const FEED_KEYS: ReadonlySet<string> = new Set([...CALLBACKS, ...SETTINGS]);
 
 /** Validates the options and fills in defaults. Throws INVALID_ARGUMENT. */
 export function parseFeedOptions<Row, Id>(options: FeedOptions<Row, Id>): FeedSettings {
@@ -63,6 +71,7 @@ export function parseFeedOptions<Row, Id>(options: FeedOptions<Row, Id>): FeedSe
   return {
     pageSize: parseInteger(options.pageSize ?? 500, { what: 'pageSize', min: 1, max: ROWS_PER_NUMBER_MAX }),
     early: parseBoolean(options.early ?? true, 'early'),
+    shared: parseBoolean(options.shared ?? false, 'shared'),
     concurrency: parseInteger(options.concurrency ?? 8, { what: 'concurrency', min: 1, max: 1_000 }),
     timeoutMs: parseInteger(options.timeoutMs ?? 10_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
   };

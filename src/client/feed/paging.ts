@@ -1,5 +1,5 @@
-import { invalid, show } from '../../base/errors.js';
-import { cursorOf } from '../options.js';
+import { invalid } from '../../base/errors.js';
+import { Scan } from './scan.js';
 
 /** How many rows may share a number. A page cannot end between them, so a read fails above this limit. */
 export const ROWS_PER_NUMBER_MAX = 10_000;
@@ -24,12 +24,6 @@ export interface PagingOptions<Row> {
   readonly seqOf: (row: Row) => unknown;
 }
 
-/** The rows that share a number. */
-interface RowGroup<Row> {
-  readonly seq: bigint;
-  readonly rows: Row[];
-}
-
 /** Turns the results of one device's reads into pages. */
 export class Paging<Row> {
   readonly #options: PagingOptions<Row>;
@@ -49,11 +43,6 @@ export class Paging<Row> {
     return this.#cursor;
   }
 
-  /** How many rows the next read must ask for. */
-  get limit(): number {
-    return this.#limit;
-  }
-
   /** Whether the last page has left out rows that the device may receive now. */
   get hasRest(): boolean {
     return this.#hasRest;
@@ -68,19 +57,21 @@ export class Paging<Row> {
     return this.#sent.length + this.#options.pageSize + 1;
   }
 
-  /**
-   * Makes a page from the result of a read that began after `safe` was known, and moves the cursor no further than
-   * that. Returns `undefined` if the read must be repeated with the new limit. Throws INVALID_ARGUMENT.
-   */
-  cut(result: readonly Row[], safe: bigint): Page<Row> | undefined {
-    const groups = this.#group(result);
+  /** Begins to collect the rows for the next page, whose cursor goes no further than `safe`. */
+  newScan(safe: bigint): Scan<Row> {
+    return new Scan({ cursor: this.#cursor, limit: this.#limit, safe, seqOf: this.#options.seqOf });
+  }
+
+  /** Makes a page from a complete scan. Returns `undefined` if that needs a higher limit. Throws INVALID_ARGUMENT. */
+  cut({ groups, isFull: isCutOff, terms: { safe } }: Scan<Row>): Page<Row> | undefined {
     // The limit may have cut off rows of the last number.
-    let firstLeftOut = result.length === this.#limit ? groups.pop()?.seq : undefined;
+    let firstLeftOut = isCutOff ? groups.at(-1)?.seq : undefined;
     const rows: Row[] = [];
-    const sent = new Set(this.#sent);
+    const sent = this.#sent.length > 0 ? new Set(this.#sent) : undefined;
     for (const { seq, rows: added } of groups) {
+      if (seq === firstLeftOut) break;
       const isEarly = seq > safe;
-      if (isEarly && sent.has(seq)) continue;
+      if (isEarly && sent?.has(seq)) continue;
       const isFull = rows.length > 0 && rows.length + added.length > this.#options.pageSize;
       if (isFull || (isEarly && !this.acceptsEarlyRows)) {
         firstLeftOut = seq;
@@ -92,7 +83,7 @@ export class Paging<Row> {
     if (rows.length === 0 && firstLeftOut !== undefined && this.#grow(firstLeftOut, safe)) return undefined;
     const after = this.#cursor;
     this.#cursor = firstLeftOut !== undefined && firstLeftOut <= safe ? firstLeftOut - 1n : safe;
-    this.#sent = this.#sent.filter((seq) => seq > this.#cursor);
+    if (sent !== undefined) this.#sent = this.#sent.filter((seq) => seq > this.#cursor);
     this.#limit = this.#usualLimit;
     const hasMoved = this.#cursor > after;
     const isRestDue = firstLeftOut !== undefined && (firstLeftOut <= safe || this.acceptsEarlyRows);
@@ -107,24 +98,5 @@ export class Paging<Row> {
       throw invalid(`at most ${ROWS_PER_NUMBER_MAX} rows may share a number, but more have the number ${seq}`);
     this.#limit = Math.min(this.#limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
     return true;
-  }
-
-  #group(result: readonly Row[]): RowGroup<Row>[] {
-    if (!Array.isArray(result)) throw invalid(`a read must return an array of rows, got ${show(result)}`);
-    if (result.length > this.#limit)
-      throw invalid(`a read must return at most its limit of ${this.#limit} rows, got ${result.length}`);
-    const groups: RowGroup<Row>[] = [];
-    for (const row of result) {
-      const given = this.#options.seqOf(row);
-      const seq = cursorOf(given);
-      const last = groups.at(-1);
-      if (seq === undefined)
-        throw invalid(`a row's seq must be a bigint, a safe integer or a decimal string, got ${show(given)}`);
-      if (seq <= this.#cursor) throw invalid(`a read must return only rows above ${this.#cursor}, got ${seq}`);
-      if (last === undefined || seq > last.seq) groups.push({ seq, rows: [row] });
-      else if (seq === last.seq) last.rows.push(row);
-      else throw invalid(`a read must order its rows by number, got ${seq} after ${last.seq}`);
-    }
-    return groups;
   }
 }

@@ -17,7 +17,16 @@ import {
   type StableQuery,
 } from '../options.js';
 import type { Target } from '../routing/table.js';
-import { higherOf, StableTracker, track, type Tracking, type TrackSource, withTracked } from './stable-tracker.js';
+import { SharedWatches } from './shared-watches.js';
+import {
+  higherOf,
+  isHint,
+  StableTracker,
+  track,
+  type Tracking,
+  type TrackSource,
+  withTracked,
+} from './stable-tracker.js';
 
 /** The numbers (after, upTo]. Every record that will ever have one of them in time is committed. */
 export interface StableRange {
@@ -208,6 +217,16 @@ export class Reader {
     return watch;
   }
 
+  newSharedWatches(early: boolean): SharedWatches {
+    const source = this.#options;
+    return new SharedWatches({ source, early, cursorChecks: this.#cursorChecks, onCursorAhead: source.onCursorAhead });
+  }
+
+  /** Returns the terms for ask(). Throws INVALID_ARGUMENT. */
+  termsOf(options: CallOptions): CallTerms {
+    return this.#options.termsOf(options);
+  }
+
   #trackerOf(target: Target, { stable = 0n, latest }: StabilityResult): StableTracker {
     const tracker = this.#trackers.get(target) ?? new StableTracker();
     this.#trackers.delete(target);
@@ -315,20 +334,6 @@ class PendingPoll {
     }
     this.#answer = answer;
   }
-}
-
-/**
- * Whether a record may have been committed between two answers. The highest settled number would not tell, because 101
- * may be settled after 102. An answer has no token if its owner is older than 0.3.0, or withholds it after a takeover
- * so that idle readers do not all read at once. A counter that had open numbers is not idle.
- */
-function isHint(
-  last: Pick<StabilityResult, 'stable' | 'latest' | 'token'> | undefined,
-  answer: StabilityResult,
-): boolean {
-  if (last === undefined) return true;
-  if (answer.token !== undefined) return answer.token !== last.token;
-  return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);
 }
 
 const DONE = { done: true, value: undefined } as const;

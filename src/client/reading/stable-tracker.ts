@@ -155,6 +155,20 @@ export function withTracked(answer: StabilityResult, tracker: StableTracker, aft
   return { ...answer, stable, latestStableInMs };
 }
 
+/**
+ * Whether a record may have been committed between two answers. The highest settled number would not tell, because 101
+ * may be settled after 102. An answer has no token if its owner is older than 0.3.0, or withholds it after a takeover
+ * so that idle readers do not all read at once. A counter that had open numbers is not idle.
+ */
+export function isHint(
+  last: Pick<StabilityResult, 'stable' | 'latest' | 'token'> | undefined,
+  answer: StabilityResult,
+): boolean {
+  if (last === undefined) return true;
+  if (answer.token !== undefined) return answer.token !== last.token;
+  return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);
+}
+
 export function higherOf(one: bigint, other: bigint): bigint {
   return one > other ? one : other;
 }

@@ -9,18 +9,23 @@ import { until } from '../../harness/until.js';
 import type { Library, LibraryCall } from '../library.js';
 
 const LIMIT_MS = 60_000;
+const WARNING = 'warning ';
 
 /**
  * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys.
  *
- * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK`, with `true` or `false`, creates a feed and prints
- *   `ok`. It then prints the id of each failure that the feed reports. FEED is the id of this call.
- * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`.
- * - `follow FEED ID CURSOR CALLER` prints the same for each page, and waits for `reply ok`. `hangUp` ends it.
+ * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED`, with `true` or `false`, creates a feed and prints
+ *   `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line that the library
+ *   logs until the next feed is created. FEED is the id of this call.
+ * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`, and then overwrites the
+ *   page's list of rows.
+ * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.
  * - Both keep CALLER in their context. If they fail, they print `error CODE`, or `error database` for a callback.
+ * - `close FEED` closes the feed, writes to the key `other` with its client, and prints `ok`.
  *
- * Each callback connects to PORT, and sends `read ID AFTER LIMIT CALLER` or `raise BATCH`. The answer is `ok ROW...`,
- * `ok MARKS` or `fail`. A row is a word that begins with its number and a colon.
+ * Each callback connects to PORT, and sends `read ID AFTER LIMIT CALLER` or `raise BATCH`. CALLER is `nobody` outside a
+ * caller's context. The answer is `ok ROW...`, `ok MARKS` or `fail`. A row is a word that begins with its number and a
+ * colon. A callback waits for its answer even if the library cancels it.
  */
 export class DrivenFeed implements TestedFeed {
   readonly #library: Library;
@@ -35,7 +40,7 @@ export class DrivenFeed implements TestedFeed {
   }
 
   static async open(library: Library, table: MemoryTable, settings: Settings): Promise<DrivenFeed> {
-    const { pageSize, concurrency, timeoutMs, early, hasMark } = settings;
+    const { pageSize, concurrency, timeoutMs, early, hasMark, shared } = settings;
     const server = createServer((socket) => {
       const drop = () => socket.destroy();
       const lines = createInterface({ input: socket.on('error', drop) }).on('error', drop);
@@ -44,13 +49,17 @@ export class DrivenFeed implements TestedFeed {
     });
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const { port } = server.address() as AddressInfo;
-    const call = library.begin('feed', port, pageSize, concurrency, timeoutMs, String(early), String(hasMark));
+    const call = library.begin('feed', port, pageSize, concurrency, timeoutMs, ...[early, hasMark, shared].map(String));
     await call.expect('ok', undefined, LIMIT_MS).catch(() => expect.fail(library.errorText));
     return new DrivenFeed(library, call, server);
   }
 
   get reported(): readonly string[] {
-    return this.#call.events;
+    return this.#call.events.filter((event) => !event.startsWith(WARNING));
+  }
+
+  get warnings(): readonly string[] {
+    return this.#call.events.filter((event) => event.startsWith(WARNING));
   }
 
   async sync(id: string, cursor: string, terms: SyncTerms = {}): Promise<Page<RowText>> {
@@ -78,7 +87,11 @@ export class DrivenFeed implements TestedFeed {
     return follow;
   }
 
-  close(): void {
+  close(): Promise<void> {
+    return this.#library.begin('close', this.#call.id).expect('ok');
+  }
+
+  dispose(): void {
     for (const follow of this.#follows) follow.hangUp();
     this.#server.close();
   }

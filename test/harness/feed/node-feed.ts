@@ -9,15 +9,20 @@ interface NodeSettings extends Settings {
   /** Selects `readMany`. */
   readonly isBatched?: boolean;
   readonly counter?: (id: string) => Counter;
+  /** Receives the client's warnings. */
+  readonly warnings: readonly string[];
+  /** Writes with the client. */
+  readonly write: () => Promise<unknown>;
 }
 
 /** Opens a feed of the Node client in this process. Its follows end with the client. */
 export function openNodeFeed(
   client: SeqClient,
   table: MemoryTable,
-  { hasMark, isBatched = false, ...settings }: NodeSettings,
+  { hasMark, isBatched = false, warnings, write, ...settings }: NodeSettings,
 ): TestedFeed {
   const reported: string[] = [];
+  const earlierCount = warnings.length;
   const read = (request: RowsRequest) => table.read({ ...request, caller: callers.getStore() ?? 'nobody' });
   const feed = client.feed<RowText>({
     ...settings,
@@ -29,17 +34,32 @@ export function openNodeFeed(
   });
   return {
     reported,
+    get warnings() {
+      return warnings.slice(earlierCount);
+    },
     sync(id, cursor, { waitMs, caller = '-', isInTransaction = false } = {}) {
-      const sync = () => callers.run(caller, () => feed.sync(id, cursor, { waitMs }));
+      const sync = () => callers.run(caller, () => feed.sync(id, cursor, { waitMs }).then(takeRows));
       return (isInTransaction ? client.transaction((run) => run(undefined), sync) : sync()).catch(throwCode);
     },
     follow(id, cursor, caller = '-') {
       const stop = new AbortController();
       const pages = callers.run(caller, async () => feed.follow(id, cursor, { signal: stop.signal }));
-      const next = async (): Promise<Page<RowText> | undefined> => (await (await pages).next()).value;
+      const next = async (): Promise<Page<RowText> | undefined> => {
+        const { done, value } = await (await pages).next();
+        return done ? undefined : takeRows(value);
+      };
       return { next: () => next().catch(throwCode), hangUp: () => stop.abort() };
     },
+    async close() {
+      feed.close();
+      await write();
+    },
   };
+}
+
+/** Empties the page's list, which must not affect another device. */
+function takeRows(page: Page<RowText>): Page<RowText> {
+  return { ...page, rows: page.rows.splice(0) };
 }
 
 function throwCode(error: unknown): never {

@@ -1,31 +1,35 @@
 import { expect } from 'chai';
 import { SeededRandom } from '../seeded-random.js';
 import { violation } from '../violation.js';
+import type { RowText } from './memory-table.js';
 import { Copy, failDatabase, type Scene, times } from './scene.js';
 
 const WRITER_COUNT = 4;
 const WRITES_EACH = 30;
 const DEVICES_PER_INBOX = 3;
+/** With these, several devices are at the same cursor, and others are not. */
+const SHARING_DEVICES_PER_INBOX = 8;
 /** The rows that edits and deletes compete for. */
 const EDITED_COUNT = 5;
 const CATCH_UP_LIMIT_MS = 30_000;
 
 /**
  * Runs random inserts, edits, deletes, slow writers, failing callbacks and reconnects with tiny pages, and checks that
- * every device's copy ends equal to the table. With the mark, some writers also settle before they commit.
+ * every device's copy ends equal to the table. With the mark, some writers also settle before they commit. The seed
+ * also selects the mark, early rows, shared reads and a store that cuts its results.
  */
 export async function runRandomTraffic(scene: Scene, seed: number): Promise<void> {
   const { table, pause } = scene;
   const random = new SeededRandom(seed);
-  const [hasMark, early] = [seed % 2 === 0, seed % 4 < 2];
-  const feed = await scene.open({ hasMark, early, pageSize: 1 + random.below(3) });
+  const [hasMark, early, shared, isCut] = [seed % 2 === 0, seed % 4 < 2, seed % 16 >= 8, seed % 3 > 0];
+  const feed = await scene.open({ hasMark, early, shared, pageSize: 1 + random.below(3) });
   const ids = [scene.a, scene.b];
   const delay = () => pause(random.below(random.chance(0.03) ? 700 : 15));
   /** The last number of each inbox, once the writers have ended. */
   const lasts = new Map<string, string>();
   const disturb = () => delay().then(() => lasts.size === 0 && random.chance(0.1) && failDatabase());
   table.onRaise = disturb;
-  table.onRead = (rows) => disturb().then(() => rows);
+  table.onRead = (rows) => disturb().then(() => (isCut ? cut(rows, random) : rows));
 
   async function writeAll(): Promise<void> {
     for (let count = 0; count < WRITES_EACH; count++) {
@@ -66,8 +70,16 @@ export async function runRandomTraffic(scene: Scene, seed: number): Promise<void
     expect([...copy.rows.values()].sort(), differs).to.deep.equal(table.rowsOf(id).sort());
   }
 
+  const deviceCount = shared ? SHARING_DEVICES_PER_INBOX : DEVICES_PER_INBOX;
   const writing = Promise.all(times(WRITER_COUNT, writeAll))
     .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
-  await Promise.all([writing, ...ids.flatMap((id) => times(DEVICES_PER_INBOX, () => runDevice(id)))]);
+  await Promise.all([writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
+  expect(feed.warnings).to.deep.equal([]);
+}
+
+/** Ends a result after any of its numbers. */
+function cut(rows: RowText[], random: SeededRandom): RowText[] {
+  const seqs = rows.map((row) => row.split(':')[0]);
+  return rows.slice(0, seqs.lastIndexOf(seqs[random.below(rows.length + 1)] ?? seqs.at(-1)) + 1);
 }

@@ -1,14 +1,11 @@
 import { expect } from 'chai';
 import { EARLY_ROWS_MAX, ROWS_PER_NUMBER_MAX } from '../../../src/client/feed/paging.js';
 import { violation } from '../violation.js';
+import { COST_SCENARIOS } from './cost-scenarios.js';
+import { FAULT_SCENARIOS } from './fault-scenarios.js';
 import type { RowText } from './memory-table.js';
 import { runRandomTraffic } from './random-traffic.js';
-import { Copy, failDatabase, namesOf, outcomeOf, type Scene, times } from './scene.js';
-
-type Scenarios = Readonly<Record<string, (scene: Scene) => Promise<void>>>;
-
-/** How long a scenario watches for something that must not happen. */
-const QUIET_MS = 400;
+import { Copy, failDatabase, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
 
 const PAGES: Scenarios = {
   async 'returns a history in pages, and then nothing'({ a, open, write }) {
@@ -302,14 +299,14 @@ const CALLERS: Scenarios = {
     expect([pages.flatMap(namesOf).length, table.readsAtOnce]).to.deep.equal([60, 3]);
   },
 
-  async 'gives up waiting for a read after its timeout'({ a, b, table, open, until, pause }) {
+  async 'gives up waiting for a read after its timeout'({ a, table, open, pause }) {
     table.onRead = (rows) => pause(2_000).then(() => rows);
-    const feed = await open({ concurrency: 1, timeoutMs: 300 });
-    const first = outcomeOf(feed.sync(a, '0'));
-    await until(() => table.reads.length === 1);
-    expect(await outcomeOf(feed.sync(b, '0'))).to.equal('RESOURCE_EXHAUSTED');
-    await first;
-    expect(table.reads).to.have.length(1);
+    const feed = await open({ concurrency: 1, timeoutMs: 500 });
+    const outcomes = await Promise.all(times(6, (at) => outcomeOf(feed.sync(`${a}/${at}`, '0'))));
+    const refusedCount = outcomes.filter((outcome) => outcome === 'RESOURCE_EXHAUSTED').length;
+    // The first read gives its place to a second one at its own timeout.
+    expect(refusedCount).to.be.at.least(3);
+    expect(table.reads).to.have.length(6 - refusedCount);
   },
 
   async "serves other counters while the reads of one counter's many devices hang"(scene) {
@@ -369,7 +366,18 @@ const CALLERS: Scenarios = {
   'keeps all copies equal to the table in random traffic with the mark': (scene) => runRandomTraffic(scene, 0),
   'keeps all copies equal to the table in random traffic without the mark': (scene) => runRandomTraffic(scene, 1),
   'keeps all copies equal to the table in random traffic without early rows': (scene) => runRandomTraffic(scene, 2),
+  'keeps all copies equal to the table with shared reads that are cut, and the mark': (scene) =>
+    runRandomTraffic(scene, 8),
+  'keeps all copies equal to the table with shared reads that are cut, without the mark': (scene) =>
+    runRandomTraffic(scene, 13),
 };
 
 /** The rules of a feed, for every language. The counter of an id that begins with `large/` must start at 2^53. */
-export const FEED_SCENARIOS: Scenarios = { ...PAGES, ...EARLY_ROWS, ...MARKS, ...CALLERS };
+export const FEED_SCENARIOS: Scenarios = {
+  ...PAGES,
+  ...EARLY_ROWS,
+  ...MARKS,
+  ...CALLERS,
+  ...COST_SCENARIOS,
+  ...FAULT_SCENARIOS,
+};

@@ -6,9 +6,12 @@ import { MemoryTable, type RowText } from './memory-table.js';
 
 const POLL_EVERY_MS = 10;
 const UNTIL_LIMIT_MS = 8_000;
-const DEFAULTS = { pageSize: 4, concurrency: 4, timeoutMs: 10_000, early: true, hasMark: true };
+const DEFAULTS = { pageSize: 4, concurrency: 4, timeoutMs: 10_000, early: true, hasMark: true, shared: false };
+/** How long a scenario watches for something that must not happen. */
+export const QUIET_MS = 400;
 
 export type Settings = typeof DEFAULTS;
+export type Scenarios = Readonly<Record<string, (scene: Scene) => Promise<void>>>;
 
 export interface SyncTerms {
   readonly waitMs?: number;
@@ -21,8 +24,12 @@ export interface SyncTerms {
 export interface TestedFeed {
   /** The ids whose failures it has reported. */
   readonly reported: readonly string[];
+  /** What its library has logged since it was opened. */
+  readonly warnings: readonly string[];
   sync(id: string, cursor: string, terms?: SyncTerms): Promise<Page<RowText>>;
   follow(id: string, cursor: string, caller?: string): TestedFollow;
+  /** Closes the feed, and then writes with its client. */
+  close(): Promise<void>;
 }
 
 export interface TestedFollow {
@@ -33,6 +40,8 @@ export interface TestedFollow {
 
 export interface Backend {
   readonly clock: Clock;
+  /** Whether an unshared sync uses the result of a read that has outlasted the feed's timeout. */
+  readonly awaitsSlowReads: boolean;
   open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
   reserve(id: string): Promise<{ readonly seq: bigint; readonly settle: () => Promise<unknown> }>;
 }
@@ -42,10 +51,12 @@ export class Scene {
   readonly a = randomUUID();
   readonly b = randomUUID();
   readonly table: MemoryTable;
+  readonly awaitsSlowReads: boolean;
   readonly #backend: Backend;
 
   constructor(backend: Backend) {
     this.#backend = backend;
+    this.awaitsSlowReads = backend.awaitsSlowReads;
     this.table = new MemoryTable(backend.clock);
   }
 
@@ -71,6 +82,19 @@ export class Scene {
     for (const endMs = this.nowMs() + limitMs; !condition(); await this.pause(POLL_EVERY_MS))
       if (this.nowMs() > endMs) expect.fail(`not within ${limitMs} ms: ${condition.toString()}`);
   };
+
+  /** Repeats a call until it succeeds. On a busy machine, even a good read can miss a short timeout. */
+  readonly eventually = async (call: () => Promise<unknown>): Promise<void> => {
+    const endMs = this.nowMs() + UNTIL_LIMIT_MS;
+    for (let outcome; (outcome = await outcomeOf(call())) !== 'ok'; await this.pause(POLL_EVERY_MS))
+      if (this.nowMs() > endMs) expect.fail(`still ${outcome} after ${UNTIL_LIMIT_MS} ms: ${call.toString()}`);
+  };
+}
+
+/** Holds callbacks back until a scenario opens it. */
+export class Gate {
+  open!: () => void;
+  readonly opened = new Promise<void>((resolve) => (this.open = resolve));
 }
 
 /** A device's copy of one inbox. */

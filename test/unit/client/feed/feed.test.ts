@@ -1,22 +1,19 @@
 import { expect } from 'chai';
 import type { FeedId, FeedOptions } from '../../../../src/client/client.js';
 import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.js';
-import { UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.js';
+import { CONFIRM_EVERY_MS } from '../../../../src/client/feed/counter-check.js';
+import { PAUSE_MAX_MS, UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.js';
 import { runRandomTraffic } from '../../../harness/feed/random-traffic.js';
 import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.js';
-import { Copy, failDatabase, outcomeOf, type Scene, times } from '../../../harness/feed/scene.js';
+import { Copy, failDatabase, namesOf, outcomeOf, type Scene, times } from '../../../harness/feed/scene.js';
 import { VirtualOwner } from './virtual-owner.js';
 
 const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? 64);
 
 describe('client/feed', () => {
   let owner: VirtualOwner;
-  let warnings: string[];
 
-  beforeEach(() => {
-    warnings = [];
-    owner = new VirtualOwner({ onWarning: (message) => warnings.push(message) });
-  });
+  beforeEach(() => void (owner = new VirtualOwner()));
 
   const scenario = (title: string, run: (scene: Scene) => Promise<void>, options = { isBatched: false }) =>
     it(title, () => owner.run(run(owner.newScene(options))));
@@ -37,6 +34,7 @@ describe('client/feed', () => {
       [{}, 'either read or readMany, got neither'],
       [{ read, readMany: read }, 'got both'],
       [{ read, pageSize: 0 }, 'pageSize must be a whole number in [1, 10000], got 0'],
+      [{ read, shared: 'yes' }, "shared must be true or false, got 'yes'"],
       [{ read, raiseMark: read }, "unknown key 'raiseMark'"],
       [{ read, raiseMarks: 'CALL' }, "raiseMarks must be a function, got 'CALL'"],
     ] as const)
@@ -50,7 +48,7 @@ describe('client/feed', () => {
     const afters: bigint[] = [];
     const feed = feedOf({ read: (_id, after) => (afters.push(after), []) });
     for (const cursor of [undefined, null, 1, 1n]) expect((await feed.sync(a, cursor)).cursor).to.equal('1');
-    expect(afters).to.deep.equal([0n, 0n, 1n, 1n]);
+    expect(afters).to.deep.equal([0n, 0n, 1n]);
   });
 
   scenario('rejects a row whose number is missing or may have been rounded', async ({ a }) => {
@@ -93,12 +91,59 @@ describe('client/feed', () => {
     expect(await outcomeOf(feedOf({ readMany: () => [{ seq: 1 } as never] }).sync(a))).to.include('an array of rows');
   });
 
-  scenario('times a hanging read out, and keeps its place until it ends', async ({ a, b, table, open, pause }) => {
-    table.onRead = (rows, { id }) => pause(id === a ? 2_500 : 0).then(() => rows);
-    const feed = await open({ concurrency: 1, timeoutMs: 1_000 });
-    const outcomes = [];
-    for (const id of [a, b, b]) outcomes.push(await outcomeOf(feed.sync(id, '0')));
-    expect(outcomes).to.deep.equal(['TIMEOUT', 'RESOURCE_EXHAUSTED', 'ok']);
+  scenario('shares the requests of readMany only with the option', async ({ a, write }) => {
+    const seq = await write(a);
+    for (const shared of [false, true]) {
+      const counts: number[] = [];
+      const readMany = (asked: unknown[]) => (counts.push(asked.length), asked.map(() => [{ seq }]));
+      const feed = feedOf({ readMany, shared });
+      const pages = await Promise.all(times(3, () => feed.sync(a)));
+      expect(counts).to.deep.equal([shared ? 1 : 3]);
+      expect(new Set(pages.map(({ rows }) => rows[0])).size).to.equal(shared ? 1 : 3);
+    }
+  });
+
+  scenario('does not split a batch that fails after its timeout', async ({ pause }) => {
+    let callCount = 0;
+    const feed = feedOf({ timeoutMs: 100, readMany: () => (callCount++, pause(200).then(failDatabase)) });
+    await Promise.all(times(10, (at) => outcomeOf(feed.sync(String(at)))));
+    await pause(2_000);
+    expect(callCount).to.equal(1);
+  });
+
+  scenario('keeps one watch at the owner for all devices of a counter', async ({ a, open, write, until }) => {
+    const [feed, first] = [await open(), await write(a, 'first')];
+    const follows = ['0', first, '0'].map((cursor) => feed.follow(a, cursor));
+    const copies = follows.map((follow) => Copy.following(follow));
+    await until(() => copies[0]!.cursor === first);
+    expect(await outcomeOf(feed.follow(a, '99').next())).to.equal('OUT_OF_RANGE');
+    expect(namesOf(await feed.sync(a, '0', { waitMs: 1_000 }))).to.deep.equal(['first']);
+    expect(owner.watch.watched.size).to.equal(1);
+    follows[0]!.hangUp();
+    const second = await write(a, 'second');
+    await until(() => copies.slice(1).every(({ cursor }) => cursor === second));
+    expect(copies.map(({ arrivals }) => arrivals.join())).to.deep.equal(['first', 'second', 'first,second']);
+    for (const follow of follows) follow.hangUp();
+    await until(() => owner.watch.watched.size === 0);
+  });
+
+  scenario('delivers a row above its counter if the owner does not answer about it', async ({ a, nowMs }) => {
+    const startMs = nowMs();
+    const feed = feedOf({ read: () => ((owner.answer = () => 'lost'), [{ seq: 7 }]) });
+    expect([(await feed.sync(a)).rows, owner.warnings]).to.deep.equal([[{ seq: 7 }], []]);
+    expect(nowMs() - startMs).to.be.at.most(CONFIRM_EVERY_MS);
+  });
+
+  scenario('blocks writers for under a third of the time with eight feeds and a stuck writer', async (scene) => {
+    const { a, table, pause, nowMs } = scene;
+    await scene.write(a, 'row').then(() => scene.begin(a));
+    for (let count = 0; count < 8; count++, await pause(2_000)) Copy.following((await scene.open()).follow(a, '0'));
+    await pause(85_000);
+    const startMs = nowMs();
+    await pause(4 * PAUSE_MAX_MS);
+    const waits = table.waitingRaises.filter((raise) => raise.startMs >= startMs);
+    expect(waits.length).to.be.at.least(8 * 3);
+    expect(waits.length * WAIT_MAX_MS).to.be.below((4 * PAUSE_MAX_MS) / 3);
   });
 
   scenario('ends waiting calls with their signal, with return() and with the client', async ({ a, pause }) => {
@@ -148,7 +193,7 @@ describe('client/feed', () => {
     await scene.write(a, 'row').then(() => scene.begin(a));
     const follow = (await scene.open()).follow(a, '0');
     Copy.following(follow);
-    await pause(1.5 * UNWANTED_MAX_MS);
+    await pause(3 * UNWANTED_MAX_MS);
     expect(table.waitingRaises.slice(-2).map(({ waitMs }) => waitMs)).to.deep.equal([WAIT_MAX_MS, WAIT_MAX_MS]);
     follow.hangUp();
     await pause(UNWANTED_MAX_MS + 200);
@@ -164,7 +209,7 @@ describe('client/feed', () => {
       times(10, () => void feed.follow(a).next());
     }
     await pause(900);
-    expect(warnings).to.have.members([
+    expect(owner.warnings).to.have.members([
       `the feed of '${a}' is retrying after: database`,
       'the onError of a feed threw: handler',
     ]);

@@ -1,5 +1,5 @@
 import { every } from '../../../../src/base/clock.js';
-import type { Counter, SeqClientOptions } from '../../../../src/client/client.js';
+import type { Counter } from '../../../../src/client/client.js';
 import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
 import type { WatchedCounter } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { openNodeFeed } from '../../../harness/feed/node-feed.js';
@@ -10,7 +10,7 @@ import { tableOf } from '../tables.js';
 
 const TELL_EVERY_MS = 25;
 const STEP_MS = 50;
-const RUN_LIMIT_MS = 120_000;
+const RUN_LIMIT_MS = 900_000;
 
 /** The owner of a real client's counters in virtual time. Its reservations never expire. */
 export class VirtualOwner extends ScriptedCluster {
@@ -19,8 +19,12 @@ export class VirtualOwner extends ScriptedCluster {
   readonly #toldTokens = new WeakMap<WatchedCounter, bigint>();
   readonly #stopTelling = every(this.clock, TELL_EVERY_MS, () => this.#tell());
 
-  constructor(options?: Partial<SeqClientOptions>) {
-    super(options);
+  readonly warnings: string[];
+
+  constructor() {
+    const warnings: string[] = [];
+    super({ onWarning: (message) => warnings.push(message) });
+    this.warnings = warnings;
     this.table = tableOf(1, Array<string>(10).fill('a:1'));
     this.answer = ({ frame, at }) => {
       const { latest, stable, token } = this.#stabilityOf(Number(frame.uids[at]));
@@ -33,8 +37,13 @@ export class VirtualOwner extends ScriptedCluster {
   newScene({ isBatched = false } = {}): Scene {
     return new Scene({
       clock: this.clock,
-      open: async (table, settings) =>
-        openNodeFeed(this.client, table, { ...settings, isBatched, counter: this.counterOf }),
+      awaitsSlowReads: false,
+      open: async (table, settings) => {
+        // This owner answers only questions about the stable number.
+        const write = () => this.counterOf('other').stable({ after: 0n });
+        const { warnings, counterOf: counter } = this;
+        return openNodeFeed(this.client, table, { ...settings, isBatched, counter, warnings, write });
+      },
       reserve: async (id) => {
         const counter = this.#counters[this.#uidOf(id)]!;
         const seq = ++counter.latest;

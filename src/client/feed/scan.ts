@@ -1,0 +1,76 @@
+import { invalid, show } from '../../base/errors.js';
+import { cursorOf } from '../options.js';
+
+/** The rows that share a number. */
+export interface RowGroup<Row> {
+  readonly seq: bigint;
+  readonly rows: Row[];
+}
+
+interface ScanTerms<Row> {
+  readonly cursor: bigint;
+  readonly limit: number;
+  /** How far the cursor may go. It must be known BEFORE the first read begins. */
+  readonly safe: bigint;
+  readonly seqOf: (row: Row) => unknown;
+}
+
+/**
+ * Checks and collects the rows for one page. A store may cut its answers by size, so a short result is the end only if
+ * it is empty or has reached `safe`.
+ */
+export class Scan<Row> {
+  readonly terms: ScanTerms<Row>;
+  /** Ordered by number. */
+  readonly groups: RowGroup<Row>[] = [];
+  #rowCount = 0;
+  #lastSeqs: readonly bigint[] = [];
+
+  constructor(terms: ScanTerms<Row>) {
+    this.terms = terms;
+  }
+
+  /** The highest number so far, above which the next read begins. */
+  get after(): bigint {
+    return this.groups.at(-1)?.seq ?? this.terms.cursor;
+  }
+
+  /** Whether the limit may have left out rows, also some of the last number. */
+  get isFull(): boolean {
+    return this.#rowCount >= this.terms.limit;
+  }
+
+  /** Adds the result of a read above `after`, unless it repeats the previous one. Throws INVALID_ARGUMENT. */
+  add(result: readonly Row[]): 'complete' | 'incomplete' | 'repeated' {
+    const { after } = this;
+    const seqs = this.#seqsOf(result);
+    if (seqs.length === 0) return 'complete';
+    if (seqs.length === this.#lastSeqs.length && seqs.every((seq, at) => seq === this.#lastSeqs[at])) return 'repeated';
+    for (const [at, seq] of seqs.entries()) {
+      const [row, last] = [result[at] as Row, this.groups.at(-1)];
+      if (seq <= after) throw invalid(`a read must return only rows above ${after}, got ${seq}`);
+      if (last === undefined || seq > last.seq) this.groups.push({ seq, rows: [row] });
+      else if (seq === last.seq) last.rows.push(row);
+      else throw invalid(`a read must order its rows by number, got ${seq} after ${last.seq}`);
+    }
+    this.#rowCount += seqs.length;
+    this.#lastSeqs = seqs;
+    return this.isFull || this.after >= this.terms.safe ? 'complete' : 'incomplete';
+  }
+
+  #seqsOf(result: readonly Row[]): bigint[] {
+    const { limit, seqOf } = this.terms;
+    if (!Array.isArray(result)) throw invalid(`a read must return an array of rows, got ${show(result)}`);
+    if (result.length > limit)
+      throw invalid(`a read must return at most its limit of ${limit} rows, got ${result.length}`);
+    const seqs: bigint[] = [];
+    for (const row of result) {
+      const given = seqOf(row);
+      const seq = cursorOf(given);
+      if (seq === undefined)
+        throw invalid(`a row's seq must be a bigint, a safe integer or a decimal string, got ${show(given)}`);
+      seqs.push(seq);
+    }
+    return seqs;
+  }
+}

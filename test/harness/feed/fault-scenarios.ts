@@ -1,0 +1,222 @@
+import { expect } from 'chai';
+import { ABANDONED_MAX } from '../../../src/client/feed/callback-queue.js';
+import { CONFIRM_EVERY_MS } from '../../../src/client/feed/counter-check.js';
+import { violation } from '../violation.js';
+import { Copy, failDatabase, Gate, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
+
+const SHORT_RESULTS: Scenarios = {
+  async 'fills its pages from a store that cuts its results'({ a, table, open, write }) {
+    const seqs: string[] = [];
+    for (const name of 'abcdefg') seqs.push(await write(a, name));
+    table.onRead = (rows) => rows.slice(0, 2);
+    const feed = await open();
+    const first = await feed.sync(a, '0');
+    const second = await feed.sync(a, first.cursor);
+    const got = [first, second].map((page) => `${namesOf(page).join('')} ${page.cursor} ${page.more}`);
+    expect(got, violation('a row was missed')).to.deep.equal([`abcd ${seqs[3]} true`, `efg ${seqs[6]} false`]);
+  },
+
+  async 'reads on only while the last row is below the stable number'({ a, b, table, open, write }) {
+    const [, row, gap] = [await write(a, 'row'), await write(b, 'row'), await write(b)];
+    const feed = await open();
+    await feed.sync(a, '0');
+    expect((await feed.sync(b, '0')).cursor).to.equal(gap);
+    expect(table.reads.map(({ after }) => String(after))).to.deep.equal(['0', '0', row]);
+  },
+
+  async 'gives each further read a new turn and timeout'({ a, b, table, open, write, until, pause }) {
+    for (const name of 'abcd') await write(a, name);
+    table.onRead = (rows, { id }) => pause(id === a ? 500 : 0).then(() => rows.slice(0, 1));
+    const feed = await open({ concurrency: 1, timeoutMs: 1_500 });
+    const page = feed.sync(a, '0');
+    await until(() => table.reads.length === 1);
+    await feed.sync(b, '0');
+    expect(namesOf(await page).join('')).to.equal('abcd');
+    expect(table.reads.at(-1)?.id).to.equal(a);
+  },
+
+  async 'reads from the cursor again if a further read has failed'({ a, table, open, write, until }) {
+    const seqs = [await write(a, 'a'), await write(a, 'b')];
+    table.onRead = (rows) => (table.reads.length === 2 ? failDatabase() : rows.slice(0, 1));
+    const copy = Copy.following((await open()).follow(a, '0'));
+    await until(() => copy.cursor === seqs[1]);
+    expect(copy.arrivals).to.deep.equal(['a', 'b']);
+    expect(table.reads.map(({ after }) => String(after))).to.deep.equal(['0', seqs[0], '0', seqs[0]]);
+  },
+
+  async 'warns of a read that repeats its rows, and treats that as the end'({ a, table, open, write, until }) {
+    for (const name of 'abc') await write(a, name);
+    const cursor = await write(a);
+    table.onRead = () => table.rowsOf(a);
+    const feed = await open();
+    const page = await feed.sync(a, '0');
+    expect([namesOf(page).join(''), page.cursor, page.more, table.reads.length]).to.deep.equal([
+      'abc',
+      cursor,
+      false,
+      2,
+    ]);
+    await until(() => feed.warnings.length > 0);
+    expect(feed.warnings.join()).to.include(a).and.to.include('repeated');
+  },
+};
+
+const WRONG_COUNTERS: Scenarios = {
+  async 'warns of a row above its counter, and still delivers it'({ a, table, open, write, until }) {
+    const cursor = await write(a, 'right');
+    const seq = BigInt(cursor) + 1_234_567n;
+    (await table.begin(a, seq, ['wrong']))!();
+    for (const call of ['new device', 'idle poll', 'follow']) {
+      const feed = await open();
+      const page = call === 'follow' ? feed.follow(a, '0').next() : feed.sync(a, call === 'idle poll' ? cursor : '0');
+      expect(namesOf(await page), call).to.include('wrong');
+      await until(() => feed.warnings.length > 0);
+      expect(feed.warnings[0], call).to.match(new RegExp(`${a}.* ${seq}\\b.* (key|uid) .* ${cursor}\\b`));
+      expect(feed.reported).to.deep.equal([]);
+    }
+  },
+
+  async 'asks the owner about such rows at most once a second'({ a, table, open, pause, nowMs }) {
+    (await table.begin(a, 1_234_567n, ['wrong']))!();
+    const [feed, startMs] = [await open(), nowMs()];
+    for (let count = 0; count < 30; count++, await pause(50)) await feed.sync(a, '0');
+    expect(feed.warnings.length).to.be.within(2, 1 + (nowMs() - startMs) / CONFIRM_EVERY_MS);
+  },
+
+  async 'does not warn of a row that is newer than its stable number'({ a, table, open, write, pause }) {
+    await write(a, 'first');
+    table.onRaise = () => write(a, 'newer').then(() => undefined);
+    const feed = await open();
+    expect(namesOf(await feed.sync(a, '0'))).to.deep.equal(['first', 'newer']);
+    await pause(QUIET_MS);
+    expect(feed.warnings).to.deep.equal([]);
+  },
+};
+
+const LOST_REPLIES: Scenarios = {
+  async 'serves the inboxes of raises whose replies were lost'({ a, table, open, write, until }) {
+    const ids = times(10, (at) => `${a}/${at}`);
+    const gate = new Gate();
+    // Two such calls would fill all places for raises.
+    table.onRaise = () => (table.raises.length <= 2 ? gate.opened : undefined);
+    const feed = await open({ timeoutMs: 500 });
+    const copies = ids.map((id) => Copy.following(feed.follow(id, '0')));
+    const seqs = await Promise.all(ids.map((id) => write(id, 'row')));
+    await until(() => copies.every(({ cursor, rows }, at) => cursor === seqs[at] && rows.size === 1));
+    gate.open();
+  },
+
+  async 'waits for other counters after the reply to a waiting raise was lost'(scene) {
+    const { a, b, table, write, until } = scene;
+    const gate = new Gate();
+    table.onRaise = ({ waitMs }) =>
+      waitMs !== undefined && table.waitingRaises.length === 1 ? gate.opened : undefined;
+    const feed = await scene.open({ timeoutMs: 500 });
+    for (const id of [a, b]) {
+      await write(id, 'row').then(() => scene.begin(id, 'stuck'));
+      Copy.following(feed.follow(id, '0'));
+    }
+    await until(() => new Set(table.waitingRaises.flatMap(({ ids }) => ids)).size === 2);
+    gate.open();
+  },
+
+  async 'gives the place of a read to the next at its timeout, and interrupts no read without a time limit'(scene) {
+    const { a, table, write, until, pause } = scene;
+    await write(a, 'row');
+    for (const shared of [false, true]) {
+      const [gate, readCount] = [new Gate(), table.reads.length];
+      table.onRead = (rows) => (table.reads.length === readCount + 1 ? gate.opened.then(() => rows) : rows);
+      const feed = await scene.open({ shared, concurrency: 1, timeoutMs: 500 });
+      const slow = feed.sync(a, '0').then(namesOf, (error: Error) => error.message);
+      await until(() => table.reads.length > readCount);
+      await pause(500 + QUIET_MS);
+      expect(namesOf(await feed.sync(a, '0'))).to.deep.equal(['row']);
+      gate.open();
+      expect(await slow).to.deep.equal(scene.awaitsSlowReads && !shared ? ['row'] : 'TIMEOUT');
+    }
+  },
+
+  async 'limits the calls that run on after their timeout, and gives one id half of them'(scene) {
+    const { a, b, table, pause } = scene;
+    const gate = new Gate();
+    table.onRead = (rows, { id }) => (id.startsWith(a) ? gate.opened.then(() => rows) : rows);
+    const feed = await scene.open({ shared: true, concurrency: 10, timeoutMs: 100, hasMark: false });
+    /** Returns the number of reads once no more can start. */
+    const hangAll = async (idAt: (at: number) => string): Promise<number> => {
+      for (let at = 0, refusedCount = 0; refusedCount < 3; at++) {
+        expect(table.reads.length).to.be.at.most(ABANDONED_MAX + 10);
+        const before = table.reads.length;
+        await Promise.all(times(5, (n) => outcomeOf(feed.sync(idAt(5 * at + n), '0'))));
+        refusedCount = table.reads.length === before ? refusedCount + 1 : 0;
+      }
+      return table.reads.length;
+    };
+    expect(await hangAll(() => a)).to.be.within(ABANDONED_MAX / 2, ABANDONED_MAX / 2 + 5);
+    await scene.eventually(() => feed.sync(b, '0'));
+    expect(await hangAll((at) => `${a}/${at}`)).to.be.at.least(ABANDONED_MAX);
+    expect(await outcomeOf(feed.sync(b, '0'))).to.equal('RESOURCE_EXHAUSTED');
+    gate.open();
+    await pause(QUIET_MS);
+    await scene.eventually(() => feed.sync(a, '0'));
+  },
+
+  async 'keeps lengthening the pause while waiting raises time out, until the mark moves'(scene) {
+    const { a, table, write, until, pause, nowMs } = scene;
+    const hasWaited = (count: number) => (table.waitingRaises[count - 1]?.endMs ?? Infinity) <= nowMs();
+    const pauseMsBefore = (at: number) => table.waitingRaises[at]!.startMs - table.waitingRaises[at - 1]!.endMs;
+    await write(a, 'row');
+    const commit = await scene.begin(a, 'stuck');
+    const copy = Copy.following((await scene.open()).follow(a, '0'));
+    await until(() => hasWaited(3), 20_000);
+    // The waits last 0.5, 1 and 2 s. Their own pauses would be three times that, but now they grow to 4.5 and 13.5 s.
+    expect(pauseMsBefore(2)).to.be.within(3_300, 6_000);
+    await pause(7_000);
+    expect(table.waitingRaises).to.have.length(3);
+    const seq = await commit();
+    await until(() => copy.cursor === seq);
+    const next = await scene.reserve(a);
+    await table.begin(a, next.seq, ['stuck again']);
+    await next.settle();
+    await until(() => table.waitingRaises.length === 4);
+    expect(pauseMsBefore(3)).to.be.below(10_000);
+  },
+};
+
+const CLOSING: Scenarios = {
+  async 'ends long polls and follows with CLOSED, and lets the client write on'(scene) {
+    const { a, b, table, write, until, pause, nowMs } = scene;
+    const cursor = await write(a, 'row');
+    await write(b, 'row');
+    const gate = new Gate();
+    table.onRead = (rows, { id }) => (id === b ? gate.opened.then(() => rows) : rows);
+    const feed = await scene.open({ shared: true });
+    const calls = [feed.sync(a, cursor, { waitMs: 20_000 }), feed.follow(a, cursor).next(), feed.follow(b, '0').next()];
+    const outcomes = Promise.all(calls.map(outcomeOf));
+    await until(() => table.reads.some(({ id }) => id === b));
+    await pause(QUIET_MS);
+    const startMs = nowMs();
+    await feed.close();
+    expect(await outcomes).to.deep.equal(['CLOSED', 'CLOSED', 'CLOSED']);
+    expect(nowMs() - startMs).to.be.below(3_000);
+    const later = [feed.sync(a, cursor, { waitMs: 20_000 }), feed.follow(a, '0').next()];
+    expect([await Promise.all(later.map(outcomeOf)), feed.reported]).to.deep.equal([['CLOSED', 'CLOSED'], []]);
+    gate.open();
+    table.onRead = (rows) => rows;
+    expect(namesOf(await (await scene.open()).sync(a, '0'))).to.deep.equal(['row']);
+  },
+
+  async 'raises no busy mark once it is closed'({ a, table, open, begin, write, until, pause }) {
+    await write(a, 'row').then(() => begin(a, 'stuck'));
+    const feed = await open();
+    await feed.sync(a, '0');
+    await until(() => table.raises.length > 1);
+    await feed.close();
+    await pause(QUIET_MS);
+    const raiseCount = table.raises.length;
+    await pause(2 * QUIET_MS);
+    expect(table.raises).to.have.length(raiseCount);
+  },
+};
+
+/** What a feed does when a callback or a writer misbehaves, and when it is closed. */
+export const FAULT_SCENARIOS: Scenarios = { ...SHORT_RESULTS, ...WRONG_COUNTERS, ...LOST_REPLIES, ...CLOSING };
