@@ -216,7 +216,7 @@ const CLIENTS: Stage = {
   reads: ['test/clients/', 'clients/', 'examples/'],
   serial: [
     // The first builds with Maven, and the others measure time.
-    ...['clients', 'several-nodes', 'burst'].map((name) => clientsJob(name)),
+    ...['clients', 'several-nodes', 'burst', 'feed-cost'].map((name) => clientsJob(name)),
     ...['Python', 'Node', 'Java', 'Go'].map((name) => clientsJob('connections', '--only', name)),
     // These compile recipes against the client's typings.
     ...['applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),

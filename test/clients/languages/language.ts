@@ -35,6 +35,8 @@ export interface Language {
   readonly transactions?: Readonly<Record<string, Command>>;
   /** The same for feed.suite.ts. */
   readonly feeds?: Readonly<Record<string, Command>>;
+  /** The same for feed-cost.suite.ts. Each function runs after `build`, and returns a command with optimized code. */
+  readonly feedCosts?: Readonly<Record<string, () => Promise<Command>>>;
   readonly connections?: readonly ConnectingLibrary[];
   /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
   readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;

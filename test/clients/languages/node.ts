@@ -22,6 +22,9 @@ export function node(): Language {
     fetch: () => installNodePackages(folder, pins),
     drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
     transactions: { Node: [process.execPath, join(projectRoot, 'dist/test/clients/node/transactions.js')] },
+    feedCosts: {
+      Node: async () => [process.execPath, '--expose-gc', join(projectRoot, 'dist/test/clients/node/feed-cost.js')],
+    },
     connections: [
       {
         name: 'Node',

@@ -1,7 +1,10 @@
+import { spawnSync } from 'node:child_process';
+import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.js';
 import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../harness/cluster/metered-cluster.js';
 import type { TestCluster } from '../../harness/cluster/cluster.js';
+import { projectRoot } from '../../harness/project-root.js';
 import { pause } from '../../harness/until.js';
 import { checkNoneMissed } from '../../harness/violation.js';
 import { printFinding } from '../../harness/counts.js';
@@ -23,6 +26,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
       load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
 drains and pauses; the same with plain next
       sends (or mark)     whole sends with feeds and the mark beside a counter row, on PostgreSQL and MySQL
+      feeds               statements, delays and memory of idle polls and a channel in each language, on PostgreSQL
       chat                examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
@@ -79,6 +83,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     return checkNoneMissed(missedCount);
   }),
   sends: compareSends,
+  feeds: measureFeeds,
   chat: compareChats,
   cost: measureCost,
 };
@@ -94,6 +99,12 @@ function onCluster(run: (cluster: TestCluster, settings: Settings) => Promise<bo
       await cluster.dispose({ keep: !isGood });
     }
   };
+}
+
+/** The suite of real clients has the toolchains of all languages. */
+async function measureFeeds(): Promise<boolean> {
+  const suites = join(projectRoot, 'dist/test/clients/main.js');
+  return spawnSync(process.execPath, [suites, '--suite', 'feed-cost'], { stdio: 'inherit' }).status === 0;
 }
 
 async function measureCost({ measureMs }: Settings): Promise<boolean> {

@@ -1,0 +1,76 @@
+// Answers the requests of feed-cost.suite.ts with the Node client. It needs --expose-gc.
+import { createInterface } from 'node:readline';
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import { SeqClient } from '../../../src/client/client.js';
+
+const CALLER_COUNT = 64;
+const SELECT = 'SELECT seq, sent FROM messages WHERE inbox = $1 AND seq > $2 ORDER BY seq LIMIT $3';
+
+const pool = new pg.Pool({ max: 10, idleTimeoutMillis: 0 });
+const client = SeqClient.lazy({ endpoints: [process.env['SEQSVR_ENDPOINTS']!] });
+const feed = client.feed<{ seq: string; sent: number }>({
+  shared: true,
+  read,
+  raiseMarks: async (batch) => (await query('raise', 'CALL seqsvr_mark.try_raise_inboxes($1)', [batch]))[0].marks,
+});
+let cursors: string[];
+let statementCount = 0;
+let delaysMs: number[] = [];
+
+async function query(name: string, text: string, values: unknown[]) {
+  statementCount += 1;
+  return (await pool.query({ name, text, values })).rows;
+}
+
+function read(inbox: string, after: bigint | string, limit: number) {
+  return query('read', SELECT, [inbox, after, limit]);
+}
+
+async function follow(inbox: string): Promise<void> {
+  let last = 0;
+  for await (const { rows } of feed.follow(inbox))
+    for (const { seq, sent } of rows) {
+      if (Number(seq) > last) delaysMs.push(performance.timeOrigin + performance.now() - sent);
+      last = Math.max(last, Number(seq));
+    }
+}
+
+async function collect(count: number): Promise<number[]> {
+  while (delaysMs.length < count) await pause(10);
+  const [sorted, made] = [delaysMs.sort((one, other) => one - other), statementCount];
+  [delaysMs, statementCount] = [[], 0];
+  return [made, sorted[count >> 1]!, sorted[Math.floor(0.99 * count)]!];
+}
+
+async function poll(way: string, prefix: string, inboxCount: number, forMs: number): Promise<number[]> {
+  cursors ??= await Promise.all(
+    Array.from({ length: inboxCount }, async (_, at) => (await feed.sync(prefix + at)).cursor),
+  );
+  const startMs = performance.now();
+  let pollCount = 0;
+  statementCount = 0;
+  const pollInTurn = async () => {
+    while (performance.now() < startMs + forMs) {
+      const at = pollCount++ % inboxCount;
+      await (way === 'feed' ? feed.sync(prefix + at, cursors[at]) : read(prefix + at, cursors[at]!, 500));
+    }
+  };
+  await Promise.all(Array.from({ length: CALLER_COUNT }, pollInTurn));
+  return [pollCount, statementCount, performance.now() - startMs];
+}
+
+async function answer([verb, ...args]: string[]): Promise<number[]> {
+  if (verb === 'collect') return collect(Number(args[0]));
+  if (verb === 'poll') return poll(args[0]!, args[1]!, Number(args[2]), Number(args[3]));
+  if (verb === 'memory') {
+    gc!();
+    return [process.memoryUsage().heapUsed];
+  }
+  for (let at = 0; at < Number(args[1]); at++) void follow(args[0]! + (at % Number(args[2])));
+  return [0];
+}
+
+for await (const line of createInterface({ input: process.stdin }))
+  console.log((await answer(line.split(' '))).join(' '));
+process.exit(0);
