@@ -109,7 +109,7 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
         })
         .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
         .example(
-          '$0 init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --out nodes --tls --release seqsvr-server-0.8.0.tgz',
+          '$0 init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --out nodes --tls --release seqsvr-server-0.9.0.tgz',
           'Write bundles for three machines, each with a store and an AllocSvr',
         )
         .example(
