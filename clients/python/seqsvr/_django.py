@@ -36,6 +36,8 @@ def committed_by(block: object) -> Database:
     module = sys.modules.get("django.db.transaction")
     if module is None or not isinstance(block, module.Atomic):
         return None
+    if type(block).__exit__ is not module.Atomic.__exit__:
+        return None  # The subclass may commit another transaction after that of Django.
     database = module.get_connection(block.using)
     return None if database.savepoint_ids else database
 

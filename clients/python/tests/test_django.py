@@ -1,4 +1,5 @@
 import contextlib
+import sqlite3
 
 import django
 import pytest
@@ -7,7 +8,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.handlers.base import BaseHandler
 from django.db import connection, transaction
-from django.db.transaction import atomic
+from django.db.transaction import Atomic, atomic
 from django.test import TestCase
 from support import fail, until
 
@@ -146,6 +147,52 @@ def test_transaction_settles_before_slow_and_failing_hooks(gateway, client, expi
         transaction.on_commit(fail(KeyError()))
         client.write("a", str)
     assert (seen, gateway.ended()) == ([{1: "settled"}], {1: "settled", 2: "settled"})
+
+
+@contextlib.contextmanager
+def atomic_in_generator(commit):
+    with atomic():
+        yield
+    commit()
+
+
+class AtomicWithSecondCommit(Atomic):
+    def __init__(self, commit):
+        super().__init__(using=None, savepoint=True, durable=False)
+        self.commit = commit
+
+    def __exit__(self, *error):
+        super().__exit__(*error)
+        self.commit()
+
+
+@pytest.mark.parametrize("begin", [atomic_in_generator, AtomicWithSecondCommit])
+def test_transaction_waits_for_a_commit_after_that_of_django(client, settles, begin):
+    counts = []
+    with contextlib.closing(sqlite3.connect(":memory:")) as foreign:
+        foreign.execute("CREATE TABLE records (seq)")
+        with client.transaction(begin(lambda: counts.append(len(settles)) or foreign.commit())):
+            client.write("a", lambda seq: foreign.execute("INSERT INTO records VALUES (?)", [seq]))
+    assert (counts, len(settles)) == ([0], 1)
+
+
+@pytest.mark.parametrize("begin", [atomic_in_generator, AtomicWithSecondCommit])
+def test_numbers_expire_if_a_commit_after_that_of_django_fails(gateway, client, begin):
+    with pytest.raises(OSError), client.transaction(begin(fail(OSError()))):
+        client.write("a", str)
+    assert gateway.ended() == {}
+
+
+def test_subclass_that_ends_like_atomic_settles_before_the_hooks(client, settles):
+    class DurableAtomic(Atomic):
+        def __init__(self):
+            super().__init__(using=None, savepoint=True, durable=True)
+
+    counts = []
+    with client.transaction(DurableAtomic()):
+        transaction.on_commit(lambda: counts.append(len(settles)))
+        client.write("a", str)
+    assert counts == [1]
 
 
 def test_failing_hook_does_not_hide_a_late_commit(gateway, client):

@@ -373,6 +373,9 @@ public final class SeqClient implements AutoCloseable {
    * the rollback frees the numbers. After a failed COMMIT or ROLLBACK they expire, except with
    * SQLSTATE 40001 or 40P01. Nesting and limits are those of {@link #scope(Work)}.
    *
+   * <p>It settles when {@code begin} returns. Only with that method reference of a Spring template,
+   * and no other resource in its transaction, does it settle before the after-commit hooks.
+   *
    * @throws ExpiredException after a rollback, if a number had under a tenth of its time left
    * @throws LateCommitException if the COMMIT itself was late. Do NOT repeat the transaction.
    */

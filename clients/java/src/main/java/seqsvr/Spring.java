@@ -14,14 +14,22 @@ import javax.sql.DataSource;
  * active while its hooks run, so only the call stack shows a hook.
  */
 final class Spring {
-  private static final String HOOKS =
-      "org.springframework.transaction.support.TransactionSynchronizationUtils";
+  private static final String SUPPORT = "org.springframework.transaction.support.";
+  private static final String HOOKS = SUPPORT + "TransactionSynchronizationUtils";
+
+  /** The classes between a call of a TransactionTemplate and its hooks. */
+  private static final Set<String> TEMPLATE =
+      Set.of(
+          HOOKS,
+          SUPPORT + "AbstractPlatformTransactionManager",
+          SUPPORT + "TransactionTemplate",
+          SUPPORT + "TransactionOperations");
 
   /** The classes that call the application's hooks and transactions. */
   private static final Set<String> CALLERS =
       Set.of(
           HOOKS,
-          "org.springframework.transaction.support.TransactionTemplate",
+          SUPPORT + "TransactionTemplate",
           "org.springframework.transaction.interceptor.TransactionAspectSupport",
           Scope.class.getName());
 
@@ -57,10 +65,22 @@ final class Spring {
     return callers().indexOf(hook) == 0;
   }
 
-  /** Returns whether the innermost scope has entered several transactions that are still open. */
-  static boolean isNestedInScope() {
-    var inScope = callers().stream().takeWhile(it -> !it.equals("within"));
-    return inScope.filter(Set.of("execute", "invokeWithinTransaction")::contains).count() > 1;
+  /**
+   * Returns whether the running hook returns to the innermost Transaction through a template alone.
+   * Any other code on the way may still commit. A method reference leaves no frame, unlike a
+   * lambda.
+   */
+  static boolean isTemplateTheBegin() {
+    return StackWalker.getInstance()
+        .walk(
+            frames ->
+                frames
+                    .map(StackFrame::getClassName)
+                    .dropWhile(it -> !it.equals(HOOKS))
+                    .dropWhile(TEMPLATE::contains)
+                    .findFirst()
+                    .filter(Transaction.class.getName()::equals)
+                    .isPresent());
   }
 
   static boolean isInListener() {

@@ -1,6 +1,7 @@
 package seqsvr;
 
 import static java.lang.System.Logger.Level.WARNING;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.getResourceMap;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.getSynchronizations;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
@@ -8,6 +9,8 @@ import static seqsvr.SeqClient.LOG;
 
 import java.util.ArrayList;
 import java.util.List;
+import org.springframework.transaction.support.ResourceHolder;
+import org.springframework.transaction.support.ResourceHolderSynchronization;
 import org.springframework.transaction.support.TransactionSynchronization;
 import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
@@ -31,7 +34,9 @@ final class SpringTransaction implements TransactionSynchronization {
   private final List<Pending> settles = new ArrayList<>();
 
   private final List<Runnable> commitSteps = new ArrayList<>();
+  private final long firstResourceCount = resourceCount();
   private RuntimeException failure;
+  private boolean isOnlyResource;
   private boolean isCompleting;
   private boolean isCommitReported;
   private boolean isSettled;
@@ -46,7 +51,10 @@ final class SpringTransaction implements TransactionSynchronization {
     else Pending.warnOfExpiry(UNOBSERVED);
   }
 
-  /** Runs a step before the application's hooks, if Spring reports a commit beyond doubt. */
+  /**
+   * Runs a step before the application's hooks, if Spring reports a commit beyond doubt, and no
+   * other resource has joined the transaction.
+   */
   static void atCommit(Runnable step) {
     if (isSynchronizationActive()) current().commitSteps.add(step);
   }
@@ -91,6 +99,7 @@ final class SpringTransaction implements TransactionSynchronization {
   @Override
   public void afterCommit() {
     isCommitReported = true;
+    isOnlyResource = !hasJoinedResource();
     // In a listener, Spring also calls this for a method that has only joined the finished
     // transaction. Only the status in afterCompletion shows whether anything was committed.
     if (Spring.databaseCount() <= 1 && !Spring.isInListener()) settleAll();
@@ -116,6 +125,16 @@ final class SpringTransaction implements TransactionSynchronization {
     throwFailure();
   }
 
+  /** Spring commits a joined resource, such as an extended EntityManager, in a later hook. */
+  private boolean hasJoinedResource() {
+    return resourceCount() > firstResourceCount
+        || getSynchronizations().stream().anyMatch(ResourceHolderSynchronization.class::isInstance);
+  }
+
+  private static long resourceCount() {
+    return getResourceMap().values().stream().filter(ResourceHolder.class::isInstance).count();
+  }
+
   private boolean hasEnded() {
     return isCompleting || isCommitReported;
   }
@@ -129,7 +148,7 @@ final class SpringTransaction implements TransactionSynchronization {
 
   private void settleAll() {
     isSettled = true;
-    commitSteps.forEach(Runnable::run);
+    if (isOnlyResource) commitSteps.forEach(Runnable::run);
     try {
       Pending.settleAll(writes, null);
     } catch (RuntimeException error) {

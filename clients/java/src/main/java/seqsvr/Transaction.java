@@ -66,9 +66,7 @@ final class Transaction<Tx, Result, Failure extends Exception> {
     if (last != null) last.end(last.error == null ? Outcome.FAILED : Outcome.ROLLED_BACK);
     Run run = new Run();
     last = run;
-    // A Connection may have a transaction of its own, which commits after that of Spring.
-    if (!waitsForSpring && Spring.isInTransaction() && !(tx instanceof java.sql.Connection))
-      SpringTransaction.atCommit(run::settle);
+    if (!waitsForSpring && Spring.isInTransaction()) SpringTransaction.atCommit(run::settleIfLast);
     run.perform(tx);
   }
 
@@ -159,8 +157,10 @@ final class Transaction<Tx, Result, Failure extends Exception> {
       }
     }
 
-    void settle() {
-      if (hasEnded || this != last || !hasSucceeded || Spring.isNestedInScope()) return;
+    /** Settles at Spring's commit, unless begin may have another transaction open around that. */
+    void settleIfLast() {
+      boolean isInnermost = Scope.CURRENT.get() == outer;
+      if (!hasSucceeded || !isInnermost || !Spring.isTemplateTheBegin()) return;
       end(Outcome.SUCCEEDED);
       isSettled = true;
       try {

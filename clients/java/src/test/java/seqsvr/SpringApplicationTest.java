@@ -37,6 +37,7 @@ import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionTemplate;
 import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
 import seqsvr.SeqClient.RolledBack;
@@ -273,6 +274,18 @@ class SpringApplicationTest extends ClientFixture {
                   after(Hook.AFTER_COMMIT, () -> assertTrue(isVisible(A, 1)));
                 }));
     assertEnded(0, 0);
+  }
+
+  @ParameterizedTest
+  @EnumSource(Hook.class)
+  void transactionOfATemplateSettlesBeforeItsHooks(Hook hook) throws Exception {
+    var template = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    client.transaction(
+        template::executeWithoutResult,
+        status -> {
+          after(hook, () -> assertEnded(1, 0));
+          return client.write(A, this::save);
+        });
   }
 
   private PlatformTransactionManager newManager() {
