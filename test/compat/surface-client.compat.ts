@@ -30,12 +30,19 @@ const PROGRAMS = [
   { name: 'user-program-callbacks', since: '0.4.0', brokenIn: '0.5.0' },
   { name: 'user-program-scopes', since: '0.6.0' },
   { name: 'user-program-transactions', since: '0.7.0' },
+  { name: 'user-program-feeds', since: '0.8.0' },
   { name: 'user-program-batches', since: '0.3.0' },
 ];
 /** The last of them, with the client from the package `seqsvr-client`. */
 const LIGHT_PROGRAM = 'light';
 /** Arguments for the exported types that cannot be named without any. */
-const TYPE_ARGUMENTS: Readonly<Record<string, string>> = { Begin: '<object>', Work: '<object, string>' };
+const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
+  Begin: '<object>',
+  Feed: '<object>',
+  FeedOptions: '<object>',
+  Page: '<object>',
+  Work: '<object, string>',
+};
 
 /** Ways to break programs, each by a change of the released declarations that the comparison must notice. */
 const BREAKS: readonly (Edit & { readonly what: string })[] = [

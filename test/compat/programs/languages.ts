@@ -33,6 +33,7 @@ const FROZEN = [
   { since: '0.5.0', go: 'program/failover', python: 'failover.py', java: 'Failover' },
   { since: '0.6.0', go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
   { since: '0.7.0', go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
+  { since: '0.8.0', go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
 ];
 
 function programsOf(release: Release, language: 'go' | 'python' | 'java'): string[] {

@@ -97,6 +97,14 @@ export const RELEASES: readonly Release[] = [
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
+  {
+    version: '0.8.0',
+    commit: 'b5b846d9e615303d14c8a85b21674f3a66a7a9b1',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
+  },
 ];
 
 export const NEWEST_RELEASE = RELEASES.at(-1)!.version;
