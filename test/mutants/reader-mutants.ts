@@ -15,7 +15,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
   }),
   mutant('hint-needs-a-higher-number', {
     rule: 'each settle is a hint, also that of a lower number',
-    file: 'client/reading/reader.ts',
+    file: 'client/reading/stable-tracker.ts',
     from: 'return answer.token !== last.token;',
     to: 'return answer.latest > last.latest;',
     test: [
