@@ -26,9 +26,10 @@ var (
 		errors.New("seqsvr: the reservation expired before the commit; roll back and retry"))
 	// ErrNotVisible says that Config.IsVisible did not find a record, or failed. Nothing was settled.
 	ErrNotVisible = withCode("INVALID_ARGUMENT", errors.New("seqsvr: the visibility check did not find the record"))
-	// ErrClosed ends the Follow calls of a closed Client.
-	ErrClosed = withCode("CLOSED", errors.New("seqsvr: the client is closed"))
-	// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip records. Start it from 0.
+	// ErrClosed ends the Follow calls of a closed Client, and all calls of a closed Feed.
+	ErrClosed = withCode("CLOSED", errors.New("seqsvr: the client or feed is closed"))
+	// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip records. Check that
+	// the cluster is the right one, and then start the reader from 0.
 	ErrCursorAhead = withCode("OUT_OF_RANGE", errors.New("seqsvr: the cursor is above its counter"))
 	// ErrSlowDatabase refuses a write while earlier ones come back late. Try it again later.
 	ErrSlowDatabase = withCode("RESOURCE_EXHAUSTED",

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"reflect"
 	"strconv"
-	"sync/atomic"
 	"time"
 	"unicode/utf8"
 )
@@ -22,7 +21,8 @@ type FeedID interface {
 // FeedOptions describes a table to [NewFeed]. Only Read and Seq are required.
 type FeedOptions[ID FeedID, Row any] struct {
 	// Read returns the first limit rows of id whose numbers are above after, ordered by number, from the primary
-	// database. Fewer rows mean the end, so NEVER cap limit or filter the result. It runs in the caller's goroutine.
+	// database. It may return fewer, but not a part of one number's rows, and none ONLY at the end. It runs in the
+	// caller's goroutine, unless the feed is Shared.
 	Read func(ctx context.Context, id ID, after int64, limit int) ([]Row, error)
 	// Seq returns the number of a row.
 	Seq func(Row) int64
@@ -37,10 +37,14 @@ type FeedOptions[ID FeedID, Row any] struct {
 	InOrder bool
 	// Concurrency is how many reads run at once: 1 to 1,000, by default 8. One id gets half. Raises add up to 3 calls.
 	Concurrency int
-	// Timeout is how long a callback may wait for its turn, and then the deadline of its ctx. The default is 10 s.
+	// Timeout is how long a callback may wait for its turn, and then the deadline of its ctx, at which it gives up its
+	// place. The default is 10 s.
 	Timeout time.Duration
 	// OnError receives each failure that the feed retries. The default logs a warning, at most once a second.
 	OnError func(id ID, err error)
+	// Shared declares that a read does not depend on who asks, so NEVER set it under row-level security. Devices that
+	// wait for the same rows then share one call of Read, whose ctx has none of their values.
+	Shared bool
 }
 
 // Feed sends devices the rows of a table in pages, and misses none. It is safe for concurrent use.
@@ -49,11 +53,16 @@ type FeedOptions[ID FeedID, Row any] struct {
 // Both methods return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an invalid
 // id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a number.
 type Feed[ID FeedID, Row any] struct {
-	client  *Client
-	options FeedOptions[ID, Row]
-	turns   *turns
-	marks   *marks
-	isMuted atomic.Bool
+	client   *Client
+	options  FeedOptions[ID, Row]
+	turns    *turns
+	marks    *marks
+	shared   *sharedReads[Row]
+	check    counterCheck
+	warnings pace
+	// open ends at Close. It does not descend from the client's context, which would then keep every feed.
+	open  context.Context
+	close context.CancelCauseFunc
 }
 
 // NewFeed returns the feed of one table. Share it, because it limits the queries of all its devices. It ends with the
@@ -77,21 +86,31 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 		options.Counter = func(id ID) Counter { return Key(reflect.ValueOf(id).String()) }
 	}
 	f := &Feed[ID, Row]{client: client, options: options, turns: newTurns(options.Concurrency, options.Timeout)}
+	f.check.client = client
+	f.open, f.close = context.WithCancelCause(context.Background())
+	if options.Shared {
+		f.shared = &sharedReads[Row]{turns: f.turns, waiting: map[rowsRequest]*sharedRead[Row]{}}
+	}
 	if options.RaiseMarks != nil {
-		f.marks = newMarks(newRaises(client.follower.ctx, options.RaiseMarks, options.Timeout))
+		f.marks = newMarks(newRaises(client.follower.ctx, f.raiseWhileOpen, options.Timeout))
 	}
 	return f, nil
 }
 
-// Sync returns the next page for a device that polls. It waits up to wait for news, but early rows alone end the wait
-// only after a second. It returns a callback's own error, or RESOURCE_EXHAUSTED if one could not start in time.
+// Sync returns the next page for a device that polls, without a query if the counter has not moved. It waits up to wait
+// for news, but early rows alone end the wait only after a second. It returns a callback's own error, TIMEOUT if a
+// shared read has overrun, or RESOURCE_EXHAUSTED if a callback could not start in time or too many have never returned.
 func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.Duration) (Page[Row], error) {
 	d, err := f.newDevice(ctx, id, cursor)
 	if err != nil {
 		return Page[Row]{}, err
 	}
-	defer d.end(nil)
-	return d.sync(wait)
+	var page Page[Row]
+	err = f.serve(d, func() (err error) {
+		page, err = d.sync(wait)
+		return err
+	})
+	return page, err
 }
 
 // Follow calls deliver whenever a connected device has new rows or a new cursor, and reads nothing while that runs.
@@ -101,8 +120,43 @@ func (f *Feed[ID, Row]) Follow(ctx context.Context, id ID, cursor any, deliver f
 	if err != nil {
 		return err
 	}
+	return f.serve(d, func() error { return d.follow(deliver) })
+}
+
+// Close ends all running and later calls of Sync and Follow with ErrClosed. The client's writes go on.
+func (f *Feed[ID, Row]) Close() { f.close(ErrClosed) }
+
+// serve runs a call that Close can end, whatever it is waiting for.
+func (f *Feed[ID, Row]) serve(d *device[ID, Row], call func() error) error {
 	defer d.end(nil)
-	return d.follow(deliver)
+	defer context.AfterFunc(f.open, func() { d.end(ErrClosed) })()
+	err := f.open.Err()
+	if err == nil {
+		err = call()
+	}
+	if err != nil && f.open.Err() != nil {
+		return ErrClosed
+	}
+	return err
+}
+
+func (f *Feed[ID, Row]) read(ctx context.Context, id ID, request rowsRequest) (rows []Row, err error) {
+	call := func(ctx context.Context) ([]Row, error) { return f.options.Read(ctx, id, request.after, request.limit) }
+	if f.shared != nil {
+		return f.shared.read(ctx, request, call)
+	}
+	err = f.turns.run(ctx, request.key, func(ctx context.Context) error {
+		rows, err = call(ctx)
+		return err
+	})
+	return rows, err
+}
+
+func (f *Feed[ID, Row]) raiseWhileOpen(ctx context.Context, batch string) (string, error) {
+	if f.open.Err() != nil {
+		return "", ErrClosed
+	}
+	return f.options.RaiseMarks(ctx, batch)
 }
 
 func (f *Feed[ID, Row]) newDevice(ctx context.Context, id ID, cursor any) (*device[ID, Row], error) {
@@ -120,13 +174,21 @@ func (f *Feed[ID, Row]) newDevice(ctx context.Context, id ID, cursor any) (*devi
 	return d, nil
 }
 
-// report limits the log, because one outage may fail thousands of devices.
 func (f *Feed[ID, Row]) report(id ID, err error) {
+	if f.open.Err() != nil {
+		return
+	}
 	if f.options.OnError != nil {
 		f.options.OnError(id, err)
-	} else if !f.isMuted.Swap(true) {
-		time.AfterFunc(warnEvery, func() { f.isMuted.Store(false) })
-		warn(fmt.Sprintf("the feed of %v is retrying", id), err)
+	} else {
+		f.warn(fmt.Sprintf("the feed of %v is retrying", id), err)
+	}
+}
+
+// warn limits the log, because one outage may fail thousands of devices.
+func (f *Feed[ID, Row]) warn(what string, cause any) {
+	if f.warnings.take(warnEvery) {
+		warn(what, cause)
 	}
 }
 

@@ -2,7 +2,9 @@ package seqsvr
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -24,23 +26,28 @@ type device[ID FeedID, Row any] struct {
 	end     context.CancelCauseFunc
 	// upTo is the stable number, and safe how far the mark lets the cursor go. Both begin at the first cursor.
 	upTo, safe int64
+	// latest is the counter's highest number, as far as this device has heard.
+	latest int64
 	// hasHint is true if a row may have been committed since the last read began.
 	hasHint bool
-	// news has only the newest stable number, so a slow device costs no memory.
-	news chan int64
+	// news has only the newest range, so a slow device costs no memory.
+	news chan Range
 	// markChanged is nil unless the counter is busy.
 	markChanged <-chan struct{}
 }
 
 func (d *device[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
 	startedAt := time.Now()
-	d.upTo, err = d.feed.client.Stable(d.ctx, d.counter, d.cursor)
+	d.upTo, d.latest, err = d.feed.check.ask(d.ctx, d.counter, d.cursor)
 	for err == nil {
 		if err = d.raise(); err != nil {
 			break
 		}
 		waited := time.Since(startedAt)
 		isOver := d.safe > d.cursor || waited >= wait
+		if isOver && d.isIdle() && !d.feed.check.samples.take(sampleEvery) {
+			return Page[Row]{Rows: []Row{}, Cursor: fmt.Sprint(d.cursor)}, nil
+		}
 		if isOver || (waited >= holdBack && d.expectsEarlyRows()) {
 			if page, err = d.read(); err != nil || isOver || len(page.Rows) > 0 {
 				break
@@ -90,17 +97,20 @@ func (d *device[ID, Row]) nextPage() (page Page[Row], err error) {
 	return page, context.Cause(d.ctx)
 }
 
+// isIdle is false for a new device, which reads in case its rows are above the counter.
+func (d *device[ID, Row]) isIdle() bool { return d.cursor > 0 && d.latest == d.cursor }
+
 func (d *device[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.acceptsEarlyRows() }
 
 // await returns when the counter or its mark has changed, or at the deadline.
 func (d *device[ID, Row]) await(deadline <-chan time.Time) error {
 	if d.news == nil {
-		d.news = make(chan int64, 1)
+		d.news = make(chan Range, 1)
 		go d.listen(d.cursor)
 	}
 	select {
-	case upTo := <-d.news:
-		d.upTo, d.hasHint = max(d.upTo, upTo), true
+	case next := <-d.news:
+		d.upTo, d.latest, d.hasHint = max(d.upTo, next.UpTo), max(d.latest, next.ShowUpTo), true
 	case <-d.markChanged:
 	case <-deadline:
 	case <-d.ctx.Done():
@@ -114,7 +124,7 @@ func (d *device[ID, Row]) listen(cursor int64) {
 		case <-d.news:
 		default:
 		}
-		d.news <- next.UpTo
+		d.news <- next
 		return nil
 	}))
 }
@@ -130,11 +140,36 @@ func (d *device[ID, Row]) raise() error {
 	return err
 }
 
-func (d *device[ID, Row]) read() (page Page[Row], err error) {
-	err = d.feed.turns.run(d.ctx, d.key, func(ctx context.Context) error {
-		page, err = d.page(d.safe, func(limit int) ([]Row, error) { return d.feed.options.Read(ctx, d.id, d.cursor, limit) })
-		return err
-	})
+func (d *device[ID, Row]) read() (Page[Row], error) {
+	page, err := d.page(d.safe, d.scan)
 	d.hasHint = err != nil
 	return page, err
+}
+
+// scan collects at least limit rows, or all up to safe. A store may cut its answers by size, so a short result is the
+// end only if it is empty or has reached safe.
+func (d *device[ID, Row]) scan(limit int) (rows []Row, err error) {
+	after := d.cursor
+	isSame := func(one, other Row) bool { return d.seqOf(one) == d.seqOf(other) }
+	for lastAt := 0; len(rows) == 0 || (len(rows) < limit && after < d.safe); {
+		result, err := d.feed.read(d.ctx, d.id, rowsRequest{d.key, after, limit})
+		if err != nil {
+			return nil, err
+		}
+		if len(result) == 0 {
+			break
+		}
+		if slices.EqualFunc(result, rows[lastAt:], isSame) {
+			d.feed.warn(fmt.Sprintf("a read of %v above %d repeated its rows", d.id, after), "Read must use after")
+			break
+		}
+		if err = d.check(result, after, limit); err != nil {
+			return nil, err
+		}
+		lastAt, rows, after = len(rows), append(rows, result...), d.seqOf(result[len(result)-1])
+	}
+	if len(rows) > 0 && after > d.latest {
+		d.feed.check.confirm(d.ctx, d.id, d.counter, after)
+	}
+	return rows, nil
 }

@@ -3,6 +3,7 @@ package seqsvr
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 )
@@ -14,8 +15,10 @@ const (
 	// New writers queue behind a waiting raise, and must still commit within the write timeout.
 	raiseWaitMin = 500 * time.Millisecond
 	raiseWaitMax = 4 * time.Second
-	// The pause after a waiting raise is pauseFactor times its length.
+	// The pause after a waiting raise is pauseFactor times its length, or the previous pause if the mark has not moved.
 	pauseFactor = 3
+	// Without such long pauses, the feeds of several processes would take turns blocking the counter's writers.
+	pauseMax = 2 * time.Minute
 	// The retries of a counter end after unwantedMax without a caller. Devices that still wait then ask again.
 	unwantedMax = 30 * time.Second
 )
@@ -37,8 +40,11 @@ type busyCounter struct {
 	// Its next waiting raise lasts up to wait, and starts no sooner than dueAt.
 	wait            time.Duration
 	dueAt, wantedAt time.Time
-	changed         chan struct{}
-	report          func(error)
+	// pause is the last one, or 0 if the mark has moved since. Even then, no waiting raise starts before restsUntil.
+	pause      time.Duration
+	restsUntil time.Time
+	changed    chan struct{}
+	report     func(error)
 }
 
 func newMarks(raises *raises) *marks { return &marks{raises: raises, busy: map[string]*busyCounter{}} }
@@ -109,14 +115,20 @@ func (m *marks) plan() (upTos map[string]int64, isBusy bool) {
 	}
 	if first != nil && m.waiting == nil {
 		m.waiting = first
-		go m.waitFor(first, fmt.Sprintf(`[%s,"%d",%d]`, first.key, first.upTo, first.wait.Milliseconds()))
+		go m.waitFor(first, first.mark, fmt.Sprintf(`[%s,"%d",%d]`, first.key, first.upTo, first.wait.Milliseconds()))
 	}
 	return upTos, len(m.busy) > 0
 }
 
-func (m *marks) waitFor(busy *busyCounter, entry string) {
+func (m *marks) waitFor(busy *busyCounter, markBefore int64, entry string) {
 	startedAt := time.Now()
-	marks, err := m.raises.call(m.raises.timeout+raiseWaitMax, entry)
+	ctx, cancel := withTimeout(m.raises.ctx, "RaiseMarks", m.raises.timeout+raiseWaitMax)
+	defer cancel()
+	var marks []int64
+	err := m.raises.abandoned.checkRoom(busy.key)
+	if err == nil {
+		marks, err = m.raises.call(ctx, []string{busy.key}, []string{entry})
+	}
 	length := min(time.Since(startedAt), raiseWaitMax)
 	if err != nil && m.raises.ctx.Err() == nil {
 		busy.report(err)
@@ -126,15 +138,21 @@ func (m *marks) waitFor(busy *busyCounter, entry string) {
 	if err == nil {
 		busy.observe(marks[0])
 	}
-	// A timeout thus doubles the next wait and its pause, and short transactions shrink them again.
+	// A timeout thus doubles the next wait, and short transactions shrink it again.
 	busy.wait = min(max(2*length, raiseWaitMin), raiseWaitMax)
-	busy.dueAt = time.Now().Add(max(pauseFactor*length, raiseWaitAfter))
+	if busy.mark == markBefore {
+		busy.pause = min(pauseFactor*max(length, busy.pause), pauseMax)
+	}
+	rest := max(pauseFactor*length, raiseWaitAfter)
+	busy.restsUntil = time.Now().Add(rest)
+	busy.dueAt = time.Now().Add(max(rest, busy.pause-rand.N(busy.pause/4+1)))
 	m.waiting = nil
 }
 
 func (b *busyCounter) observe(mark int64) {
 	if mark > b.mark {
-		b.mark, b.dueAt = mark, time.Now().Add(max(time.Until(b.dueAt), raiseWaitAfter))
+		b.mark, b.pause = mark, 0
+		b.dueAt = time.Now().Add(max(time.Until(b.restsUntil), raiseWaitAfter))
 		b.notify()
 	}
 }

@@ -37,18 +37,15 @@ type paging[Row any] struct {
 
 func (p *paging[Row]) acceptsEarlyRows() bool { return p.isEarly && len(p.sent) < earlyRowsMax }
 
-// page reads until it has a complete number to send, and moves the cursor no further than safe.
-func (p *paging[Row]) page(safe int64, read func(limit int) ([]Row, error)) (Page[Row], error) {
+// page scans until it has a complete number to send, and moves the cursor no further than safe.
+func (p *paging[Row]) page(safe int64, scan func(limit int) ([]Row, error)) (Page[Row], error) {
 	// The extra row shows whether the last number of a full page is complete.
 	for limit := len(p.sent) + p.size + 1; ; limit = min(limit*limitGrowth, rowsPerNumberMax+1) {
-		result, err := read(limit)
-		if err == nil {
-			err = p.check(result, limit)
-		}
+		result, err := scan(limit)
 		if err != nil {
 			return Page[Row]{}, err
 		}
-		rows, leftOut := p.take(result, len(result) == limit, safe)
+		rows, leftOut := p.take(result, len(result) >= limit, safe)
 		isRestDue := leftOut > 0 && (leftOut <= safe || p.acceptsEarlyRows())
 		if len(rows) == 0 && isRestDue && (leftOut <= safe || limit <= earlyRowsMax) {
 			if limit > rowsPerNumberMax {
@@ -91,15 +88,15 @@ func (p *paging[Row]) take(result []Row, isCutOff bool, safe int64) (rows []Row,
 	return rows, 0
 }
 
-func (p *paging[Row]) check(result []Row, limit int) error {
+func (p *paging[Row]) check(result []Row, after int64, limit int) error {
 	if len(result) > limit {
 		return invalid("Read must return at most its limit of %d rows, got %d", limit, len(result))
 	}
-	last := p.cursor
+	last := after
 	for _, row := range result {
 		seq := p.seqOf(row)
-		if seq <= p.cursor || seq < last {
-			return invalid("Read must return rows above %d, ordered by number, got %d after %d", p.cursor, seq, last)
+		if seq <= after || seq < last {
+			return invalid("Read must return rows above %d, ordered by number, got %d after %d", after, seq, last)
 		}
 		last = seq
 	}

@@ -21,6 +21,7 @@ type raises struct {
 	ctx        context.Context
 	raiseMarks func(context.Context, string) (string, error)
 	timeout    time.Duration
+	abandoned  *abandoned
 
 	lock        sync.Mutex
 	queue       []*raise
@@ -29,16 +30,22 @@ type raises struct {
 	workerCount int
 }
 
-// raise serves all callers of a counter that arrive before it starts. mark and err are valid once done is closed.
+// raise serves all callers of a counter that arrive before it starts. Its outcome is the mark.
 type raise struct {
-	key        string
-	upTo, mark int64
-	err        error
-	done       chan struct{}
+	*outcome[int64]
+	key  string
+	upTo int64
 }
 
 func newRaises(ctx context.Context, call func(context.Context, string) (string, error), timeout time.Duration) *raises {
-	return &raises{ctx: ctx, raiseMarks: call, timeout: timeout, queued: map[string]*raise{}, running: map[string]bool{}}
+	return &raises{
+		ctx:        ctx,
+		raiseMarks: call,
+		timeout:    timeout,
+		abandoned:  newAbandoned("RaiseMarks", batchesAtOnceMax),
+		queued:     map[string]*raise{},
+		running:    map[string]bool{},
+	}
 }
 
 // add queues counters together, each with the number to raise it to.
@@ -48,11 +55,13 @@ func (r *raises) add(upTos map[string]int64) (added []*raise) {
 	for key, upTo := range upTos {
 		next := r.queued[key]
 		if next == nil {
-			next = &raise{key: key, done: make(chan struct{})}
-			if len(r.queue) < feedRequestsMax {
-				r.queue, r.queued[key] = append(r.queue, next), next
+			next = &raise{outcome: newOutcome[int64](), key: key}
+			if err := r.abandoned.checkRoom(key); err != nil {
+				next.fail(err)
+			} else if len(r.queue) >= feedRequestsMax {
+				next.fail(exhausted("%d requests already wait for RaiseMarks", feedRequestsMax))
 			} else {
-				next.finish(0, exhausted("%d requests already wait for RaiseMarks", feedRequestsMax))
+				r.queue, r.queued[key] = append(r.queue, next), next
 			}
 		}
 		next.upTo = max(next.upTo, upTo)
@@ -68,7 +77,7 @@ func (r *raises) add(upTos map[string]int64) (added []*raise) {
 func (r *raises) await(ctx context.Context, added *raise) (int64, error) {
 	select {
 	case <-added.done:
-		return added.mark, added.err
+		return added.value, added.err
 	case <-time.After(r.timeout):
 		return 0, exhausted("RaiseMarks did not answer within %v", r.timeout)
 	case <-ctx.Done():
@@ -76,11 +85,14 @@ func (r *raises) await(ctx context.Context, added *raise) (int64, error) {
 	}
 }
 
+// work gives a batch one timeout for all its attempts.
 func (r *raises) work() {
 	for batch := r.exchange(nil); len(batch) > 0; batch = r.exchange(batch) {
-		if err := r.attempt(batch); err != nil && len(batch) > 1 {
-			r.isolate(slices.Clone(batch), err)
+		ctx, cancel := withTimeout(r.ctx, "RaiseMarks", r.timeout)
+		if err := r.attempt(ctx, batch); err != nil && len(batch) > 1 {
+			r.isolate(ctx, slices.Clone(batch), err)
 		}
+		cancel()
 	}
 }
 
@@ -106,57 +118,60 @@ func (r *raises) exchange(ended []*raise) (batch []*raise) {
 }
 
 // attempt answers a batch, or returns its error. A counter that fails alone gets that error.
-func (r *raises) attempt(batch []*raise) error {
-	entries := make([]string, len(batch))
+func (r *raises) attempt(ctx context.Context, batch []*raise) error {
+	keys, entries := make([]string, len(batch)), make([]string, len(batch))
 	for at, next := range batch {
-		entries[at] = fmt.Sprintf(`[%s,"%d"]`, next.key, next.upTo)
+		keys[at], entries[at] = next.key, fmt.Sprintf(`[%s,"%d"]`, next.key, next.upTo)
 	}
-	marks, err := r.call(r.timeout, entries...)
+	marks, err := r.call(ctx, keys, entries)
 	for at, mark := range marks {
 		batch[at].finish(mark, nil)
 	}
 	if err != nil && len(batch) == 1 {
-		batch[0].finish(0, err)
+		batch[0].fail(err)
 	}
 	return err
 }
 
 // isolate finds the counters that failed a batch. If three samples all fail alone, it is an outage.
-func (r *raises) isolate(rest []*raise, err error) {
+func (r *raises) isolate(ctx context.Context, rest []*raise, err error) {
 	for halves := 0; halves <= 2 && len(rest) > 0; halves++ {
 		at := halves * (len(rest) - 1) / 2
-		isWorking := r.attempt(rest[at:at+1]) == nil
+		isWorking := r.attempt(ctx, rest[at:at+1]) == nil
 		if rest = slices.Delete(rest, at, at+1); isWorking {
-			r.bisect(rest)
+			r.bisect(ctx, rest)
 			return
 		}
 	}
 	for _, failed := range rest {
-		failed.finish(0, err)
+		failed.fail(err)
 	}
 }
 
-func (r *raises) bisect(batch []*raise) {
+func (r *raises) bisect(ctx context.Context, batch []*raise) {
 	for _, half := range [][]*raise{batch[:len(batch)/2], batch[len(batch)/2:]} {
-		if len(half) > 0 && r.attempt(half) != nil && len(half) > 1 {
-			r.bisect(half)
+		if len(half) > 0 && r.attempt(ctx, half) != nil && len(half) > 1 {
+			r.bisect(ctx, half)
 		}
 	}
 }
 
-func (r *raises) call(timeout time.Duration, entries ...string) (marks []int64, err error) {
-	// No caller could recover in this goroutine, so a panic would end the process.
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("seqsvr: RaiseMarks panicked: %v", cause)
-		}
-	}()
+// call returns at the deadline of ctx at the latest, because the callback's reply may be lost for good.
+func (r *raises) call(ctx context.Context, keys, entries []string) (marks []int64, err error) {
 	if r.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, timeout)
-	defer cancel()
-	answer, err := r.raiseMarks(ctx, "["+strings.Join(entries, ",")+"]")
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	called := newOutcome[string]()
+	go func() {
+		deadline, _ := ctx.Deadline()
+		defer r.abandoned.watch(time.Until(deadline), keys)()
+		called.run(ctx, "RaiseMarks", func() (string, error) { return r.raiseMarks(ctx, "["+strings.Join(entries, ",")+"]") })
+	}()
+	<-called.done
+	answer, err := called.value, called.err
 	if err != nil {
 		return nil, err
 	}
@@ -169,9 +184,4 @@ func (r *raises) call(timeout time.Duration, entries ...string) (marks []int64, 
 		marks = append(marks, int64(mark))
 	}
 	return marks, nil
-}
-
-func (r *raise) finish(mark int64, err error) {
-	r.mark, r.err = mark, err
-	close(r.done)
 }

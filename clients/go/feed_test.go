@@ -67,3 +67,85 @@ func TestTheRaisesOfAStuckCounterEndWithoutACaller(t *testing.T) {
 		equal(t, last, 30*time.Second)
 	})
 }
+
+// countingFeed returns a feed without rows or the mark, and the number of its reads.
+func countingFeed(t *testing.T, g *gateway) (*seqsvr.Feed[string, int64], *int) {
+	options, readCount := feedOptions[string](g, nil), new(int)
+	options.RaiseMarks = nil
+	options.Read = func(context.Context, string, int64, int) ([]int64, error) { *readCount++; return nil, nil }
+	feed, err := seqsvr.NewFeed(g.client, options)
+	is(t, err, nil)
+	return feed, readCount
+}
+
+func TestAFeedReadsForEveryPollIfAReplyLacksTheLatestNumber(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed, readCount := countingFeed(t, g)
+		for range 3 {
+			is(t, errorOf(feed.Sync(t.Context(), "ada", 5, 0)), nil)
+		}
+		equal(t, *readCount, 3)
+	})
+}
+
+func TestAFeedReadsForEveryPollIfEarlyIsRefused(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed, readCount := countingFeed(t, g)
+		g.on("SEQ.STABLE", rule{})
+		g.on("SEQ.STABLE EARLY", rule{reply: "-ERR syntax error\r\n"})
+		for range 3 {
+			is(t, errorOf(feed.Sync(t.Context(), "ada", 5, 0)), nil)
+		}
+		equal(t, []int{*readCount, len(g.sent("SEQ.STABLE EARLY"))}, []int{3, 1})
+	})
+}
+
+func TestARefusedCounterDoesNotEndIdlePolls(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed, readCount := countingFeed(t, g)
+		g.on("SEQ.STABLE", rule{reply: "-REFUSED INVALID_ARGUMENT: no keys\r\n"})
+		equal(t, seqsvr.Code(errorOf(feed.Sync(t.Context(), "ada", 5, 0))), "INVALID_ARGUMENT")
+		g.on("SEQ.STABLE", rule{})
+		for range 3 {
+			is(t, errorOf(feed.Sync(t.Context(), "ada", 5, 0)), nil)
+		}
+		equal(t, *readCount, 1)
+	})
+}
+
+func sharedFeed(t *testing.T, g *gateway, read func(context.Context)) *seqsvr.Feed[string, int64] {
+	options := feedOptions[string](g, func(string) string { return "5" })
+	options.Shared = true
+	options.Read = func(ctx context.Context, _ string, _ int64, _ int) ([]int64, error) { read(ctx); return nil, ctx.Err() }
+	feed, err := seqsvr.NewFeed(g.client, options)
+	is(t, err, nil)
+	return feed
+}
+
+func TestAPanicInASharedReadFailsOnlyItsCallers(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed := sharedFeed(t, g, func(context.Context) { panic("no pool") })
+		equal(t, strings.Contains(fmt.Sprint(errorOf(feed.Sync(t.Context(), "ada", 0, 0))), "panicked: no pool"), true)
+	})
+}
+
+func TestASharedReadEndsWithItsLastCaller(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		start, ended := time.Now(), make(chan time.Duration, 1)
+		feed := sharedFeed(t, g, func(ctx context.Context) { <-ctx.Done(); ended <- time.Since(start) })
+		is(t, errorOf(feed.Sync(within(t, time.Second), "ada", 0, 0)), context.DeadlineExceeded)
+		equal(t, <-ended, time.Second)
+	})
+}
+
+func TestClosingAFeedEndsASyncThatWaitsForTheOwner(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed, _ := countingFeed(t, g)
+		g.on("SEQ.STABLE", rule{reply: loading})
+		start := time.Now()
+		time.AfterFunc(time.Second, feed.Close)
+		err := errorOf(feed.Sync(t.Context(), "ada", 0, 0))
+		is(t, err, seqsvr.ErrClosed)
+		equal(t, []any{seqsvr.Code(err), time.Since(start)}, []any{"CLOSED", time.Second})
+	})
+}

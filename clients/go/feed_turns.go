@@ -13,8 +13,9 @@ const feedRequestsMax = 100_000
 // turns limits the reads of a feed. A caller first needs a place in the share of its key, so that a key with many
 // devices or hanging reads leaves room for the others.
 type turns struct {
-	places  chan struct{}
-	timeout time.Duration
+	places    chan struct{}
+	timeout   time.Duration
+	abandoned *abandoned
 
 	lock        sync.Mutex
 	shares      map[string]*share
@@ -27,27 +28,40 @@ type share struct {
 }
 
 func newTurns(concurrency int, timeout time.Duration) *turns {
-	return &turns{places: make(chan struct{}, concurrency), timeout: timeout, shares: map[string]*share{}}
+	return &turns{
+		places:    make(chan struct{}, concurrency),
+		timeout:   timeout,
+		abandoned: newAbandoned("Read", concurrency),
+		shares:    map[string]*share{},
+	}
 }
 
+// run waits for read to return. That gives up its place at the timeout, because its reply may be lost for good.
 func (t *turns) run(ctx context.Context, key string, read func(context.Context) error) error {
 	own, callerCount := t.count(key, 1)
 	defer t.count(key, -1)
 	if callerCount > feedRequestsMax {
 		return exhausted("%d requests already wait for Read", feedRequestsMax)
 	}
+	if err := t.abandoned.checkRoom(key); err != nil {
+		return err
+	}
 	deadline := time.After(t.timeout)
+	var releases []func()
 	for _, places := range []chan struct{}{own.places, t.places} {
 		select {
 		case places <- struct{}{}:
-			defer func() { <-places }()
+			release := sync.OnceFunc(func() { <-places })
+			defer release()
+			releases = append(releases, release)
 		case <-deadline:
 			return exhausted("Read could not start within %v", t.timeout)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	defer t.abandoned.watch(t.timeout, []string{key}, releases...)()
+	ctx, cancel := withTimeout(ctx, "Read", t.timeout)
 	defer cancel()
 	return read(ctx)
 }

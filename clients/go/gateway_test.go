@@ -2,6 +2,7 @@ package seqsvr_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,6 +140,9 @@ func (g *gateway) answer(verb string, args []string) rule {
 	defer g.lock.Unlock()
 	g.log = append(g.log, verb+" "+strings.Join(args, " "))
 	it := g.rules[verb]
+	if len(args) > 0 {
+		it = cmp.Or(g.rules[verb+" "+args[0]], it)
+	}
 	if it.reply == "" {
 		it.reply = g.usualReply(verb, args)
 	}

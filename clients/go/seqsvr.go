@@ -128,22 +128,32 @@ func (c *Client) Advance(ctx context.Context, counter Counter, to int64) (int64,
 // cursor. after is 0 or an earlier result. Stable returns after if nothing above it is known to be stable, and
 // ErrCursorAhead if it is above the counter.
 func (c *Client) Stable(ctx context.Context, counter Counter, after int64) (upTo int64, err error) {
-	rows, err := c.doOn(ctx, "SEQ.STABLE", counter, after).Slice()
+	upTo, _, err = parseStable(c.doOn(ctx, "SEQ.STABLE", counter, after), after)
+	return upTo, err
+}
+
+// parseStable reads the reply for one counter. latest is valid only if the command had EARLY and the token 0.
+func parseStable(reply *redis.Cmd, after int64) (upTo, latest int64, err error) {
+	rows, err := reply.Slice()
 	if err != nil || len(rows) == 0 {
-		return after, err
+		return after, after, err
 	}
-	if row, _ := rows[0].([]any); len(row) == 2 {
+	if row, _ := rows[0].([]any); len(row) >= 2 {
 		switch value := row[1].(type) {
 		case string:
-			return strconv.ParseInt(value, 10, 64)
+			latest = unknownLatest
+			if upTo, err = strconv.ParseInt(value, 10, 64); err == nil && len(row) > 2 {
+				latest, err = strconv.ParseInt(fmt.Sprint(row[2]), 10, 64)
+			}
+			return upTo, latest, err
 		case error:
 			if Code(value) == "OUT_OF_RANGE" {
 				value = fmt.Errorf("%w: %w", ErrCursorAhead, value)
 			}
-			return after, value
+			return after, after, value
 		}
 	}
-	return after, unexpectedReply("SEQ.STABLE", rows)
+	return after, after, unexpectedReply("SEQ.STABLE", rows)
 }
 
 // WaitStable is Stable for a long poll: if there is no news, it waits up to wait for some, and then returns after.

@@ -5,7 +5,7 @@ import type { Command } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
 import { pause, until } from '../harness/until.js';
 import { Burst, type BurstFigures, type BurstOptions, BurstNode } from './burst.js';
-import { buildGoBurst, go } from './languages/go.js';
+import { buildOptimized, go } from './languages/go.js';
 import { java, javaCommand, QUICK_JVM } from './languages/java.js';
 import { HERE, prepare } from './languages/language.js';
 import { python, pythonCommand } from './languages/python.js';
@@ -25,7 +25,7 @@ const EXTRA_THREADS_MAX = 100;
 const COLUMNS = ['client', 'calls/s', 'CPU µs a call', 'ratio', 'failed calls', 'connections', 'threads'];
 const PYTHON_DRIVER = `${HERE}/python/burst.py`;
 const PAIRS = [
-  { name: 'Go', plain: 'go-redis', language: go(), build: buildGoBurst },
+  { name: 'Go', plain: 'go-redis', language: go(), build: () => buildOptimized('burst') },
   { name: 'Java', plain: 'Lettuce', language: java(), build: () => withFullJit(javaCommand('Burst')) },
   { name: 'Python', plain: 'redis-py', language: python(), build: () => pythonCommand(PYTHON_DRIVER) },
   {
@@ -101,7 +101,7 @@ describe('the libraries in a burst with TLS (long)', function () {
   for (const callerCount of [1, 64]) {
     it(`Go's New and NewFailover fail no call of ${callerCount} callers`, async function () {
       await prepare(this, go());
-      const command = await buildGoBurst();
+      const command = await buildOptimized('burst');
       const rates = { library: [] as number[], failover: [] as number[] };
       for (let round = 0; round < GO_ROUND_COUNT; round++) {
         for (const client of ['library', 'failover'] as const) {

@@ -44,6 +44,7 @@ export function go(): Language {
     library: [binary('library')],
     transactions: { Go: [binary('transactions')] },
     feeds: { Go: [binary('feed')] },
+    feedCosts: { Go: () => buildOptimized('feed-cost') },
     connections: [
       { name: 'Go New', dialCount: 5, command: ['env', 'GOMAXPROCS=8', binary('burst')] },
       {
@@ -68,9 +69,9 @@ export function go(): Language {
 }
 
 /** Unlike the other drivers, this one is optimized, because its CPU time is measured. */
-export async function buildGoBurst(): Promise<Command> {
-  const binary = join(WORK, 'go-burst');
-  await run(['go', 'build', '-buildvcs=false', '-o', binary, './burst'], {
+export async function buildOptimized(driver: 'burst' | 'feed-cost'): Promise<Command> {
+  const binary = join(WORK, `go-${driver}`);
+  await run(['go', 'build', '-buildvcs=false', '-o', binary, `./${driver}`], {
     cwd: join(HERE, 'go'),
     env: { CGO_ENABLED: '0' },
   });

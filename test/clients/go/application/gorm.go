@@ -74,6 +74,7 @@ func configFor(isDevelopment bool, checks *sql.DB) (config seqsvr.Config) {
 
 func inboxOptions(db *gorm.DB) seqsvr.FeedOptions[string, message] {
 	return seqsvr.FeedOptions[string, message]{
+		Shared: true, // Only if the result does not depend on who asks.
 		Read: func(ctx context.Context, inbox string, after int64, limit int) (rows []message, err error) {
 			err = db.WithContext(ctx).Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Limit(limit).Find(&rows).Error
 			return rows, err

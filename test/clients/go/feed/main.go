@@ -3,10 +3,12 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"os"
 	"strconv"
@@ -30,13 +32,20 @@ type call struct {
 }
 
 func main() {
+	log.SetOutput(os.Stdout)
+	log.SetFlags(0)
 	client := seqsvr.New(redis.NewClient(must(redis.ParseURL(os.Getenv("SEQSVR_URL")))))
 	feeds, calls := map[string]feed{}, map[string]call{}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		words := strings.Split(lines.Text(), " ")
 		switch id, verb, args := words[0], words[1], words[2:]; verb {
 		case "feed":
+			log.SetPrefix(id + " warning ")
 			feeds[id] = open(client, id, args)
+			fmt.Println(id, "ok")
+		case "close":
+			feeds[args[0]].Close()
+			must(client.Write(context.Background(), seqsvr.Key("other"), func(int64) error { return nil }))
 			fmt.Println(id, "ok")
 		case "reply":
 			calls[id].replies <- struct{}{}
@@ -60,7 +69,7 @@ func main() {
 func open(client *seqsvr.Client, callID string, args []string) feed {
 	options := seqsvr.FeedOptions[string, string]{
 		Read: func(ctx context.Context, id string, after int64, limit int) ([]string, error) {
-			rows, err := ask(args[0], "read", id, after, limit, ctx.Value(callerKey{}))
+			rows, err := ask(args[0], "read", id, after, limit, cmp.Or[any](ctx.Value(callerKey{}), "nobody"))
 			return strings.Fields(rows), err
 		},
 		Seq:         func(row string) int64 { return must(strconv.ParseInt(strings.Split(row, ":")[0], 10, 64)) },
@@ -68,6 +77,7 @@ func open(client *seqsvr.Client, callID string, args []string) feed {
 		Concurrency: must(strconv.Atoi(args[2])),
 		Timeout:     must(time.ParseDuration(args[3] + "ms")),
 		InOrder:     args[4] == "false",
+		Shared:      args[6] == "true",
 		OnError:     func(id string, _ error) { fmt.Println(callID, id) },
 	}
 	if args[5] == "true" {
@@ -102,6 +112,7 @@ func (it call) run(ctx context.Context, own feed, verb string, args []string) er
 
 func (it call) print(page seqsvr.Page[string]) {
 	fmt.Println(it.id, "page", page.Cursor, page.More, strings.Join(page.Rows, " "))
+	clear(page.Rows)
 }
 
 func ask(port string, words ...any) (string, error) {
