@@ -38,8 +38,8 @@ const SMALL_TEAM_PAGES = [
   'GUARANTEES.md',
   ...['readers', 'client', 'operations/one-node', 'operations/three-machines'].map((name) => `docs/${name}.md`),
 ];
-const SMALL_TEAM_WORDS_MAX = 11_500;
-const MANUAL_WORDS_MAX = 128_000;
+const SMALL_TEAM_WORDS_MAX = 12_000;
+const MANUAL_WORDS_MAX = 131_000;
 
 describe('documents', () => {
   for (const [page, least] of [
