@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
+import math
 import sys
 import threading
 import time
@@ -35,7 +36,7 @@ from ._io import (
     waits_until,
 )
 from ._tls import share_async_context
-from ._waiting import Latch
+from ._waiting import Latch, add_waker, remove_waker
 
 
 class AsyncIo:
@@ -118,20 +119,30 @@ class AsyncIo:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def wait(self, latch: Latch[Any], limit_s: float) -> None:
-        loop = asyncio.get_running_loop()
+    async def wait(self, latch: Latch[Any], limit_s: float, *others: Latch[Any]) -> None:
+        loop, thread = asyncio.get_running_loop(), threading.get_ident()
         woken = loop.create_future()
 
-        def wake() -> None:
-            with contextlib.suppress(RuntimeError):  # A closed loop has no waiter left.
-                loop.call_soon_threadsafe(woken.cancel)
+        def resume() -> None:
+            if not woken.done():
+                woken.set_result(None)
 
-        latch.wakers.add(wake)
+        def wake() -> None:
+            # A loop that runs a task is awake, so this saves a system call for each waiter.
+            if threading.get_ident() == thread and asyncio.current_task(loop):
+                return resume()
+            with contextlib.suppress(RuntimeError):  # A closed loop has no waiter left.
+                loop.call_soon_threadsafe(resume)
+
+        timer = loop.call_later(limit_s, resume) if limit_s < math.inf else None
+        latches = latch, *others
         try:
-            if not latch.is_set:
-                await asyncio.wait([woken], timeout=limit_s)
+            if not add_waker(latches, wake):
+                await woken
         finally:
-            latch.wakers.discard(wake)
+            remove_waker(latches, wake)
+            if timer:
+                timer.cancel()
 
     resolve = staticmethod(resolve_async)
 

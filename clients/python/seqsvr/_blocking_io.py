@@ -1,6 +1,7 @@
 """Implements `Io` with threads and redis-py's blocking connections."""
 
 import contextlib
+import math
 import os
 import queue
 import socket
@@ -34,7 +35,7 @@ from ._io import (
     waits_until,
 )
 from ._tls import clear_thread_errors, open_socket
-from ._waiting import Latch
+from ._waiting import Latch, add_waker, remove_waker
 
 POLL_S = 0.02
 """A connection of redis-py belongs to one thread, which looks for new readers this often."""
@@ -131,12 +132,15 @@ class BlockingIo:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    async def wait(self, latch: Latch[Any], limit_s: float) -> None:
+    async def wait(self, latch: Latch[Any], limit_s: float, *others: Latch[Any]) -> None:
         news: queue.SimpleQueue[None] = queue.SimpleQueue()
-        latch.wakers.add(wake := lambda: news.put(None))
-        with contextlib.suppress(queue.Empty):
-            news.get(block=not latch.is_set, timeout=limit_s)
-        latch.wakers.discard(wake)
+        latches, wake = (latch, *others), lambda: news.put(None)
+        try:
+            if not add_waker(latches, wake):
+                with contextlib.suppress(queue.Empty):
+                    news.get(timeout=max(0, limit_s) if limit_s < math.inf else None)
+        finally:
+            remove_waker(latches, wake)
 
     resolve = staticmethod(resolve_blocking)
 

@@ -177,6 +177,7 @@ class Client:
         seq: Callable[[Any], object] | None = None,
         page_size: int = DEFAULT_PAGE_SIZE,
         early: bool = True,
+        shared: bool = False,
         concurrency: int = DEFAULT_CONCURRENCY,
         timeout_s: float = DEFAULT_CALLBACK_TIMEOUT_S,
         on_error: Callable[[Exception, Any], object] | None = None,
@@ -184,8 +185,12 @@ class Client:
         """Returns the feed of one table, to share. Raises INVALID_ARGUMENT for an invalid option.
 
         `read(id, after, limit)` returns the first `limit` rows of `id` above `after`, ordered by
-        number, from the primary. Fewer rows mean the end, so NEVER cap `limit` or drop rows. It
-        runs in the caller's context. `seq(row)` replaces a row's attribute or key `seq`.
+        number, from the primary. It may return fewer, but not a part of one number's rows, and none
+        ONLY at the end. `seq(row)` replaces a row's attribute or key `seq`.
+
+        `read` runs in the caller's context, unless `shared` declares that it does not depend on who
+        asks: NEVER set that under row-level security. Devices that wait for the same rows then
+        share one read and its row objects, on a background thread and in an empty context.
 
         An id is a value of the counter column: a str, an int, bytes or a UUID. It is also the
         counter, unless `counter(id)` returns one. For a table with the mark, `raise_marks(batch)`
@@ -193,8 +198,10 @@ class Client:
 
         A page has `page_size` rows (1 to 10,000). Without `early`, rows arrive once and in order.
         Up to `concurrency` reads (1 to 1,000) run at once, and half of them for one id. A callback
-        may wait for `timeout_s` (0.001 to 600), and then run as long. `on_error(error, id)` gets
-        each failure that the feed retries, in place of a logged warning.
+        may wait for `timeout_s` (0.001 to 600), and then run as long before it loses its place.
+        Once 100 such calls have not returned (or 10 times `concurrency` reads, if that is more),
+        or half as many for one id, new ones fail with RESOURCE_EXHAUSTED. `on_error(error, id)`
+        gets each failure that the feed retries, in place of a logged warning.
         """
         table = Table(
             commands=self._commands,
@@ -206,6 +213,7 @@ class Client:
             seq=seq,
             page_size=page_size,
             early=early,
+            shared=shared,
             concurrency=concurrency,
             timeout_s=timeout_s,
             on_error=on_error,

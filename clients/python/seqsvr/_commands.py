@@ -90,12 +90,7 @@ class Commands:
             return await self.request(words, limit_s=left_s, block_s=block_s)
 
         await self.migrate([counter])
-        rows = await self.retry(attempt, extra_s=wait_s)
-        answer = rows[0][1] if rows else after
-        if isinstance(answer, Exception):
-            error = with_code(answer)
-            raise CursorAheadError(str(error)) if error.code == "OUT_OF_RANGE" else error
-        return max(int(after), int(answer))
+        return stable_of(await self.retry(attempt, extra_s=wait_s), after)
 
     async def send(self, *words: str | int) -> Reply:
         return await self.retry(lambda left_s: self.request(words, limit_s=left_s))
@@ -130,6 +125,15 @@ class Commands:
                 if not isinstance(failure, WrongClusterError):
                     failure.args = ("; ".join([str(failure), *self.guard.refusals().values()]),)
                 raise failure
+
+
+def stable_of(rows: Reply, after: int) -> int:
+    """Reads the reply to SEQ.STABLE for one counter, and raises the error of its row."""
+    answer = rows[0][1] if rows else after
+    if isinstance(answer, Exception):
+        error = with_code(answer)
+        raise CursorAheadError(str(error)) if error.code == "OUT_OF_RANGE" else error
+    return max(int(after), int(answer))
 
 
 def _pause_s(error: SeqError, *, is_first: bool) -> float:

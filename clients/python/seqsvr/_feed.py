@@ -30,11 +30,14 @@ class Feed:
         self._table = table
 
     def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
-        """Returns the next page for a device that polls. `read` runs on this thread, to its end.
+        """Returns the next page for a device that polls, without a query if nothing is new.
 
         It waits up to `wait_s` (0 to 600) for news. Early rows end the wait only after a second.
+        Unless the feed is `shared`, `read` runs on this thread, to its end.
+
         Raises the errors of `Client.stable` and of the callbacks, RESOURCE_EXHAUSTED if a callback
-        could not start within the feed's `timeout_s`, and TIMEOUT if `raise_marks` ran longer.
+        could not start within the feed's `timeout_s` or too many have never returned, and TIMEOUT
+        if `raise_marks` or a shared read ran longer.
         """
         return run(Device(self._table, id, cursor, copy_context(), is_sync=True).sync(wait_s))
 
@@ -71,6 +74,13 @@ class Feed:
             device.end()
             raise
         return Follow(device)
+
+    def close(self) -> None:
+        """Ends all running and later syncs and follows with CLOSED. The client's writes go on.
+
+        It does not wait, and any thread or signal handler may call it, also repeatedly.
+        """
+        self._table.closed.set(None)
 
 
 class Follow:

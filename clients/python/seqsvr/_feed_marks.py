@@ -1,12 +1,13 @@
 """Raises the marks of a feed. No caller waits for a writer: busy counters are raised later."""
 
 import math
+import random
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ._feed_raises import Raises
-from ._feed_runtime import Runtime
+from ._feed_runtime import Runtime, Wait
 from ._io import Work
 from ._waiting import Latch
 
@@ -17,7 +18,11 @@ WAIT_MIN_S = 0.5
 WAIT_MAX_S = 4
 """New writers queue behind a waiting raise, and must still commit within the write timeout."""
 PAUSE_FACTOR = 3
-"""The pause after a waiting raise is this many times its length."""
+"""A pause is this many times its waiting raise, or the last pause if the mark has not moved."""
+PAUSE_MAX_S = 120
+"""Without such long pauses, the feeds of several processes would take turns blocking writers."""
+PAUSE_SHARE_MIN = 0.75
+"""Jitter shortens a pause to no less than this share."""
 UNWANTED_MAX_S = 30
 """A busy counter is dropped once no device has wanted it for this long."""
 
@@ -31,6 +36,8 @@ class _Busy:
     id: object
     key: str
     due_at: float  # The earliest start of its next waiting raise.
+    rests_until: float = 0  # The end of the pause for the last wait, even if the mark moves.
+    pause_s: float = 0  # The last pause, or 0 if the mark has moved since.
     wait_s: float = WAIT_MIN_S
     wanted_at: float = 0
     up_to: int = 0
@@ -41,7 +48,8 @@ class _Busy:
     def observe(self, mark: int) -> None:
         if mark > self.mark:
             self.mark = mark
-            self.due_at = max(self.due_at, time.monotonic() + WAIT_AFTER_S)
+            self.pause_s = 0
+            self.due_at = max(self.rests_until, time.monotonic() + WAIT_AFTER_S)
             self.notify()
 
     def notify(self) -> None:
@@ -50,21 +58,27 @@ class _Busy:
 
 
 class Marks:
-    """Only the spawned work of its runtime uses it, so it needs no lock."""
+    """Only the thread or loop of its runtime uses it, so it needs no lock."""
 
-    def __init__(self, runtime: Runtime, raises: Raises, report: Report) -> None:
+    def __init__(
+        self, runtime: Runtime, make: Callable[[float], Raises], timeout_s: float, report: Report
+    ) -> None:
         self._runtime = runtime
-        self._raises = raises
+        self._raises = make(timeout_s)
+        self._waiting_raises = make(timeout_s + WAIT_MAX_S)
         self._report = report
         self._busy: dict[str, _Busy] = {}
         self._is_waiting = False
+        self._never: Latch[None] = Latch()
 
-    async def raise_to(self, id: object, key: str, up_to: int) -> tuple[int, Latch[None]]:
+    async def raise_to(
+        self, id: object, key: str, up_to: int, wait: Wait
+    ) -> tuple[int, Latch[None]]:
         """Returns how far a cursor may go, and a latch that tells when to ask again.
 
         `up_to` must be a stable number, NEVER a device's cursor.
         """
-        mark = await self._raises.run(key, up_to)
+        mark = await self._raises.run(key, up_to, wait)
         if mark < up_to and key not in self._busy:
             if not self._busy:
                 self._runtime.spawn(self._retry_while_busy())
@@ -72,7 +86,7 @@ class Marks:
         if busy := self._busy.get(key):
             busy.observe(mark)
         if not busy or busy.mark >= up_to:
-            return up_to, Latch()
+            return up_to, self._never
         busy.up_to = max(busy.up_to, up_to)
         busy.wanted_at = time.monotonic()
         return busy.mark, busy.changed
@@ -83,7 +97,7 @@ class Marks:
             now = time.monotonic()
             for busy in list(self._busy.values()):
                 self._tick(busy, now)
-            if not self._busy or self._runtime.is_closed:
+            if not self._busy or self._raises.is_closed:
                 return
             due = [it for it in self._busy.values() if it.mark < it.up_to and it.due_at <= now]
             if due and not self._is_waiting:
@@ -106,7 +120,7 @@ class Marks:
 
     async def _retry(self, busy: _Busy) -> None:
         try:
-            busy.observe(await self._raises.run(busy.key, busy.up_to))
+            busy.observe(await self._raises.run(busy.key, busy.up_to, self._runtime.wait))
         except Exception as error:
             # The retries end until a device, which has its own backoff, gets an answer again.
             busy.up_to = busy.mark
@@ -115,15 +129,20 @@ class Marks:
         busy.is_retrying = False
 
     async def _wait_for(self, busy: _Busy) -> None:
-        started_at, busy.due_at = time.monotonic(), math.inf
-        entry = f'[{busy.key},"{busy.up_to}",{round(busy.wait_s * 1000)}]'
+        started_at, mark_before = time.monotonic(), busy.mark
+        busy.due_at = busy.rests_until = math.inf
+        wait, wait_ms = self._runtime.wait, round(busy.wait_s * 1000)
         try:
-            (mark,) = await self._raises.call([entry], extra_s=WAIT_MAX_S)
+            mark = await self._waiting_raises.run(busy.key, busy.up_to, wait, wait_ms=wait_ms)
             busy.observe(mark)
         except Exception as error:
             await self._report(self._runtime, error, busy.id)
-        # A timeout thus doubles the next wait and its pause, and short transactions shrink them.
-        length_s = min(time.monotonic() - started_at, WAIT_MAX_S)
+        # A timeout thus doubles the next wait, and short transactions shrink it again.
+        now = time.monotonic()
+        length_s = min(now - started_at, WAIT_MAX_S)
         busy.wait_s = min(max(2 * length_s, WAIT_MIN_S), WAIT_MAX_S)
-        busy.due_at = time.monotonic() + max(PAUSE_FACTOR * length_s, WAIT_AFTER_S)
+        if busy.mark == mark_before:
+            busy.pause_s = min(PAUSE_FACTOR * max(length_s, busy.pause_s), PAUSE_MAX_S)
+        busy.rests_until = now + max(PAUSE_FACTOR * length_s, WAIT_AFTER_S)
+        busy.due_at = max(busy.rests_until, now + random.uniform(PAUSE_SHARE_MIN, 1) * busy.pause_s)
         self._is_waiting = False

@@ -17,6 +17,8 @@ LIMIT_GROWTH = 4
 _DIGITS = re.compile("[0-9]{1,19}")
 
 Row = Any
+Groups = dict[int, list[Row]]
+"""Rows by number, in order. Devices may share the lists, so none is ever changed."""
 
 
 class Page(dict[str, Any]):
@@ -39,44 +41,25 @@ class Page(dict[str, Any]):
 
 
 class Paging:
-    def __init__(
-        self, cursor: int, *, page_size: int, early: bool, seq: Callable[[Row], object]
-    ) -> None:
+    def __init__(self, cursor: int, *, page_size: int, early: bool) -> None:
         self.cursor = cursor
         self.limit = page_size + 1  # The extra row shows whether the last number is complete.
         self.has_rest = False  # The last page has left out rows that the device may receive now.
         self._page_size = page_size
         self._early = early
-        self._seq = seq
         self._sent: list[int] = []  # The number of each early row that the device has received.
 
     @property
     def accepts_early_rows(self) -> bool:
         return self._early and len(self._sent) < EARLY_ROWS_MAX
 
-    def group(self, result: list[Row]) -> dict[int, list[Row]]:
-        """Checks the result of a read, and returns its rows by number."""
-        if len(result) > self.limit:
-            raise ArgumentError(f"read must return at most its limit of {self.limit} rows")
-        groups: dict[int, list[Row]] = {}
-        last = 0
-        for row in result:
-            seq = parse_seq("a row's seq", self._seq(row))
-            if seq <= self.cursor:
-                raise ArgumentError(f"read must return only rows above {self.cursor}, got {seq}")
-            if seq < last:
-                raise ArgumentError(f"read must order its rows by number, got {seq} after {last}")
-            groups.setdefault(seq, []).append(row)
-            last = seq
-        return groups
-
-    def cut(self, groups: dict[int, list[Row]], safe: int) -> Page | None:
+    def cut(self, groups: Groups, safe: int) -> Page | None:
         """Moves the cursor up to `safe`, which must have been known BEFORE the read began.
 
         Returns None if the read must be repeated with the new limit.
         """
         # The limit may have cut off rows of the last number. 0 means that no number is left out.
-        left_out = groups.popitem()[0] if sum(map(len, groups.values())) == self.limit else 0
+        left_out = groups.popitem()[0] if sum(map(len, groups.values())) >= self.limit else 0
         rows: list[Row] = []
         sent = set(self._sent)
         for seq, added in groups.items():
@@ -111,6 +94,19 @@ class Paging:
             )
         self.limit = min(self.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1)
         return True
+
+
+def group(rows: list[Row], get_seq: Callable[[Row], object]) -> Groups:
+    """Checks the numbers and the order of a read's rows."""
+    groups: Groups = {}
+    last = 0
+    for row in rows:
+        seq = parse_seq("a row's seq", get_seq(row))
+        if seq < last:
+            raise ArgumentError(f"read must order its rows by number, got {seq} after {last}")
+        groups.setdefault(seq, []).append(row)
+        last = seq
+    return groups
 
 
 def seq_of(row: Row) -> object:

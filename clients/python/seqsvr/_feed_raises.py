@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from ._errors import ArgumentError, ClosedError, DeadlineError, TryAgainError
-from ._feed_runtime import Runtime, end_of, result_of
-from ._feed_turns import REQUESTS_MAX
+from ._feed_runtime import Outcome, Runtime, Wait, result_of
+from ._feed_turns import REQUESTS_MAX, Abandoned
 from ._waiting import Latch
 
 BATCH_MAX = 100
@@ -24,65 +24,85 @@ class Raise:
 
     key: str
     up_to: int = 0
-    started_at: float | None = None
-    outcome: Latch[int | Exception] = field(default_factory=Latch)
+    wait_ms: int = 0
+    has_started: bool = False
+    outcome: Outcome[int] = field(default_factory=Outcome)
+
+    @property
+    def entry(self) -> str:
+        wait = f",{self.wait_ms}" if self.wait_ms else ""
+        return f'[{self.key},"{self.up_to}"{wait}]'
 
 
 class Raises:
-    """Only the spawned work of its runtime uses it, so it needs no lock."""
+    """Only the thread or loop of its runtime uses it, so it needs no lock."""
 
-    def __init__(self, runtime: Runtime, call: Callable[[str], object], timeout_s: float) -> None:
+    def __init__(
+        self, runtime: Runtime, call: Callable[[str], object], closed: Latch[None], timeout_s: float
+    ) -> None:
         self._runtime = runtime
         self._raise_marks = call
+        self._closed = closed
         self._timeout_s = timeout_s
         self._queued: dict[str, Raise] = {}
         self._running: set[str] = set()
+        self._abandoned = Abandoned("raise_marks", BATCHES_AT_ONCE_MAX)
         self._worker_count = 0
 
-    async def run(self, key: str, up_to: int) -> int:
-        """Returns the counter's mark. It never waits for a writer."""
+    @property
+    def is_closed(self) -> bool:
+        return self._closed.is_set or self._runtime.is_closed
+
+    async def run(self, key: str, up_to: int, wait: Wait, *, wait_ms: int = 0) -> int:
+        """Returns the counter's mark. A raise with `wait_ms` must be the only one in its queue."""
         if len(self._queued) >= REQUESTS_MAX:
             raise TryAgainError(f"{REQUESTS_MAX} requests already wait for raise_marks")
-        own = self._queued.setdefault(key, Raise(key))
+        self._abandoned.check_room(key)
+        own = self._queued.get(key) or self._queued.setdefault(key, Raise(key, wait_ms=wait_ms))
         own.up_to = max(own.up_to, up_to)
         if self._worker_count < BATCHES_AT_ONCE_MAX:
             self._runtime.spawn(self._work())
             self._worker_count += 1
-        await self._runtime.wait(own.outcome, self._timeout_s)
-        if own.started_at is None:
+        await wait(own.outcome, self._timeout_s)
+        if not own.has_started:
             raise TryAgainError(f"raise_marks could not start within {self._timeout_s} s")
-        await self._runtime.wait(own.outcome, own.started_at + self._timeout_s - time.monotonic())
         if not own.outcome.is_set:
-            raise DeadlineError(f"raise_marks did not return within {self._timeout_s} s")
-        if isinstance(own.outcome.value, Exception):
-            raise own.outcome.value
-        return own.outcome.value
+            await wait(own.outcome, math.inf)  # Its batch has a deadline.
+        return own.outcome.result()
 
-    async def call(self, entries: list[str], *, extra_s: float = 0) -> list[int]:
-        runtime, limit_s = self._runtime, self._timeout_s + extra_s
-        if runtime.is_closed:
-            raise ClosedError("the client is closed")
+    async def _call(self, batch: list[Raise], end: float) -> list[int]:
+        runtime, text = self._runtime, f"[{','.join(it.entry for it in batch)}]"
+        if self.is_closed:
+            raise ClosedError(f"the {'feed' if self._closed.is_set else 'client'} is closed")
 
         async def job() -> object:
-            return await runtime.io.resolve(self._raise_marks(f"[{','.join(entries)}]"), limit_s)
+            return await runtime.io.resolve(self._raise_marks(text), self._timeout_s)
 
         future = runtime.start(job, owns_connection=True)
         try:
-            answer = await result_of("raise_marks", future, runtime.wait, limit_s)
-        except DeadlineError:
-            # The call keeps its place, because the database may still be working on it.
-            await runtime.wait(end_of(future), math.inf)
-            raise
+            answer = await result_of("raise_marks", future, runtime.wait, end - time.monotonic())
+        finally:
+            if not future.done():
+                self._abandoned.calls[future] = {it.key for it in batch}
+                future.add_done_callback(self._abandoned.calls.pop)
         marks = answer.split(",") if isinstance(answer, str) and _MARKS.fullmatch(answer) else []
-        if len(marks) != len(entries):
+        if len(marks) != len(batch):
             rule = "raise_marks must return the text in the procedure's column marks"
             raise ArgumentError(f"{rule}, got {answer!r:.80}")
         return [int(mark) for mark in marks]
 
     async def _work(self) -> None:
+        """A batch gives up its place and its keys at its timeout, because its reply may be lost."""
         while batch := self._take():
-            if (error := await self._attempt(batch)) and len(batch) > 1:
-                await self._isolate(batch.copy(), error)
+            end = time.monotonic() + self._timeout_s
+            try:
+                if (error := await self._attempt(batch, end)) and len(batch) > 1:
+                    await self._isolate(batch.copy(), end, error)
+            except DeadlineError:
+                late = DeadlineError(f"raise_marks did not return within {self._timeout_s} s")
+                for it in batch:
+                    if not it.outcome.is_set:
+                        it.outcome.fail(late)
             self._running -= {it.key for it in batch}
         self._worker_count -= 1
 
@@ -93,31 +113,33 @@ class Raises:
         for it in batch:
             del self._queued[it.key]
             self._running.add(it.key)
-            it.started_at = time.monotonic()
+            it.has_started = True
         return batch
 
-    async def _attempt(self, batch: list[Raise]) -> Exception | None:
+    async def _attempt(self, batch: list[Raise], end: float) -> Exception | None:
         """Answers a batch, or returns its error. A counter that fails alone gets that error."""
         try:
-            marks = await self.call([f'[{it.key},"{it.up_to}"]' for it in batch])
+            marks = await self._call(batch, end)
+        except DeadlineError:
+            raise
         except Exception as error:
             if len(batch) == 1:
-                batch[0].outcome.set(error)
+                batch[0].outcome.fail(error)
             return error
         for it, mark in zip(batch, marks, strict=True):
             it.outcome.set(mark)
         return None
 
-    async def _isolate(self, rest: list[Raise], error: Exception) -> None:
+    async def _isolate(self, rest: list[Raise], end: float, error: Exception) -> None:
         """Finds the counters that failed a batch. If three samples fail alone, it is an outage."""
         for position in 0, 1, 0.5:
-            if rest and not await self._attempt([rest.pop(int(position * (len(rest) - 1)))]):
-                return await self._bisect(rest)
+            if rest and not await self._attempt([rest.pop(int(position * (len(rest) - 1)))], end):
+                return await self._bisect(rest, end)
         for it in rest:
-            it.outcome.set(error)
+            it.outcome.fail(error)
 
-    async def _bisect(self, batch: list[Raise]) -> None:
+    async def _bisect(self, batch: list[Raise], end: float) -> None:
         middle = len(batch) // 2
         for half in batch[:middle], batch[middle:]:
-            if half and await self._attempt(half) and len(half) > 1:
-                await self._bisect(half)
+            if half and await self._attempt(half, end) and len(half) > 1:
+                await self._bisect(half, end)

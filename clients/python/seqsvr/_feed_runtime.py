@@ -6,6 +6,7 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
+from types import TracebackType
 from typing import Any, cast
 
 from . import _django
@@ -27,8 +28,8 @@ Job = Callable[[], Work[T]]
 
 
 class Runtime(ABC):
-    wait: Wait
-    """Does `Io.wait` in spawned work. The limit may be infinite."""
+    wait: Callable[..., Awaitable[None]]
+    """Does `Io.wait` in spawned work."""
 
     def __init__(self, commands: Commands) -> None:
         self.io = commands.io
@@ -50,8 +51,8 @@ class Runtime(ABC):
         With `owns_connection`, it is a query whose Django connection no request will release.
         """
 
-    async def send(self, job: Job[T]) -> T:
-        """Runs a job that sends commands, from within spawned work."""
+    async def send(self, job: Job[T], limit_s: float = math.inf) -> T:
+        """Runs a job that sends commands, from spawned work. `limit_s` covers a busy pool."""
         return await job()
 
     def close(self) -> None:
@@ -100,7 +101,7 @@ class ThreadRuntime(Runtime):
         super().__init__(commands)
         self._scheduler = Scheduler()
         self.wait = self._scheduler.wait
-        self._queries = Threads(THREADS_MAX)
+        self._queries = Threads(math.inf)  # Each feed limits its running and abandoned calls.
         self._deliveries = Threads(THREADS_MAX)
         self._commands = Threads(COMMAND_THREADS_MAX)
 
@@ -112,9 +113,31 @@ class ThreadRuntime(Runtime):
         context = copy_context()
         return threads.submit(lambda: context.run(run, job()))
 
-    async def send(self, job: Job[T]) -> T:
+    async def send(self, job: Job[T], limit_s: float = math.inf) -> T:
         future = self._commands.submit(lambda: run(job()))
-        return cast(T, await result_of("a command", future, self.wait))
+        return cast(T, await result_of("a command", future, self.wait, limit_s))
+
+
+class Outcome(Latch[T]):
+    """The result or the error of work that any number of callers wait for."""
+
+    _failure: tuple[Exception, TracebackType | None] | None = None
+
+    async def capture(self, job: Job[T]) -> None:
+        try:
+            self.set(await job())
+        except Exception as error:
+            self.fail(error)
+
+    def fail(self, error: Exception) -> None:
+        self._failure = error, error.__traceback__
+        self.set(cast(T, None))
+
+    def result(self) -> T:
+        if self._failure:
+            error, traceback = self._failure
+            raise error.with_traceback(traceback)  # Otherwise every caller would lengthen it.
+        return self.value
 
 
 async def result_of(name: str, future: Future, wait: Wait, limit_s: float = math.inf) -> object:

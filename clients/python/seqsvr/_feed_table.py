@@ -5,18 +5,21 @@ import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from uuid import UUID
 
 from ._callbacks import check_callback, finish
 from ._commands import Commands, Counter, plain
-from ._errors import ArgumentError, log
+from ._errors import ArgumentError, ClosedError, log
+from ._feed_counters import Counters
 from ._feed_marks import Marks
-from ._feed_paging import ROWS_PER_NUMBER_MAX, Row
+from ._feed_paging import ROWS_PER_NUMBER_MAX, Groups, Row
 from ._feed_raises import Raises
-from ._feed_runtime import Runtime, result_of
+from ._feed_runtime import Outcome, Runtime, result_of
 from ._feed_turns import Turns
 from ._io import PerProcess
+from ._waiting import Latch
 
 DEFAULT_PAGE_SIZE = 500
 DEFAULT_CONCURRENCY = 8
@@ -41,6 +44,7 @@ class Table:
     seq: Callable[[Row], object] | None
     page_size: int
     early: bool
+    shared: bool
     concurrency: int
     timeout_s: float
     on_error: Callable[[Exception, Any], object] | None
@@ -55,11 +59,19 @@ class Table:
             if type(value := getattr(self, name)) is not int or not 1 <= value <= most:
                 raise ArgumentError(f"{name} must be an integer in [1, {most}], got {value!r}")
         check_seconds("timeout_s", self.timeout_s, least=0.001)
-        if not isinstance(self.early, bool):
-            raise ArgumentError(f"early must be True or False, got {self.early!r}")
-        self.turns = PerProcess(lambda: Turns(self.concurrency))
+        for name in "early", "shared":
+            if not isinstance(value := getattr(self, name), bool):
+                raise ArgumentError(f"{name} must be True or False, got {value!r}")
+        self.closed: Latch[None] = Latch()
+        self.counters = Counters(self.commands, self.check_open)
+        self.turns = PerProcess(lambda: Turns(self.concurrency, self.timeout_s))
+        self.waiting_reads: dict[object, Outcome[Groups]] = {}  # Only shared ones.
         self._marks: dict[Runtime, Marks] = {}
         self._warned_at = -math.inf
+
+    def check_open(self) -> None:
+        if self.closed.is_set:
+            raise ClosedError("the feed is closed")
 
     def counter_of(self, id: Id) -> Counter:
         given: Any = self.counter(id) if self.counter else id
@@ -76,15 +88,15 @@ class Table:
         for old in self._marks.copy():
             if old.is_closed:
                 self._marks.pop(old, None)
-        raises = Raises(runtime, self.raise_marks, self.timeout_s)
-        return self._marks.setdefault(runtime, Marks(runtime, raises, self.report))
+        make = partial(Raises, runtime, self.raise_marks, self.closed)
+        return self._marks.setdefault(runtime, Marks(runtime, make, self.timeout_s, self.report))
 
     async def report(self, runtime: Runtime, error: Exception, id: object) -> None:
         """Reports a failure that the feed retries."""
-        if runtime.is_closed:
+        if runtime.is_closed or self.closed.is_set:
             return
         if (on_error := self.on_error) is None:
-            return self._warn(f"the feed of {id!r} is retrying after: {error!r}")
+            return self.warn(f"the feed of {id!r} is retrying after: {error!r}")
 
         async def job() -> None:
             await finish(runtime.io.resolve, on_error(error, id), self.timeout_s)
@@ -93,9 +105,9 @@ class Table:
             future = runtime.start(job, owns_connection=False)
             await result_of("on_error", future, runtime.wait, self.timeout_s)
         except Exception as failure:
-            self._warn(f"the on_error of a feed failed: {failure!r}")
+            self.warn(f"the on_error of a feed failed: {failure!r}")
 
-    def _warn(self, text: str) -> None:
+    def warn(self, text: str) -> None:
         if time.monotonic() - self._warned_at >= WARN_EVERY_S:
             self._warned_at = time.monotonic()
             log.warning("%s", text)

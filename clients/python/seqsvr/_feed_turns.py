@@ -1,46 +1,80 @@
 """Limits how many reads of a feed run at once, across threads and event loops."""
 
+import math
 import threading
+import time
 from collections import OrderedDict
+from collections.abc import Collection
 from itertools import islice
 
 from ._errors import TryAgainError
+from ._feed_runtime import Wait
 from ._waiting import Latch, with_lock
 
 REQUESTS_MAX = 100_000
 """Further reads, and further raises, of one feed are rejected."""
+ABANDONED_MAX = 100
+"""How many calls may run on after their timeout, unless ABANDONED_PER_PLACE allows more."""
+ABANDONED_PER_PLACE = 10
+
+Turn = Latch[float]
+"""Is set when a read may start, to the time at which that read loses its place."""
 
 
 class Turns:
-    """A read first needs a place in its key's share, so one key leaves room for the others."""
+    """A read first needs a place in its key's share, so one key leaves room for the others.
 
-    def __init__(self, concurrency: int) -> None:
+    A read on its caller's thread has no timer, so the reads that wait take away overdue places.
+    """
+
+    def __init__(self, concurrency: int, timeout_s: float) -> None:
         self._concurrency = concurrency
+        self._timeout_s = timeout_s
         self._lock = threading.RLock()
-        self._turns: set[Latch[None]] = set()
-        self._by_key: dict[str, OrderedDict[Latch[None], None]] = {}
-        self._line: OrderedDict[Latch[None], None] = OrderedDict()
+        self._turns: set[Turn] = set()
+        self._by_key: dict[str, OrderedDict[Turn, None]] = {}
+        self._line: OrderedDict[Turn, str] = OrderedDict()
+        self._abandoned = Abandoned("read", concurrency)
 
-    def join(self, key: str, turn: Latch[None]) -> None:
-        """Sets `turn` when the read may start."""
+    async def take(self, key: str, turn: Turn, wait: Wait) -> None:
+        """Returns when the read may start, or raises RESOURCE_EXHAUSTED."""
+        end = time.monotonic() + self._timeout_s
         with_lock(self._lock, self._join, key, turn)
+        while not turn.is_set:
+            overdue_at = with_lock(self._lock, self._abandon_overdue)
+            if not turn.is_set and time.monotonic() >= end:
+                raise TryAgainError(f"read could not start within {self._timeout_s} s")
+            await wait(turn, min(end, overdue_at) - time.monotonic())
 
-    def leave(self, key: str, turn: Latch[None]) -> None:
-        """Must follow every `join`, also one that has failed or whose turn has not come."""
+    def leave(self, key: str, turn: Turn) -> None:
+        """Must follow every `take`, also one that has failed."""
         try:
             with_lock(self._lock, self._leave, key, turn)
         except BaseException:  # The exception of a signal handler must not cost a place.
             with_lock(self._lock, self._leave, key, turn)
             raise
 
-    def _join(self, key: str, turn: Latch[None]) -> None:
+    def _join(self, key: str, turn: Turn) -> None:
         if len(self._turns) >= REQUESTS_MAX:
             raise TryAgainError(f"{REQUESTS_MAX} requests already wait for read")
+        self._abandon_overdue()
+        self._abandoned.check_room(key)
         self._turns.add(turn)
         self._by_key.setdefault(key, OrderedDict())[turn] = None
         self._admit(key)
 
-    def _leave(self, key: str, turn: Latch[None]) -> None:
+    def _abandon_overdue(self) -> float:
+        """Returns when the next read will be overdue. The oldest one is the first in line."""
+        while (oldest := next(iter(self._line), None)) and oldest.is_set:
+            if oldest.value > time.monotonic():
+                return oldest.value
+            key = self._line[oldest]
+            self._leave(key, oldest)
+            self._abandoned.calls[oldest] = [key]
+        return math.inf
+
+    def _leave(self, key: str, turn: Turn) -> None:
+        self._abandoned.calls.pop(turn, None)
         self._turns.discard(turn)
         self._line.pop(turn, None)
         if key in self._by_key:
@@ -51,7 +85,23 @@ class Turns:
 
     def _admit(self, key: str) -> None:
         for turn in islice(self._by_key[key], (self._concurrency + 1) // 2):
-            self._line.setdefault(turn)
+            self._line.setdefault(turn, key)
         for turn in islice(self._line, self._concurrency):
             if not turn.is_set:
-                turn.set(None)
+                turn.set(time.monotonic() + self._timeout_s)
+
+
+class Abandoned:
+    """Holds the keys of each call that has timed out and not returned. One key gets half."""
+
+    def __init__(self, name: str, concurrency: int) -> None:
+        self.calls: dict[object, Collection[str]] = {}
+        self._name = name
+        self._count_max = max(ABANDONED_MAX, ABANDONED_PER_PLACE * concurrency)
+
+    def check_room(self, key: str) -> None:
+        if (count := len(self.calls)) < self._count_max / 2:
+            return
+        own_count = sum(key in keys for keys in self.calls.copy().values())
+        if count >= self._count_max or own_count >= self._count_max / 2:
+            raise TryAgainError(f"{count} calls of {self._name} have timed out and not returned")

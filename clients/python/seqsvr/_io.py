@@ -78,8 +78,8 @@ class Transport(Protocol):
 class Io(Transport, Protocol):
     async def sleep(self, seconds: float) -> None: ...
 
-    async def wait(self, latch: Latch[Any], limit_s: float) -> None:
-        """Returns when the latch is set or the limit is reached."""
+    async def wait(self, latch: Latch[Any], limit_s: float, *others: Latch[Any]) -> None:
+        """Returns when any of the latches is set or the limit is reached. That may be infinite."""
 
     async def resolve(self, part: object, limit_s: float) -> object:
         """Waits for a future or the like that a callback returned, and returns its value."""

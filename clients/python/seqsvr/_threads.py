@@ -21,7 +21,7 @@ from typing import Any
 from . import _django
 from ._errors import log
 from ._io import Work
-from ._waiting import Latch, with_lock
+from ._waiting import Latch, add_waker, remove_waker, with_lock
 
 IDLE_MAX_S = 1
 """An idle thread ends after this long. PostgreSQL's DROP DATABASE waits 5 s for its connection."""
@@ -37,6 +37,7 @@ class Scheduler:
         self._lock = threading.RLock()
         self._ready: queue.SimpleQueue[Parked] = queue.SimpleQueue()
         self._timers: list[tuple[float, int, Parked]] = []
+        self._live_timer_count = 0
         self._order = itertools.count()
         self._waiting: set[Work[None]] = set()
         self._is_running = False
@@ -46,15 +47,27 @@ class Scheduler:
         with_lock(self._lock, self._add, work)
 
     @types.coroutine
-    def wait(self, latch: Latch[Any], limit_s: float) -> Generator[Parked, None, None]:
+    def wait(
+        self, latch: Latch[Any], limit_s: float, *others: Latch[Any]
+    ) -> Generator[Parked, None, None]:
         parked: Parked = []
-        latch.wakers.add(wake := lambda: self._ready.put(parked))
-        if not latch.is_set:
+        latches, wake = (latch, *others), lambda: self._ready.put(parked)
+        if not add_waker(latches, wake):
             if limit_s < math.inf:
                 timer = (time.monotonic() + limit_s, next(self._order), parked)
                 heapq.heappush(self._timers, timer)
+                self._live_timer_count += 1
             yield parked
-        latch.wakers.discard(wake)
+            if limit_s < math.inf:
+                self._end_timer()
+        remove_waker(latches, wake)
+
+    def _end_timer(self) -> None:
+        """A heap cannot remove one entry, so ended timers go together once they are a majority."""
+        self._live_timer_count -= 1
+        if len(self._timers) > 2 * self._live_timer_count:
+            self._timers = [timer for timer in self._timers if timer[2]]
+            heapq.heapify(self._timers)
 
     def _add(self, work: Work[None]) -> None:
         if not self._is_running:
@@ -78,7 +91,6 @@ class Scheduler:
                 if self._waiting or not self._ready.empty():
                     return []
                 self._is_running = False
-                self._timers.clear()
                 return None
 
     def _step(self, work: Work[None]) -> None:
@@ -94,7 +106,7 @@ class Scheduler:
 class Threads:
     """Runs up to `count_max` calls at once. Each call ends as a request of Django does."""
 
-    def __init__(self, count_max: int) -> None:
+    def __init__(self, count_max: float) -> None:
         self._lock = threading.Lock()
         self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._count_max = count_max

@@ -7,8 +7,8 @@ in Python code, so it can leave them locked forever.
 import contextlib
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
@@ -27,6 +27,20 @@ class Latch(Generic[T]):
         self.value, self.is_set = value, True
         for wake in self.wakers.copy():
             wake()
+
+
+def add_waker(latches: Sequence[Latch[Any]], wake: Callable[[], object]) -> bool:
+    """Returns whether one of the latches is already set."""
+    is_set = False
+    for latch in latches:
+        latch.wakers.add(wake)
+        is_set |= latch.is_set
+    return is_set
+
+
+def remove_waker(latches: Sequence[Latch[Any]], wake: Callable[[], object]) -> None:
+    for latch in latches:
+        latch.wakers.discard(wake)
 
 
 class Slots:

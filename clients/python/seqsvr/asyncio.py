@@ -152,6 +152,7 @@ class Client:
         seq: Callable[[Any], object] | None = None,
         page_size: int = DEFAULT_PAGE_SIZE,
         early: bool = True,
+        shared: bool = False,
         concurrency: int = DEFAULT_CONCURRENCY,
         timeout_s: float = DEFAULT_CALLBACK_TIMEOUT_S,
         on_error: Callable[[Exception, Any], object] | None = None,
@@ -159,7 +160,8 @@ class Client:
         """Does `seqsvr.Client.feed`. `read`, `raise_marks` and `on_error` may return awaitables.
 
         They run in tasks of the caller's loop, so they must not block, and are cancelled after
-        `timeout_s`. `read` may also return an async iterable, such as a QuerySet.
+        `timeout_s`. `read` may also return an async iterable, such as a QuerySet. With `shared`,
+        only the devices of one loop share a read, and a cancelled device does not cancel it.
         """
         table = Table(
             commands=self._commands,
@@ -171,6 +173,7 @@ class Client:
             seq=seq,
             page_size=page_size,
             early=early,
+            shared=shared,
             concurrency=concurrency,
             timeout_s=timeout_s,
             on_error=on_error,
@@ -324,6 +327,10 @@ class Feed:
         database. It ends with `break`, or with `aclose` of the follow or the client.
         """
         return Follow(self._table, id, cursor)
+
+    def close(self) -> None:
+        """Does `seqsvr.Feed.close`, for all event loops. The loop of each follow raises CLOSED."""
+        self._table.closed.set(None)
 
 
 class Follow:

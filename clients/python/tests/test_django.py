@@ -244,6 +244,17 @@ def test_feeds_refuse_an_atomic_block_and_say_what_to_do(gateway, client):
             sync("a")
 
 
+def test_shared_read_releases_the_connection_of_its_thread(client):
+    released = []
+
+    def read(*_):
+        connection.close_if_unusable_or_obsolete = lambda: released.append(True)
+        return []
+
+    client.feed(read, shared=True).sync("a")
+    assert released == [True]
+
+
 async def test_asyncio_follow_releases_the_connection_of_the_async_orm(gateway):
     released = []
 
@@ -260,8 +271,19 @@ async def test_asyncio_follow_releases_the_connection_of_the_async_orm(gateway):
 
 class TestInsideTestCase(TestCase):
     @pytest.fixture(autouse=True)
-    def _fixtures(self, client, settles):
+    def _fixtures(self, gateway, client, settles):
         self.seqsvr, self.settles = client, settles
+        self.async_seqsvr = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+
+    def test_shared_feed_sees_the_rows_of_the_test(self):
+        def read(id, after, limit):
+            return connection.cursor().execute("SELECT seq FROM records").fetchall()
+
+        connection.cursor().execute("CREATE TABLE records AS SELECT 1 AS seq")
+        options = {"shared": True, "seq": lambda row: row[0]}
+        async_feed = self.async_seqsvr.feed(sync_to_async(read), **options)
+        for sync in self.seqsvr.feed(read, **options).sync, async_to_sync(async_feed.sync):
+            assert sync("a").rows == [(1,)]
 
     def test_write_settles_immediately(self):
         with atomic():

@@ -4,10 +4,11 @@ import asyncio
 import gc
 import json
 import queue
+import signal
 import threading
 import weakref
 from collections import namedtuple
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from decimal import Decimal
 from types import SimpleNamespace
@@ -15,9 +16,11 @@ from uuid import UUID
 
 import pytest
 import redis.asyncio
-from support import LIMIT_S, eventually, fail, until
+from support import LIMIT_S, SILENCE, eventually, fail, until
 
 import seqsvr
+from seqsvr._threads import Scheduler
+from seqsvr._waiting import Latch
 
 PAGE = {"rows": [{"seq": 1}], "cursor": "1", "more": False}
 tenant = ContextVar("tenant", default=None)
@@ -33,7 +36,7 @@ def feed_threads():
 
 @pytest.fixture(autouse=True)
 def _stable_at_one(gateway):
-    gateway.script["SEQ.STABLE"] = [[["a", 1]]] * 10
+    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7]]] * 10
 
 
 @pytest.fixture
@@ -70,7 +73,7 @@ def test_invalid_result(client, result):
 def test_kinds_of_ids(gateway, client, id, counter, words, encoded):
     batches = []
     client.feed(read, lambda batch: batches.append(json.loads(batch)) or "1", counter).sync(id)
-    assert (gateway.got["SEQ.STABLE"][0][2:4], batches) == (words, [[[encoded, "1"]]])
+    assert (gateway.got["SEQ.STABLE"][0][1:3], batches) == (words, [[[encoded, "1"]]])
 
 
 @pytest.mark.parametrize(
@@ -83,7 +86,7 @@ def test_invalid_sync_sends_nothing(gateway, client, args):
 
 
 def test_invalid_options(client):
-    numbers = {"page_size": 0, "concurrency": 1001, "timeout_s": 0, "early": 1}
+    numbers = {"page_size": 0, "concurrency": 1001, "timeout_s": 0, "early": 1, "shared": 1}
     for name, value in {**numbers, "seq": "seq", "raise_marks": asyncio.sleep}.items():
         with pytest.raises(seqsvr.SeqError, match=f"{name} must"):
             client.feed(read, **{name: value})
@@ -102,6 +105,148 @@ def test_lazy_read_runs_for_its_caller_and_a_raise_for_none(client):
     feed.follow("a", 0, pages.put)
     pages.get(timeout=LIMIT_S)
     assert seen == [(None, False), ("ada", True), (None, False), ("ada", False)]
+
+
+def test_shared_read_runs_in_neither_the_thread_nor_the_context_of_its_caller(client):
+    seen, own = [], threading.current_thread()
+
+    def note(row):
+        seen.append((tenant.get(), threading.current_thread() is own))
+        return row
+
+    tenant.set("ada")
+    assert client.feed(lambda *request: map(note, read(*request)), shared=True).sync("a") == PAGE
+    assert seen == [(None, False)]
+
+
+def test_message_to_the_long_polls_of_many_threads_makes_one_raise_and_one_read(gateway, client):
+    gateway.script["SEQ.STABLE"], gateway.state, calls = [], "0 0", []
+    feed = client.feed(
+        lambda *request: calls.append("read") or read(*request),
+        lambda _: calls.append("raise") or "1",
+        shared=True,
+    )
+    with ThreadPoolExecutor(50) as threads:
+        pages = [threads.submit(feed.sync, "a", 0, LIMIT_S) for _ in range(50)]
+        until(lambda: len(feed._table.closed.wakers) == 50 and gateway.got["PING"])
+        gateway.publish("1 1")
+    assert ([page.result() for page in pages], calls) == ([PAGE] * 50, ["raise", "read"])
+
+
+def test_refused_early_is_not_sent_again_and_idle_polls_read(gateway, client):
+    gateway.script["SEQ.STABLE"], reads = [Exception("ERR syntax error")], []
+    feed = client.feed(lambda *request: reads.append(request) or [])
+    assert [feed.sync("a", 1).cursor for _ in range(3)] == ["1"] * 3
+    assert [words[0] for words in gateway.got["SEQ.STABLE"]] == ["EARLY"] + ["BLOCK"] * 3
+    assert len(reads) == 3
+
+
+def test_invalid_key_does_not_count_as_a_refusal_of_early(gateway, client):
+    gateway.script["SEQ.STABLE"] = [Exception("REFUSED INVALID_ARGUMENT: an empty key")] * 2
+    feed = client.feed(read)
+    with pytest.raises(seqsvr.SeqError, match="an empty key"):
+        feed.sync("")
+    feed.sync("a", 1)
+    assert gateway.got["SEQ.STABLE"][-1] == ["EARLY", "key", "a", "1", "0"]
+
+
+def test_double_without_latest_gets_a_read_for_every_poll_and_no_warning(gateway, client, caplog):
+    gateway.script["SEQ.STABLE"], rows = [[["a", 1]]], [{"seq": 1}, {"seq": 2}]
+    feed = client.feed(lambda id, after, limit: rows[after:])
+    assert [feed.sync("a", cursor).rows for cursor in (0, 1, 1)] == [rows, rows[1:], rows[1:]]
+    assert (len(gateway.got["SEQ.STABLE"]), caplog.messages) == (3, [])
+
+
+def test_sync_has_warned_of_a_row_above_its_counter_when_it_returns(gateway, client, caplog):
+    gateway.script["SEQ.STABLE"] = []
+    assert client.feed(read).sync(42).rows == PAGE["rows"]
+    assert (
+        "of 42 read a row with the number 1, but the counter of uid 42 stands at 0" in caplog.text
+    )
+
+
+@pytest.mark.parametrize("answer", [SILENCE, Exception("REFUSED PERMISSION_DENIED: no")])
+def test_row_is_delivered_if_the_owner_does_not_confirm_it(gateway, client, caplog, answer):
+    gateway.script["SEQ.STABLE"] = [[], answer]
+    assert client.feed(read).sync("a").rows == PAGE["rows"]
+    assert (len(gateway.got["SEQ.STABLE"]), caplog.messages) == (2, [])
+
+
+async def test_batch_that_has_timed_out_is_not_split(async_client):
+    batches = []
+    feed = async_client.feed(read, lambda it: batches.append(it) or asyncio.Future(), timeout_s=0.5)
+    for _ in range(2):  # The second round finds the ids free again.
+        batches.clear()
+        syncs = [feed.sync(id) for id in "abcde"]
+        errors = await asyncio.gather(*syncs, return_exceptions=True)
+        ids = [id for batch in batches for id, _ in json.loads(batch)]
+        assert "TIMEOUT" in {error.code for error in errors}
+        assert len(ids) == len(set(ids))
+
+
+def test_one_id_gets_half_of_the_raises_that_may_be_abandoned(gateway, client, monkeypatch):
+    monkeypatch.setattr("seqsvr._feed_turns.ABANDONED_MAX", 4)
+    monkeypatch.setattr("seqsvr._feed_turns.ABANDONED_PER_PLACE", 1)
+    released, codes = threading.Event(), []
+    feed = client.feed(read, lambda _: released.wait(LIMIT_S), timeout_s=0.2)
+    for id in "aaabbc":
+        with pytest.raises(seqsvr.SeqError) as caught:
+            feed.sync(id)
+        codes.append(caught.value.code)
+    released.set()
+    assert codes == ["TIMEOUT", "TIMEOUT", "RESOURCE_EXHAUSTED"] * 2
+
+
+def test_waits_that_end_early_leave_no_timers_behind():
+    scheduler, counts = Scheduler(), queue.Queue()
+
+    async def wake(latch):
+        latch.set(None)
+
+    async def wait_often():
+        scheduler.spawn(scheduler.wait(done := Latch(), LIMIT_S))
+        for _ in range(100):
+            scheduler.spawn(wake(latch := Latch()))
+            await scheduler.wait(latch, 2 * LIMIT_S)
+        counts.put(len(scheduler._timers))
+        done.set(None)
+
+    scheduler.spawn(wait_often())
+    assert counts.get(timeout=LIMIT_S) <= 2
+
+
+def test_follows_end_with_closed_even_if_the_client_is_closed_right_after_the_feed(client):
+    feed, pages, errors = client.feed(read), [], []
+    for sent in None, Future():
+        feed.follow("a", 0, lambda it, sent=sent: pages.append(it) or sent, on_error=errors.append)
+    until(lambda: len(pages) == 2)
+    feed.close()
+    client.close()
+    until(lambda: len(errors) == 2)
+    assert [error.code for error in errors] == ["CLOSED"] * 2
+
+
+def test_closing_a_feed_ends_a_sync_that_retries_in_an_outage(gateway, client):
+    gateway.script["SEQ.STABLE"] = [Exception("TRYAGAIN UNAVAILABLE: no owner")] * 1000
+    feed = client.feed(read)
+    with ThreadPoolExecutor() as threads:
+        poll = threads.submit(feed.sync, "a")
+        until(lambda: gateway.got["SEQ.STABLE"])
+        feed.close()
+        assert poll.exception().code == "CLOSED"
+
+
+async def test_signal_handler_may_close_a_feed(gateway, async_client):
+    feed = async_client.feed(read)
+    poll = asyncio.create_task(feed.sync("a", 1, wait_s=600))
+    await eventually(lambda: gateway.got["SUBSCRIBE"])
+    previous = signal.signal(signal.SIGUSR1, lambda *_: feed.close())
+    try:
+        signal.raise_signal(signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    with pytest.raises(seqsvr.SeqError, match="the feed is closed"):
+        await poll
 
 
 def test_blocked_devices_delay_no_other(client):
@@ -181,6 +326,46 @@ async def test_cancelled_callers_affect_no_other_and_lose_no_page(async_client, 
     await asyncio.wait([running, queued])
     released.set()
     assert [await other, await anext(follows[0]), await anext(follows[1])] == [PAGE] * 3
+
+
+async def test_cancelled_device_does_not_cancel_a_shared_read(async_client):
+    results = []
+
+    def read_later(*request):
+        results.append(asyncio.Future())
+        return results[-1]
+
+    feed = async_client.feed(read_later, shared=True)
+    follows = [feed.follow("a") for _ in range(3)]
+    first, *others = [asyncio.create_task(anext(it)) for it in follows]
+    await eventually(lambda: results)
+    first.cancel()
+    await asyncio.wait([first])
+    (result,) = results
+    result.set_result(iter(read("a", 0, 1)))
+    one, other = await asyncio.gather(*others)
+    assert (one, other) == (PAGE, PAGE)
+    assert one.rows is not other.rows and one.rows[0] is other.rows[0]
+
+
+def test_event_loops_share_no_read(gateway, async_client):
+    loops, released = [], threading.Event()
+
+    async def read_later(id, after, limit):
+        loops.append(asyncio.get_running_loop())
+        await asyncio.to_thread(released.wait, LIMIT_S)
+        return read(id, after, limit)
+
+    feed = async_client.feed(read_later, shared=True, concurrency=1)
+    with ThreadPoolExecutor(3) as threads:
+        pages = [threads.submit(asyncio.run, feed.sync("a"))]
+        until(lambda: loops)
+        pages += [threads.submit(asyncio.run, feed.sync("a")) for _ in range(2)]
+        try:
+            until(lambda: len(feed._table.waiting_reads) == 2)
+        finally:
+            released.set()
+    assert ([page.result() for page in pages], len(set(loops))) == ([PAGE] * 3, 3)
 
 
 async def test_read_that_hangs_is_cancelled_and_frees_its_place(async_client):

@@ -1,5 +1,6 @@
 """Runs the requests of feed/driver.ts with the blocking client."""
 
+import logging
 import os
 import socket
 import sys
@@ -15,7 +16,7 @@ import redis
 
 import seqsvr
 
-caller: ContextVar[str] = ContextVar("caller")
+caller: ContextVar[str] = ContextVar("caller", default="nobody")
 printing = threading.Lock()
 
 
@@ -26,10 +27,24 @@ def say(*words: object) -> None:
 
 def say_page(call_id: str, page: seqsvr.Page) -> None:
     say(call_id, "page", page.cursor, str(page.more).lower(), *page.rows)
+    page.rows[:] = ["0:overwritten:"]
 
 
 def say_error(call_id: str, error: Exception) -> None:
     say(call_id, "error", "database" if isinstance(error, OSError) else error.code)
+
+
+class Warnings(logging.Handler):
+    """Prints what the library logs, for the newest feed."""
+
+    call_id = ""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        say(self.call_id, "warning", *record.getMessage().split())
+
+
+warnings = Warnings()
+logging.getLogger("seqsvr").addHandler(warnings)
 
 
 def options_of(call_id: str, args: list[str], ask: Callable[[int, str], object]) -> dict[str, Any]:
@@ -42,6 +57,7 @@ def options_of(call_id: str, args: list[str], ask: Callable[[int, str], object])
         "concurrency": concurrency,
         "timeout_s": timeout_ms / 1000,
         "early": args[4] == "true",
+        "shared": args[6] == "true",
         "on_error": lambda error, id: say(call_id, id),
     }
 
@@ -80,6 +96,11 @@ def main() -> None:
         call_id, verb, *args = line.split()
         if verb == "feed":
             feeds[call_id] = client.feed(**options_of(call_id, args, ask))
+            warnings.call_id = call_id
+            say(call_id, "ok")
+        elif verb == "close":
+            feeds[args[0]].close()
+            client.write("other", str)
             say(call_id, "ok")
         elif verb == "sync":
             threading.Thread(target=sync, args=(call_id, args), daemon=True).start()

@@ -6,7 +6,7 @@ import sys
 from contextlib import closing, nullcontext
 
 import redis.asyncio
-from feed import caller, options_of, parse_answer, say, say_error, say_page
+from feed import caller, options_of, parse_answer, say, say_error, say_page, warnings
 
 import seqsvr
 
@@ -48,6 +48,11 @@ async def main() -> None:
         call_id, verb, *args = line.split()
         if verb == "feed":
             feeds[call_id] = client.feed(**options_of(call_id, args, ask))
+            warnings.call_id = call_id
+            say(call_id, "ok")
+        elif verb == "close":
+            feeds[args[0]].close()
+            await client.write("other", str)
             say(call_id, "ok")
         elif verb == "reply":
             replies[call_id].set()

@@ -1,0 +1,87 @@
+"""Calls a feed's `read` in its turn: on the caller's thread, in its context, or for many."""
+
+import math
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import cast
+
+from ._errors import AbortedError, ArgumentError
+from ._feed_paging import Groups, group, seq_of
+from ._feed_runtime import Future, Outcome, Runtime, Wait, result_of
+from ._feed_table import Id, Table
+from ._waiting import Latch
+
+
+@dataclass
+class Read:
+    table: Table
+    runtime: Runtime
+    id: Id
+    key: str
+    after: int
+    limit: int
+
+    async def run_inline(self, wait: Wait) -> Groups:
+        """It has no time limit, but loses its place at the timeout."""
+        turns, turn = self.table.turns.get(), Latch[float]()
+        try:
+            await turns.take(self.key, turn, wait)
+            return await self.query()
+        finally:
+            turns.leave(self.key, turn)
+
+    async def run(self, start: Callable[[], Future], wait: Wait) -> Groups:
+        """`start` must begin `query` in a task or thread."""
+        turns, turn = self.table.turns.get(), Latch[float]()
+        future = None
+        try:
+            await turns.take(self.key, turn, wait)
+            future = start()
+            return cast(Groups, await result_of("read", future, wait, self.table.timeout_s))
+        finally:
+            if future and not future.done():  # The database may still be working on it.
+                future.add_done_callback(lambda _: turns.leave(self.key, turn))
+            else:
+                turns.leave(self.key, turn)
+
+    async def share(self, wait: Wait) -> Groups:
+        """Joins an equal read that still waits. It must run on the runtime's thread or loop."""
+        name = (self.runtime, type(self.id), self.key, self.after, self.limit)
+        if not (outcome := self.table.waiting_reads.get(name)):
+            outcome = self.table.waiting_reads[name] = Outcome()
+            self.runtime.spawn(outcome.capture(partial(self._serve, name, outcome)))
+        await wait(outcome, math.inf)
+        return outcome.result()
+
+    async def query(self) -> Groups:
+        """A lazy result or row runs its query only when it is used, so that happens here too."""
+        table = self.table
+        result = table.read(self.id, self.after, self.limit)
+        rows = await self.runtime.io.resolve(result, table.timeout_s)
+        if table.can_await and isinstance(rows, AsyncIterable):
+            rows = [row async for row in rows]
+        if not isinstance(rows, Iterable) or isinstance(rows, str | bytes | Mapping):
+            raise ArgumentError(f"read must return an iterable of rows, got {type(rows)}")
+        if len(rows := list(islice(rows, self.limit + 1))) > self.limit:
+            raise ArgumentError(f"read must return at most its limit of {self.limit} rows")
+        return group(rows, table.seq or seq_of)
+
+    async def _serve(self, name: object, outcome: Outcome[Groups]) -> Groups:
+        waiting = self.table.waiting_reads
+
+        def start() -> Future:
+            # It leaves BEFORE it begins, or it could be older than a device's stable number.
+            del waiting[name]
+            self.table.check_open()
+            if not outcome.wakers:
+                raise AbortedError("all devices have left before their read began")
+            return self.runtime.start(self.query, owns_connection=True)
+
+        try:
+            await self.runtime.wait(Latch(), 0)  # The devices that woke together join first.
+            return await self.run(start, self.runtime.wait)
+        finally:
+            if waiting.get(name) is outcome:
+                del waiting[name]
