@@ -54,6 +54,7 @@ export function python(): Language {
       Python: pythonCommand(join(HERE, 'python/feed.py')),
       'Python with asyncio': pythonCommand(join(HERE, 'python/feed_asyncio.py')),
     },
+    feedCosts: { Python: () => buildFeedCost(), 'Python with asyncio': () => buildFeedCost('asyncio') },
     example: pythonCommand(join(EXAMPLES, 'python/inbox.py')),
     applications: [fastApi(), django()],
   };
@@ -62,6 +63,13 @@ export function python(): Language {
 /** Returns a command that runs with the installed library and its tools. */
 export function pythonCommand(...args: string[]): Command {
   return ['env', `PYTHONPATH=${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
+}
+
+async function buildFeedCost(...args: string[]): Promise<Command> {
+  const packages = join(WORK, 'python-feed-cost');
+  await installRequirements(packages, join(HERE, 'python/feed-cost.txt'));
+  const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
+  return ['env', path, 'python3', '-B', join(HERE, 'python/feed_cost.py'), ...args];
 }
 
 function connectingLibraries(): ConnectingLibrary[] {
