@@ -51,10 +51,13 @@ const IDLE_POLLS: Scenarios = {
 };
 
 const SHARING: Scenarios = {
-  async 'sends a message to many devices of a shared feed with few statements'({ a, table, open, write, until }) {
-    const feed = await open({ shared: true });
+  async 'sends a message to many devices of a shared feed with few statements'(scene) {
+    const { a, table, write, until, pause } = scene;
+    const feed = await scene.open({ shared: true });
     const copies = times(200, () => Copy.following(feed.follow(a, '0')));
     for (const name of ['first', 'second', 'third']) {
+      // A driver may still be reading the replies to the last pages, and a busy device cannot join the others' read.
+      await pause(QUIET_MS);
       const before = table.reads.length + table.raises.length;
       const seq = await write(a, name);
       await until(() => copies.every(({ cursor }) => cursor === seq));
