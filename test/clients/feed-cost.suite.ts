@@ -19,6 +19,8 @@ import { prepare } from './languages/language.js';
 import { Program } from './program.js';
 
 const LIMIT_MS = 900_000;
+/** While Python traces its memory, it needs minutes to connect all devices on a busy machine. */
+const ANSWER_LIMIT_MS = 400_000;
 const CHANNEL_DEVICE_COUNT = 2_000;
 const WARM_UP_MESSAGE_COUNT = 10;
 const MESSAGE_COUNT = 30;
@@ -125,7 +127,7 @@ describe('the cost of a feed (long)', function () {
     try {
       return await measure(async (...words) => {
         program.write(words.join(' '));
-        return (await program.read()).split(' ').map(Number);
+        return (await program.read(ANSWER_LIMIT_MS)).split(' ').map(Number);
       });
     } finally {
       await program.kill();

@@ -42,10 +42,10 @@ export class Program {
   }
 
   /** Returns the next line of its output. Throws if it ends first; one that stays silent too long is killed. */
-  async read(): Promise<string> {
-    const line = await this.#limited(this.#lines.next());
+  async read(limitMs = LINE_LIMIT_MS): Promise<string> {
+    const line = await this.#limited(this.#lines.next(), limitMs);
     if (line.done !== true) return line.value;
-    const end = (await this.#exit) ?? `a kill after ${LINE_LIMIT_MS} ms of silence`;
+    const end = (await this.#exit) ?? `a kill after ${limitMs} ms of silence`;
     throw new Error(`${this.#child.spawnfile} ended with ${end}: ${this.#errorText}`);
   }
 
@@ -60,8 +60,8 @@ export class Program {
     await this.#exit;
   }
 
-  #limited<Value>(promise: Promise<Value>): Promise<Value> {
-    const timer = setTimeout(() => this.#child.kill('SIGKILL'), LINE_LIMIT_MS);
+  #limited<Value>(promise: Promise<Value>, limitMs = LINE_LIMIT_MS): Promise<Value> {
+    const timer = setTimeout(() => this.#child.kill('SIGKILL'), limitMs);
     return promise.finally(() => clearTimeout(timer));
   }
 }

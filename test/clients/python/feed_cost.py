@@ -19,10 +19,14 @@ import seqsvr
 
 URL = os.environ["SEQSVR_URL"]
 POOL = {"min_size": 10, "kwargs": {"autocommit": True, "row_factory": namedtuple_row}}
+# Tracing memory slows the reads down so much that the last of 10,000 would time out.
+FEED = {"shared": True, "timeout_s": 600}
 SELECT = "SELECT seq, sent FROM messages WHERE inbox = %s AND seq > %s ORDER BY seq LIMIT %s"
 RAISE = "CALL seqsvr_mark.try_raise_inboxes(%s)"
 THREAD_COUNT = 8
 TASK_COUNT = 64
+IDLE_S = 1
+IDLE_CPU_MAX_S = 0.05
 
 # Threads can append to a list without a lock.
 statements: list[None] = []
@@ -63,7 +67,7 @@ class Blocking:
     def __init__(self) -> None:
         self._pool = ConnectionPool(open=True, **POOL)
         client = seqsvr.Client(redis.Redis.from_url(URL))
-        self._feed = client.feed(self._read, self._raise_marks, shared=True)
+        self._feed = client.feed(self._read, self._raise_marks, **FEED)
 
     def follow(self, inbox: str) -> None:
         self._feed.follow(inbox, 0, Device().receive)
@@ -99,7 +103,7 @@ class Async:
     def __init__(self, pool: AsyncConnectionPool) -> None:
         self._pool = pool
         client = seqsvr.asyncio.Client(redis.asyncio.Redis.from_url(URL))
-        self._feed = client.feed(self._read, self._raise_marks, shared=True)
+        self._feed = client.feed(self._read, self._raise_marks, **FEED)
         self._tasks: list[asyncio.Task[None]] = []
 
     def follow(self, inbox: str) -> None:
@@ -148,6 +152,15 @@ async def collect(count: int) -> list[float]:
     return result
 
 
+async def until_idle() -> None:
+    """Devices that got their last row early may still be reading it again, with its cursor."""
+    while True:
+        before = time.process_time()
+        await asyncio.sleep(IDLE_S)
+        if time.process_time() - before < IDLE_CPU_MAX_S:
+            return
+
+
 async def answer(service: Blocking | Async, verb: str, *args: str) -> list[float]:
     if verb == "collect":
         return await collect(int(args[0]))
@@ -156,6 +169,7 @@ async def answer(service: Blocking | Async, verb: str, *args: str) -> list[float
         return result if isinstance(result, list) else await result
     if verb == "memory":
         tracemalloc.start()  # Tracing is slow, so the other measurements run without it.
+        await until_idle()
         gc.collect()
         return [tracemalloc.get_traced_memory()[0]]
     for at in range(int(args[1])):
