@@ -10,6 +10,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
+import java.util.logging.Logger;
+import seqsvr.Counter;
 import seqsvr.Feed;
 import seqsvr.SeqClient;
 import seqsvr.SeqError;
@@ -18,7 +20,8 @@ import seqsvr.SeqError;
 public final class FeedDriver {
   private static final SeqClient CLIENT =
       new SeqClient(RedisClient.create(System.getenv("SEQSVR_URL")));
-  private static final ThreadLocal<String> CALLER = new ThreadLocal<>();
+  private static final ThreadLocal<String> CALLER = new InheritableThreadLocal<>();
+  private static final Logger LOGGER = Logger.getLogger("seqsvr");
 
   private final String id;
   private final Semaphore replies = new Semaphore(0);
@@ -39,6 +42,7 @@ public final class FeedDriver {
       switch (words[1]) {
         case "feed" -> feeds.put(call.id, call.open(words));
         case "sync" -> new Thread(() -> call.sync(feed, words)).start();
+        case "close" -> call.close(feed);
         case "follow" -> call.follow(feed, words);
         default -> {
           if (words[1].equals("hangUp")) call.subscription.close();
@@ -52,7 +56,7 @@ public final class FeedDriver {
   private Feed<String, String> open(String[] words) {
     Feed.Read<String, String> read =
         (key, after, limit) ->
-            ask(words[2], "read %s %d %d %s".formatted(key, after, limit, CALLER.get()));
+            ask(words[2], "read %s %d %d %s".formatted(key, after, limit, callerName()));
     var feed =
         CLIENT
             .feed(read, row -> Long.parseLong(row.split(":")[0]))
@@ -60,11 +64,17 @@ public final class FeedDriver {
             .concurrency(Integer.parseInt(words[4]))
             .timeout(Duration.ofMillis(Long.parseLong(words[5])))
             .early(words[6].equals("true"))
+            .shared(words[8].equals("true"))
             .context(FeedDriver::withCaller)
             .onError((key, error) -> say(key));
     if (words[7].equals("true"))
       feed.raiseMarks(batch -> String.join("", ask(words[2], "raise " + batch)));
     say("ok");
+    LOGGER.setFilter(
+        entry -> {
+          say("warning " + entry.getMessage());
+          return false;
+        });
     return feed;
   }
 
@@ -77,6 +87,12 @@ public final class FeedDriver {
     } catch (InterruptedException | RuntimeException error) {
       fail(error);
     }
+  }
+
+  private void close(Feed<String, String> feed) throws InterruptedException {
+    feed.close();
+    CLIENT.write(Counter.key("other"), seq -> {});
+    say("ok");
   }
 
   private void follow(Feed<String, String> feed, String[] words) {
@@ -95,6 +111,7 @@ public final class FeedDriver {
 
   private void print(Feed.Page<String> page) {
     say("page " + page.cursor() + " " + page.more() + " " + String.join(" ", page.rows()));
+    page.rows().replaceAll(row -> "0:overwritten:");
   }
 
   private void fail(Throwable error) {
@@ -105,11 +122,19 @@ public final class FeedDriver {
     System.out.println(id + " " + event);
   }
 
+  private static String callerName() {
+    return Objects.toString(CALLER.get(), "nobody");
+  }
+
   private static Runnable withCaller(Runnable task) {
     String caller = CALLER.get();
     return () -> {
       CALLER.set(caller);
-      task.run();
+      try {
+        task.run();
+      } finally {
+        CALLER.remove();
+      }
     };
   }
 

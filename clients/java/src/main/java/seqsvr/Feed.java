@@ -14,6 +14,7 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.ToLongFunction;
 import java.util.function.UnaryOperator;
+import java.util.regex.Pattern;
 
 /**
  * Sends devices the rows of a table in pages, and misses none. Configure it before its first use,
@@ -25,12 +26,14 @@ import java.util.function.UnaryOperator;
  *
  * <p>A cursor above its counter gives {@link Follower.CursorAheadException}.
  * IllegalArgumentException reports an invalid id, cursor or setting, a callback's result that
- * breaks its rules, or over 10,000 rows with one number.
+ * breaks its rules, or over 10,000 rows with one number. A row above its counter is delivered, and
+ * logged as a warning.
  */
 public final class Feed<Id, Row> implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(10);
   private static final int CONCURRENCY_MAX = 1_000;
   private static final long WARN_EVERY_MS = 1_000;
+  private static final Pattern CURSOR = Pattern.compile("\\d{1,19}");
 
   /**
    * A device replaces its rows by id, saves them together with the cursor, and asks again
@@ -41,7 +44,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   /**
    * Returns the first {@code limit} rows above {@code after}, ordered by number, from the primary
-   * database. Fewer rows mean the end, so NEVER cap the limit or filter the result.
+   * database. It may return fewer, but not a part of one number's rows, and none ONLY at the end.
    */
   @FunctionalInterface
   public interface Read<Id, Row> {
@@ -68,7 +71,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   final SeqClient client;
-  final Read<Id, Row> read;
+  boolean isShared;
+  private final Read<Id, Row> read;
   private final ToLongFunction<Row> seqOf;
   private RaiseMarks raiseMarks;
   private Function<Id, Counter> counter = Feed::keyOf;
@@ -79,7 +83,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private UnaryOperator<Runnable> context = UnaryOperator.identity();
   private BiConsumer<Id, Throwable> onError = this::warn;
   private Deadline nextWarning = Deadline.inMs(0);
-  private FeedRuntime runtime;
+  private FeedRuntime<Row> runtime;
 
   Feed(SeqClient client, Read<Id, Row> read, ToLongFunction<Row> seqOf) {
     this.client = client;
@@ -107,20 +111,36 @@ public final class Feed<Id, Row> implements AutoCloseable {
     return configure(() -> isEarly = isOn);
   }
 
+  /**
+   * With true, declares that a read does not depend on who asks, so NEVER set it under row-level
+   * security. Devices that wait for the same rows then share one read and its row objects. That
+   * read runs on a thread of the feed without the {@link #context}, and fails with TIMEOUT after
+   * the {@link #timeout}. In a Spring test's transaction, reads stay unshared. The default is
+   * false.
+   */
+  public Feed<Id, Row> shared(boolean isOn) {
+    return configure(() -> isShared = isOn);
+  }
+
   /** Sets how many reads run at once: 1 to 1,000, by default 8. One id gets half of them. */
   public Feed<Id, Row> concurrency(int count) {
     return configure(() -> concurrency = atMost("concurrency", count, CONCURRENCY_MAX));
   }
 
-  /** Sets how long a callback may wait for its turn: 1 ms to 10 minutes, by default 10 s. */
+  /**
+   * Sets how long a callback may wait for its turn: 1 ms to 10 minutes, by default 10 s. A read or
+   * raise that then runs as long gives up its place, but is not interrupted. While 100 such calls,
+   * or 10 times the concurrency if that is more, have not returned, new ones fail with
+   * RESOURCE_EXHAUSTED. One id gets half of that number.
+   */
   public Feed<Id, Row> timeout(Duration limit) {
     return configure(
         () -> timeoutMs = SeqClient.toMs("timeout", limit, Duration.ofMillis(1), WAIT_MAX));
   }
 
   /**
-   * Carries thread-local values to the reads of {@link #follow}, which otherwise have none. The
-   * decorator, such as Spring's TaskDecorator, is applied once on the caller's thread.
+   * Carries thread-local values to the unshared reads of {@link #follow}, which otherwise have
+   * none. The decorator, such as Spring's TaskDecorator, is applied once on the caller's thread.
    */
   public Feed<Id, Row> context(UnaryOperator<Runnable> decorator) {
     return configure(() -> context = Objects.requireNonNull(decorator));
@@ -137,19 +157,17 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
-   * Returns the next page for a device that polls, and reads on this thread. It waits 0 to 10
-   * minutes for news, but early rows alone end the wait only after a second. It throws a callback's
-   * unchecked exception, UNAVAILABLE around a checked one, or RESOURCE_EXHAUSTED after the timeout.
+   * Returns the next page for a device that polls, and reads on this thread unless the feed is
+   * shared. It makes no query if the counter has not moved, except for the cursor 0 and once a
+   * minute. It waits 0 to 10 minutes for news, but early rows alone end the wait only after a
+   * second. It throws a callback's unchecked exception, UNAVAILABLE around a checked one,
+   * RESOURCE_EXHAUSTED if a callback had no turn or a raise no answer within the timeout, or
+   * TIMEOUT if a shared read had none.
    *
    * @throws IllegalArgumentException inside a transaction, except that of a Spring test
    */
   public Page<Row> sync(Id id, Object cursor, Duration wait) throws InterruptedException {
-    long waitMs = SeqClient.toMs("wait", wait, Duration.ZERO, WAIT_MAX);
-    if (Scope.CURRENT.get() != null || (Spring.isInTransaction() && !Spring.isInTestTransaction()))
-      throw Errors.invalid("sync must not run in a transaction, whose snapshot can hide rows");
-    try (var device = deviceOf(id, cursor)) {
-      return device.sync(waitMs);
-    }
+    return pollOf(id, cursor, wait).run();
   }
 
   /**
@@ -159,23 +177,55 @@ public final class Feed<Id, Row> implements AutoCloseable {
    */
   public Subscription follow(
       Id id, Object cursor, Deliver<Row> deliver, Consumer<RuntimeException> onEnd) {
-    var device = deviceOf(id, cursor);
-    device.follow(context, Objects.requireNonNull(deliver), Objects.requireNonNull(onEnd));
+    Objects.requireNonNull(deliver);
+    var device = new FeedPush<>(this, id, cursor, deliver, Objects.requireNonNull(onEnd));
+    device.run(context);
     return device;
   }
 
-  /** Ends all subscriptions and waits with the code CLOSED, and leaves the client open. */
+  /**
+   * Ends all subscriptions and long polls with the code CLOSED, and leaves the client open. A later
+   * sync is still answered if it needs no wait and no raise.
+   */
   @Override
   public void close() {
     runtime().close();
   }
 
-  synchronized FeedRuntime runtime() {
-    if (runtime == null) runtime = new FeedRuntime(client, raiseMarks, concurrency, timeoutMs);
+  synchronized FeedRuntime<Row> runtime() {
+    if (runtime == null) runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs);
     return runtime;
   }
 
+  Paging<Row> pagingFrom(Object cursor) {
+    return new Paging<>(parseCursor(cursor), pageSize, isEarly);
+  }
+
+  Counter counterOf(Id id) {
+    return Objects.requireNonNull(counter.apply(id), "counter must not return null");
+  }
+
+  Scan.Result<Row> query(Id id, long after, int limit) {
+    try {
+      return Scan.Result.of(read.read(id, after, limit), limit, seqOf);
+    } catch (Exception error) {
+      if (error instanceof InterruptedException) Thread.currentThread().interrupt();
+      throw FeedRuntime.errorOf(error);
+    }
+  }
+
+  /** The result may be called on the event loop, and keeps no device in memory. */
+  Consumer<Throwable> reporterOf(Id id) {
+    return error -> runtime().call(() -> report(id, error));
+  }
+
+  void warnOfRepeat(String key, long after) {
+    String text = "a read of %s above %d repeated its rows: it must use `after`";
+    if (takeWarning()) LOG.log(WARNING, text.formatted(key, after));
+  }
+
   void report(Id id, Throwable error) {
+    if (runtime().isClosed) return;
     try {
       onError.accept(id, error);
     } catch (RuntimeException thrown) {
@@ -189,16 +239,22 @@ public final class Feed<Id, Row> implements AutoCloseable {
     return this;
   }
 
-  private FeedDevice<Id, Row> deviceOf(Id id, Object cursor) {
-    var paging = new Paging<>(parseCursor(cursor), pageSize, isEarly, seqOf);
-    return new FeedDevice<>(this, id, toJson(id), counter.apply(id), paging);
+  private FeedPoll<Id, Row> pollOf(Id id, Object cursor, Duration wait) {
+    long waitMs = SeqClient.toMs("wait", wait, Duration.ZERO, WAIT_MAX);
+    if (Scope.CURRENT.get() != null || (Spring.isInTransaction() && !Spring.isInTestTransaction()))
+      throw Errors.invalid("sync must not run in a transaction, whose snapshot can hide rows");
+    return new FeedPoll<>(this, id, cursor, waitMs);
+  }
+
+  private void warn(Id id, Throwable error) {
+    if (takeWarning()) LOG.log(WARNING, "the feed of " + id + " is retrying", error);
   }
 
   /** Limits the log, because one outage may fail thousands of devices. */
-  private synchronized void warn(Id id, Throwable error) {
-    if (!nextWarning.hasPassed()) return;
+  private synchronized boolean takeWarning() {
+    if (!nextWarning.hasPassed()) return false;
     nextWarning = Deadline.inMs(WARN_EVERY_MS);
-    LOG.log(WARNING, "the feed of " + id + " is retrying", error);
+    return true;
   }
 
   private static Counter keyOf(Object id) {
@@ -213,12 +269,13 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   private static long parseCursor(Object cursor) {
     String text = Objects.toString(cursor, "0");
-    if (text.matches("\\d{1,19}") && Long.parseUnsignedLong(text) >= 0) return Long.parseLong(text);
+    if (CURSOR.matcher(text).matches() && Long.parseUnsignedLong(text) >= 0)
+      return Long.parseLong(text);
     throw Errors.invalid("a cursor must be an integer from 0 to 2^63-1, got %.40s".formatted(text));
   }
 
   /** Returns an id as the mark's procedure reads it. */
-  private static String toJson(Object id) {
+  static String toJson(Object id) {
     if (id instanceof byte[] bytes) return "{\"hex\":\"" + HexFormat.of().formatHex(bytes) + "\"}";
     boolean isInteger = id instanceof Integer || id instanceof Long || id instanceof BigInteger;
     if (!isInteger && !(id instanceof String) && !(id instanceof UUID))

@@ -1,235 +1,211 @@
 package seqsvr;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
-import static seqsvr.FeedRuntime.CALLBACKS;
-import static seqsvr.FeedRuntime.errorOf;
+import static java.util.concurrent.CompletableFuture.supplyAsync;
 
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.Executor;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 
-/** Serves one sync or follow. It learns the stable number, THEN raises the mark, and THEN reads. */
-final class FeedDevice<Id, Row> implements Feed.Subscription {
-  /** A waiting sync holds an unmoved cursor back, because the device would ask again at once. */
-  private static final long HOLD_BACK_MS = 1_000;
+/**
+ * The steps of one sync or follow, which run on the event loop. A device learns the stable number,
+ * THEN raises the mark, and THEN reads.
+ */
+abstract class FeedDevice<Id, Row> {
+  final Feed<Id, Row> feed;
+  final FeedRuntime<Row> runtime;
+  final Id id;
 
-  private static final long BACKOFF_MIN_MS = 200;
-  private static final long BACKOFF_MAX_MS = 5_000;
+  /** The id as JSON. */
+  final String key;
 
-  private final Feed<Id, Row> feed;
-  private final FeedRuntime runtime;
-  private final Id id;
-  private final String key;
-  private final Counter counter;
-  private final Paging<Row> paging;
-  private final Runnable wake = this::wake;
+  final Counter counter;
+  final Paging<Row> paging;
+  final boolean isShared;
 
-  /** The stable number, or the device's first cursor while that is higher. */
-  private final AtomicLong upTo;
+  /** A subscription keeps the process alive unless a daemon thread has begun it. */
+  final boolean isCallerDaemon = Thread.currentThread().isDaemon();
 
-  /** It fails with the error that has ended the device, or succeeds at close(). */
-  private final CompletableFuture<Void> ended = new CompletableFuture<>();
+  /** The page of a sync, or the error that has ended the device. Any thread may complete it. */
+  final CompletableFuture<Feed.Page<Row>> ended = new CompletableFuture<>();
 
   /** It completes when something has happened since the last raise began. */
-  private volatile CompletableFuture<Void> due = new CompletableFuture<>();
+  CompletableFuture<Void> due = new CompletableFuture<>();
 
-  /** Whether a row may have been committed since the last read began. */
-  private volatile boolean hasHint;
+  /** The counter's highest number, as far as this device has heard. */
+  long latest = Owners.UNKNOWN;
 
   /** How far the mark lets the cursor go. */
-  private long safe;
+  long safe;
 
-  FeedDevice(Feed<Id, Row> feed, Id id, String key, Counter counter, Paging<Row> paging) {
+  /** Whether a row may have been committed since the last read began. */
+  boolean hasHint;
+
+  /** Whether the first cursor is known not to be above the counter. */
+  boolean isChecked;
+
+  /** The stable number, or the device's first cursor while that is higher. */
+  private long upTo;
+
+  private final Runnable wake = () -> due.complete(null);
+  private CompletableFuture<?> awaited;
+  private boolean isListening;
+  private Reading reading;
+
+  /** Runs {@code query} in the caller's context. */
+  private Runnable queryInContext;
+
+  private Runnable query;
+
+  /** Says how a device's unshared reads run. */
+  record Reading(Executor executor, UnaryOperator<Runnable> context, boolean awaitsOverrun) {}
+
+  FeedDevice(Feed<Id, Row> feed, Id id, Object cursor) {
     this.feed = feed;
-    this.runtime = feed.runtime();
     this.id = id;
-    this.key = key;
-    this.counter = counter;
-    this.paging = paging;
-    upTo = new AtomicLong(paging.cursor);
+    paging = feed.pagingFrom(cursor);
+    key = Feed.toJson(id);
+    counter = feed.counterOf(id);
+    runtime = feed.runtime();
+    isShared = feed.isShared && !Spring.isInTestTransaction();
+    upTo = paging.cursor;
     safe = paging.cursor;
   }
 
-  Feed.Page<Row> sync(long waitMs) throws InterruptedException {
-    Deadline end = Deadline.inMs(waitMs);
-    Deadline holdEnd = end.atMostMs(HOLD_BACK_MS);
-    upTo.set(feed.client.stable(counter, paging.cursor));
-    for (boolean isListening = false; ; isListening = true) {
-      await(raise());
-      if (ended.isDone()) await(ended);
-      boolean isOver = safe > paging.cursor || end.hasPassed();
-      if (isOver || (holdEnd.hasPassed() && expectsEarlyRows())) {
-        Feed.Page<Row> page = readInTurn();
-        if (isOver || !page.rows().isEmpty()) return page;
-      }
-      if (!isListening) listen();
-      await(
-          due.completeOnTimeout(null, (expectsEarlyRows() ? holdEnd : end).leftNs(), NANOSECONDS));
+  /** Call it on the caller's thread, whose context it captures. */
+  final void start(Reading reading, Runnable firstStep) {
+    this.reading = reading;
+    if (!isShared) queryInContext = reading.context.apply(() -> query.run());
+    runtime.loop.execute(() -> await(completedFuture(null), none -> firstStep.run()));
+    ended.whenCompleteAsync((page, error) -> leave(error), runtime.loop);
+  }
+
+  /** Gets the error of a step. */
+  abstract void onFailure(Throwable error);
+
+  /** Runs once, after the device has left every queue. The error is null after a success. */
+  abstract void onEnd(Throwable error);
+
+  /** Continues after a future that completes on the event loop. The device's end cancels it. */
+  final <T> void await(CompletableFuture<T> future, Consumer<T> next) {
+    awaited = future;
+    future.whenComplete(
+        (value, error) -> {
+          if (ended.isDone()) return;
+          try {
+            if (error == null) next.accept(value);
+            else onFailure(error);
+          } catch (RuntimeException | Error thrown) {
+            onFailure(thrown);
+          }
+        });
+  }
+
+  final void ask(Runnable next) {
+    var question = new Owners.Question(counter, paging.cursor, feed.client.deadline(), ended);
+    await(
+        runtime.owners.ask(question).copy(),
+        answer -> {
+          upTo = Math.max(upTo, answer.upTo());
+          latest = Math.max(latest, answer.latest());
+          isChecked = true;
+          next.run();
+        });
+  }
+
+  final void listen() {
+    if (isListening) return;
+    if (runtime.isClosed) throw FeedRuntime.closed();
+    isListening = true;
+    runtime.watches.join(this);
+  }
+
+  /** Keeps only the newest numbers, so a slow device costs no memory. */
+  final void onNews(Follower.Range range) {
+    isChecked |= range.showUpTo() >= paging.cursor;
+    if (range.showUpTo() > paging.cursor) {
+      upTo = Math.max(upTo, range.upTo());
+      latest = Math.max(latest, range.showUpTo());
+      hasHint = true;
     }
+    wake.run();
   }
 
-  void follow(
-      UnaryOperator<Runnable> context,
-      Feed.Deliver<Row> deliver,
-      Consumer<RuntimeException> onEnd) {
-    var push = new Push(context, deliver, onEnd);
-    listen();
-    push.awaitNews();
-  }
-
-  @Override
-  public void close() {
-    ended.complete(null);
-    if (runtime.marks != null) runtime.marks.removeListener(key, wake);
-    runtime.leave(this);
-    wake();
-  }
-
-  void fail(RuntimeException error) {
-    ended.completeExceptionally(error);
-    close();
-  }
-
-  private void wake() {
-    due.complete(null);
-  }
-
-  private boolean expectsEarlyRows() {
+  final boolean expectsEarlyRows() {
     return hasHint && paging.acceptsEarlyRows();
   }
 
-  private void listen() {
-    Follower.Read note =
-        range -> {
-          upTo.accumulateAndGet(range.upTo(), Math::max);
-          hasHint = true;
-          wake();
-        };
-    // Without early rows, a hint causes no read.
-    var reader = runtime.join(this).addEarly(counter, paging.cursor, note, this::fail);
-    ended.whenComplete((none, error) -> reader.close());
-  }
-
   /** Never passes on the device's own cursor, which could lock timely writers out. */
-  private CompletableFuture<Long> raise() {
+  final void raise(Runnable next) {
     due = new CompletableFuture<>();
-    long stable = upTo.get();
-    if (runtime.marks == null || stable <= safe) return completedFuture(safe = stable);
-    var mark = runtime.marks.raise(key, stable, wake, error -> feed.report(id, error));
-    return mark.thenApply(reached -> safe = Math.max(safe, reached));
-  }
-
-  private Feed.Page<Row> readInTurn() throws InterruptedException {
-    var turn = runtime.reads.acquire(key);
-    try {
-      await(turn);
-      return read();
-    } finally {
-      turn.cancel(false);
-      if (!turn.isCompletedExceptionally()) runtime.reads.release(key);
+    long stable = upTo;
+    if (runtime.marks == null || stable <= safe) {
+      safe = stable;
+      next.run();
+      return;
     }
+    await(
+        runtime.marks.raises.add(key, stable),
+        mark -> {
+          safe = Math.max(safe, runtime.marks.note(key, stable, mark, wake, feed.reporterOf(id)));
+          next.run();
+        });
   }
 
-  private Feed.Page<Row> read() {
+  final void read(Consumer<Feed.Page<Row>> next) {
     hasHint = false;
-    return paging.page(safe, this::query);
+    readOn(paging.newScan(safe), next);
   }
 
-  private List<Row> query(int limit) {
+  private void readOn(Scan<Row> scan, Consumer<Feed.Page<Row>> next) {
+    await(
+        queueRead(scan.after, scan.limit),
+        result -> {
+          Scan.State state = scan.add(result);
+          if (state == Scan.State.REPEATED) feed.warnOfRepeat(key, scan.after);
+          if (state == Scan.State.INCOMPLETE) readOn(scan, next);
+          else if (latest == Owners.UNKNOWN || scan.after <= latest) cut(scan, next);
+          else await(runtime.check.confirm(this, scan.after), none -> cut(scan, next));
+        });
+  }
+
+  private void cut(Scan<Row> scan, Consumer<Feed.Page<Row>> next) {
+    Feed.Page<Row> page = paging.cut(scan);
+    if (page == null) read(next);
+    else next.accept(page);
+  }
+
+  private CompletableFuture<Scan.Result<Row>> queueRead(long after, int limit) {
+    if (isShared)
+      return runtime.reads.run(
+          new Turns.Terms(key, List.of(after, limit), false),
+          () -> supplyAsync(() -> feed.query(id, after, limit), runtime.threads));
+    return runtime.reads.run(
+        new Turns.Terms(key, this, reading.awaitsOverrun),
+        () -> supplyAsync(() -> readInContext(after, limit), reading.executor));
+  }
+
+  /** Runs outside the event loop, and skips the read of a device that has left. */
+  private Scan.Result<Row> readInContext(long after, int limit) {
+    if (ended.isDone()) return null;
+    var result = new CompletableFuture<Scan.Result<Row>>();
+    query = () -> result.complete(feed.query(id, after, limit));
     try {
-      return feed.read.read(id, paging.cursor, limit);
-    } catch (Exception error) {
-      if (error instanceof InterruptedException) Thread.currentThread().interrupt();
-      throw errorOf(error);
+      queryInContext.run();
+    } finally {
+      query = null; // It would keep the rows in memory.
     }
+    if (result.isDone()) return result.join();
+    throw new IllegalStateException("the context decorator returned before the read had succeeded");
   }
 
-  private static void await(CompletableFuture<?> step) throws InterruptedException {
-    try {
-      step.get();
-    } catch (ExecutionException error) {
-      throw errorOf(error);
-    }
-  }
-
-  /** Runs the steps of a follow one after the other. It has a thread only during a callback. */
-  private final class Push {
-    private final Runnable readInContext;
-    private final Feed.Deliver<Row> deliver;
-    private final Consumer<RuntimeException> onEnd;
-    private Feed.Page<Row> page;
-    private long backoffMs = BACKOFF_MIN_MS;
-
-    Push(
-        UnaryOperator<Runnable> context,
-        Feed.Deliver<Row> deliver,
-        Consumer<RuntimeException> onEnd) {
-      this.readInContext = context.apply(() -> page = read());
-      this.deliver = deliver;
-      this.onEnd = onEnd;
-    }
-
-    void awaitNews() {
-      if (paging.hasRest || ended.isDone()) wake();
-      due.thenRunAsync(this::step, runtime.events);
-    }
-
-    private void step() {
-      if (ended.isDone()) {
-        ended.whenComplete(
-            (none, error) -> {
-              if (error != null) onEnd.accept(errorOf(error));
-            });
-      } else {
-        var sent = raise().thenComposeAsync(unused -> sendIfDue(), runtime.events);
-        sent.whenCompleteAsync((none, error) -> finish(error), runtime.events);
-      }
-    }
-
-    private CompletableFuture<Void> sendIfDue() {
-      if (safe == paging.cursor && !expectsEarlyRows() && !paging.hasRest)
-        return completedFuture(null);
-      var place = runtime.deliveries.acquire(key);
-      var turn = place.thenComposeAsync(none -> runtime.reads.acquire(key), runtime.events);
-      var sent = turn.thenRunAsync(this::send, CALLBACKS);
-      return sent.whenComplete(
-          (none, error) -> place.thenRun(() -> runtime.deliveries.release(key)));
-    }
-
-    private void send() {
-      long after = paging.cursor;
-      try {
-        if (ended.isDone()) return;
-        readInContext.run();
-      } finally {
-        runtime.reads.release(key);
-      }
-      try {
-        if (!ended.isDone() && (!page.rows().isEmpty() || paging.cursor > after))
-          deliver.deliver(page);
-      } catch (Throwable error) {
-        fail(errorOf(error));
-      }
-      page = null;
-    }
-
-    private void finish(Throwable error) {
-      if (error != null && errorOf(error) instanceof Errors.Invalid mistake) fail(mistake);
-      if (error == null || ended.isDone()) {
-        backoffMs = BACKOFF_MIN_MS;
-        awaitNews();
-        return;
-      }
-      long delayMs = ThreadLocalRandom.current().nextLong(backoffMs);
-      backoffMs = Math.min(2 * backoffMs, BACKOFF_MAX_MS);
-      hasHint = true;
-      runtime.after(delayMs, this::step);
-      feed.report(id, errorOf(error));
-    }
+  private void leave(Throwable error) {
+    awaited.cancel(false);
+    if (runtime.marks != null) runtime.marks.removeListener(key, wake);
+    runtime.watches.leave(this);
+    runtime.waiting.remove(this);
+    onEnd(error);
   }
 }

@@ -3,121 +3,116 @@ package seqsvr;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.util.HashSet;
-import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Executors;
-import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.TimeoutException;
+import java.util.function.Supplier;
 
 /** The threads, limits and connection that a feed's devices share. An idle feed holds none. */
-final class FeedRuntime {
+final class FeedRuntime<Row> {
   /** Limits the requests in each of a feed's queues. */
   static final int WAITING_MAX = 100_000;
 
-  /** Each page on its way to a device has a thread. Further devices wait for their turn. */
-  private static final int DELIVERIES_MAX = 1_000;
+  /** How many calls of deliver may block at once. Further devices wait for their turn. */
+  static final int DELIVERIES_MAX = 1_000;
 
-  private static final int EVENT_THREADS = 4;
-  private static final long IDLE_MAX_MS = 2_000;
+  /** An unused thread or connection ends after this time. */
+  static final long IDLE_MAX_MS = 2_000;
 
-  /** Runs the application's callbacks. Turns limit how many there are. */
-  static final Executor CALLBACKS = Executors.newCachedThreadPool(FeedRuntime::newThread);
+  final EventLoop loop = new EventLoop();
 
-  /** Runs the steps between the callbacks. A device has at most one of them waiting. */
-  final ThreadPoolExecutor events = newEventPool();
+  /** Runs reads and raises, whose Turns limit how many there are. */
+  final Executor threads =
+      new ThreadPoolExecutor(
+          0,
+          Integer.MAX_VALUE,
+          IDLE_MAX_MS,
+          MILLISECONDS,
+          new SynchronousQueue<>(),
+          FeedRuntime::newThread);
 
-  final Turns reads;
-  final Turns deliveries;
+  /** Passes pages and errors to the application. */
+  final Executor workers = new Workers(threads);
+
+  /** A request starts its read. */
+  final Turns<Supplier<CompletableFuture<Scan.Result<Row>>>, Scan.Result<Row>> reads;
+
+  /** The answer grants a place, which the device holds until it completes its request. */
+  final Turns<CompletableFuture<Void>, Void> deliveries;
 
   /** It is null without the mark. */
   final Marks marks;
 
-  private final SeqClient client;
-  private final Set<FeedDevice<?, ?>> listening = new HashSet<>();
-  private Follower follower;
-  private Deadline idleEnd;
-  private volatile boolean isClosed;
+  final Watches watches;
+  final Owners owners;
+  final CounterCheck check;
+
+  /** The long polls and follows that close() must end. */
+  final Set<FeedDevice<?, ?>> waiting = new HashSet<>();
+
+  volatile boolean isClosed;
 
   FeedRuntime(SeqClient client, Feed.RaiseMarks raiseMarks, int concurrency, long timeoutMs) {
-    this.client = client;
-    reads = new Turns(concurrency, timeoutMs);
-    deliveries = new Turns(DELIVERIES_MAX, timeoutMs);
-    Feed.RaiseMarks whileOpen =
-        batch -> {
-          if (isClosed) throw closed();
-          return raiseMarks.raise(batch);
-        };
-    marks = raiseMarks == null ? null : new Marks(new Raises(whileOpen, timeoutMs));
-  }
-
-  synchronized Follower join(FeedDevice<?, ?> device) {
-    if (isClosed) throw closed();
-    // The follower may block its workers to check a cursor, so it gets its own.
-    if (follower == null) follower = new Follower(client, newEventPool());
-    listening.add(device);
-    return follower;
-  }
-
-  /** The connection outlasts the gap between two long polls. */
-  synchronized void leave(FeedDevice<?, ?> device) {
-    if (!listening.remove(device) || !listening.isEmpty()) return;
-    idleEnd = Deadline.inMs(IDLE_MAX_MS);
-    after(IDLE_MAX_MS, this::closeIfIdle);
+    reads =
+        new Turns<>(
+            loop,
+            new Turns.Limits("read", concurrency, 1, timeoutMs, "TIMEOUT"),
+            only -> only.get(0).request.get());
+    deliveries =
+        new Turns<>(
+            loop,
+            new Turns.Limits("deliver", DELIVERIES_MAX, 1, timeoutMs, null),
+            only -> {
+              only.get(0).answer.complete(null);
+              return only.get(0).request;
+            });
+    marks = raiseMarks == null ? null : new Marks(loop, new Raises(this, raiseMarks, timeoutMs));
+    watches = new Watches(client, loop);
+    owners = new Owners(client.gateway, loop);
+    check = new CounterCheck(owners);
   }
 
   void close() {
-    List<FeedDevice<?, ?>> devices;
-    synchronized (this) {
-      isClosed = true;
-      devices = List.copyOf(listening);
-    }
-    devices.forEach(device -> device.fail(closed()));
-    closeIfIdle();
+    isClosed = true;
+    watches.disconnect(); // The caller may close the client next.
+    loop.execute(
+        () -> {
+          watches.disconnect();
+          for (var device : waiting) device.ended.completeExceptionally(closed());
+        });
   }
 
-  void after(long delayMs, Runnable step) {
-    CompletableFuture.delayedExecutor(delayMs, MILLISECONDS, events).execute(step);
+  /** Runs the application's code on a worker. The result completes on the event loop. */
+  CompletableFuture<Void> call(Runnable callback) {
+    return CompletableFuture.runAsync(callback, workers).handleAsync((none, error) -> null, loop);
   }
 
   /** Returns the exception that the caller gets for a failed future or callback. */
   static RuntimeException errorOf(Throwable error) {
-    if (error instanceof CompletionException || error instanceof ExecutionException)
-      return errorOf(error.getCause());
-    if (error instanceof RuntimeException unchecked) return unchecked;
-    if (error instanceof TimeoutException) return exhausted("had no turn within the timeout");
-    return new Errors.Failed("UNAVAILABLE", "a callback of the feed failed: " + error, error);
+    Throwable cause = causeOf(error);
+    if (cause instanceof RuntimeException unchecked) return unchecked;
+    return new Errors.Failed("UNAVAILABLE", "a callback of the feed failed: " + cause, cause);
   }
 
-  static RuntimeException exhausted(String what) {
-    return new Errors.Failed("RESOURCE_EXHAUSTED", "a callback of the feed " + what, null);
+  static Throwable causeOf(Throwable error) {
+    boolean isWrapper = error instanceof CompletionException || error instanceof ExecutionException;
+    return isWrapper ? causeOf(error.getCause()) : error;
   }
 
-  private synchronized void closeIfIdle() {
-    if (follower == null || !(isClosed || (listening.isEmpty() && idleEnd.hasPassed()))) return;
-    follower.close();
-    follower = null;
+  static <T> CompletableFuture<T> exhausted(String message) {
+    return CompletableFuture.failedFuture(new Errors.Failed("RESOURCE_EXHAUSTED", message, null));
   }
 
-  private static RuntimeException closed() {
+  static RuntimeException closed() {
     return new Errors.Failed("CLOSED", "the feed is closed", null);
   }
 
-  private static ThreadPoolExecutor newEventPool() {
-    var queue = new LinkedBlockingQueue<Runnable>();
-    var pool =
-        new ThreadPoolExecutor(
-            EVENT_THREADS, EVENT_THREADS, IDLE_MAX_MS, MILLISECONDS, queue, FeedRuntime::newThread);
-    pool.allowCoreThreadTimeOut(true);
-    return pool;
-  }
-
   /** A shared thread must not inherit the thread-local values of the caller that started it. */
-  private static Thread newThread(Runnable task) {
+  static Thread newThread(Runnable task) {
     var thread = new Thread(null, task, "seqsvr-feed", 0, false);
     thread.setDaemon(true);
     return thread;

@@ -19,6 +19,7 @@ import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.function.Consumer;
@@ -62,6 +63,12 @@ public final class Follower implements AutoCloseable {
       super(cause.getMessage(), cause);
     }
 
+    static RuntimeException ifOutOfRange(RuntimeException error) {
+      return "OUT_OF_RANGE".equals(SeqError.codeOf(error))
+          ? new CursorAheadException(error)
+          : error;
+    }
+
     @Override
     public String code() {
       return "OUT_OF_RANGE";
@@ -81,9 +88,7 @@ public final class Follower implements AutoCloseable {
   private final Dispatcher dispatcher;
 
   /** Its only thread owns the fields below, and the scheduling of every Reader. */
-  private final ScheduledThreadPoolExecutor loop =
-      new ScheduledThreadPoolExecutor(
-          1, task -> new Thread(task, "seqsvr-follower"), new ThreadPoolExecutor.DiscardPolicy());
+  private final ScheduledThreadPoolExecutor loop;
 
   private final Map<String, Channel> channels = new HashMap<>();
   private Connection<StatefulRedisPubSubConnection<String, String>> connection;
@@ -111,6 +116,17 @@ public final class Follower implements AutoCloseable {
 
   /** {@code workers} runs the callbacks, one at a time for each reader. It may be bounded. */
   public Follower(SeqClient client, Executor workers) {
+    this(client, workers, Thread.currentThread().isDaemon());
+  }
+
+  Follower(SeqClient client, Executor workers, boolean isDaemon) {
+    ThreadFactory threads =
+        task -> {
+          var thread = new Thread(task, "seqsvr-follower");
+          thread.setDaemon(isDaemon);
+          return thread;
+        };
+    this.loop = new ScheduledThreadPoolExecutor(1, threads, new ThreadPoolExecutor.DiscardPolicy());
     this.client = client;
     this.dispatcher = new Dispatcher(Objects.requireNonNull(workers, "workers must not be null"));
     loop.scheduleWithFixedDelay(() -> guard(this::tick), 0, TICK_MS, MILLISECONDS);

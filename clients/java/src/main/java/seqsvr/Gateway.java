@@ -26,20 +26,17 @@ import seqsvr.Connection.Command;
 final class Gateway {
   static final long RESEND_EVERY_MS = 200;
 
-  /** The pause after a call's first connection has failed, which may only have been stale. */
-  private static final long RECONNECT_AFTER_MS = 10;
-
   /** A wrong cluster is retried for this long, because a balancer may have one wrong backend. */
   static final long REFUSAL_MAX_MS = 2_000;
 
   /** A node holds a command for up to 4.5 s through a takeover. */
-  private static final long REPLY_MAX_MS = 6_000;
+  static final long REPLY_MAX_MS = 6_000;
 
   /**
    * The part of its time for which an attempt waits for a connection. Without time left for the
    * reply, each caller in a long queue would close the connection that it got.
    */
-  private static final double QUEUE_SHARE = 0.8;
+  static final double QUEUE_SHARE = 0.8;
 
   /** Only handshakes that hang for Lettuce's whole timeout can take this many. */
   private static final int CONNECT_THREADS_MAX = 256;
@@ -47,6 +44,9 @@ final class Gateway {
   private static final int CANCEL_THREADS_MAX = 8;
   private static final int CANCELS_WAITING_MAX = 10_000;
   private static final long THREAD_IDLE_SECONDS = 5;
+
+  /** A connection that one attempt has taken from a pool. */
+  record Loan(Node node, Pool pool, Connection<?> connection) {}
 
   final Nodes nodes;
   private final RedisClient redis;
@@ -103,21 +103,14 @@ final class Gateway {
 
   /** Repeats an attempt until it has a final result. Throws the last error at the deadline. */
   static <T> T retry(Deadline deadline, Supplier<T> attempt) {
-    Deadline end = deadline;
-    RedisException reported = null;
+    var retries = new Retries(deadline);
     while (true) {
       try {
         return attempt.get();
       } catch (RedisException error) {
         if (!Errors.isTransient(error)) throw error;
-        end = error instanceof Errors.WrongCluster ? end.atMostMs(REFUSAL_MAX_MS) : deadline;
-        boolean mayBeStale = reported == null && error instanceof Errors.Failed;
-        end.atMostMs(mayBeStale ? RECONNECT_AFTER_MS : RESEND_EVERY_MS).sleep();
-        // An attempt that only waited for a connection says less than the one before it.
-        boolean hasOnlyWaited =
-            error instanceof Errors.NotConnected it && it.code().equals("TIMEOUT");
-        if (reported == null || !hasOnlyWaited) reported = error;
-        if (end.hasPassed()) throw reported;
+        retries.pauseAfter(error).sleep();
+        if (retries.isOver()) throw retries.reported;
       }
     }
   }
@@ -137,16 +130,42 @@ final class Gateway {
       List<String> words,
       Deadline deadline,
       long blockMs) {
-    if (!chosen.isDone()) deadline.sleepUnlessDone(chosen);
+    Node node = awaitNode(chosen, deadline);
+    Pool pool = poolOf(node, blockMs);
+    Loan loan = take(node, pool, pool.take(), deadline);
+    return receive(loan, dispatch(loan, command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
+  }
+
+  static Node awaitNode(CompletableFuture<Node> chosen, Deadline deadline) {
+    deadline.sleepUnlessDone(chosen);
     if (!chosen.isDone())
       throw new Errors.NotConnected("TIMEOUT", "no node was found in time", null);
-    Node node = chosen.join();
-    Pool pool = (blockMs == 0 ? commandPools : pollPools).get(node);
-    Connection<?> connection = take(node, pool, deadline);
+    return chosen.join();
+  }
+
+  Pool poolOf(Node node, long blockMs) {
+    return (blockMs == 0 ? commandPools : pollPools).get(node);
+  }
+
+  /** Sends a command. Unless this throws, the caller must {@link #receive} the reply. */
+  CompletableFuture<List<Object>> dispatch(Loan loan, Command command, List<String> words) {
     try {
-      nodes.requireAccepted(node, connection.report);
-      List<?> reply =
-          node.await(connection.send(command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
+      nodes.requireAccepted(loan.node, loan.connection.report);
+      return loan.connection.send(command, words);
+    } catch (RedisException error) {
+      return CompletableFuture.failedFuture(error);
+    } catch (RuntimeException | Error error) {
+      loan.pool.giveBack(loan.connection);
+      throw error;
+    }
+  }
+
+  /** Waits for a reply, and gives the connection back. */
+  List<?> receive(Loan loan, CompletableFuture<List<Object>> sent, Deadline deadline) {
+    Node node = loan.node;
+    Connection<?> connection = loan.connection;
+    try {
+      List<?> reply = node.await(sent, deadline);
       connection.roundTripNs = 0;
       nodes.requireAccepted(node, connection.report);
       return reply;
@@ -159,7 +178,7 @@ final class Gateway {
       if (!(coded instanceof RedisCommandExecutionException)) closeIdle(node);
       throw coded;
     } finally {
-      pool.giveBack(connection);
+      loan.pool.giveBack(connection);
     }
   }
 
@@ -209,13 +228,12 @@ final class Gateway {
     return open(node, () -> node.uri == null ? redis.connect() : redis.connect(node.uri));
   }
 
-  private Connection<?> take(Node node, Pool pool, Deadline deadline) {
-    var turn = pool.take();
+  Loan take(Node node, Pool pool, CompletableFuture<Connection<?>> turn, Deadline deadline) {
     try {
-      if (turn.isDone()) return turn.join();
+      if (turn.isDone()) return new Loan(node, pool, turn.join());
       Connection<?> connection = node.await(turn, deadline.firstShare(QUEUE_SHARE));
       // A command whose reply cannot arrive in time would waste the handshake.
-      if (deadline.leftNs() > connection.roundTripNs) return connection;
+      if (deadline.leftNs() > connection.roundTripNs) return new Loan(node, pool, connection);
       throw new CompletionException(new TimeoutException());
     } catch (CompletionException error) {
       pool.withdraw(turn);

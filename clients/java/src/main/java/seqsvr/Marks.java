@@ -1,17 +1,16 @@
 package seqsvr;
 
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
-import static seqsvr.FeedRuntime.CALLBACKS;
-
 import java.util.HashMap;
 import java.util.HashSet;
-import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Consumer;
 
-/** Raises a feed's marks. Callers never wait for a writer: busy counters are raised separately. */
+/**
+ * Raises the marks of counters that have open writers, so that devices never wait for a writer. It
+ * runs on the event loop.
+ */
 final class Marks {
   private static final long RETRY_EVERY_MS = 100;
 
@@ -19,12 +18,18 @@ final class Marks {
   private static final long WAIT_AFTER_MS = 200;
 
   /** New writers queue behind a waiting raise, and must still commit within the write timeout. */
-  private static final long WAIT_MAX_MS = 4_000;
+  static final long WAIT_MAX_MS = 4_000;
 
   private static final long WAIT_MIN_MS = 500;
 
-  /** The pause after a waiting raise is this many times its length. */
+  /** A pause is this many times the wait before it, or the last pause if the mark has not moved. */
   private static final int PAUSE_FACTOR = 3;
+
+  /** With shorter pauses, the feeds of several processes would take turns blocking the writers. */
+  private static final long PAUSE_MAX_MS = 120_000;
+
+  /** Jitter shortens a pause to no less than this share. */
+  private static final double PAUSE_SHARE_MIN = 0.75;
 
   /** The retries of a counter end once no device has wanted it for this long. */
   private static final long UNWANTED_MAX_MS = 30_000;
@@ -40,6 +45,14 @@ final class Marks {
     long wantedAtMs;
     boolean isRetrying;
 
+    /**
+     * The end of the pause for the last wait's own length, which applies even if the mark moves.
+     */
+    long restsUntilMs = nowMs();
+
+    /** The last pause, or 0 if the mark has moved since. */
+    long pauseMs;
+
     Busy(String key, Consumer<Throwable> report) {
       this.key = key;
       this.report = report;
@@ -48,7 +61,8 @@ final class Marks {
     void observe(long answer) {
       if (answer <= mark) return;
       mark = answer;
-      dueAtMs = Math.max(dueAtMs, nowMs() + WAIT_AFTER_MS);
+      pauseMs = 0;
+      dueAtMs = Math.max(restsUntilMs, nowMs() + WAIT_AFTER_MS);
       wake();
     }
 
@@ -58,29 +72,28 @@ final class Marks {
     }
   }
 
-  private final Raises raises;
+  final Raises raises;
+  private final EventLoop loop;
 
   /** It is empty unless a retry is scheduled. */
   private final Map<String, Busy> busyCounters = new HashMap<>();
 
   private Busy waiting;
 
-  Marks(Raises raises) {
+  Marks(EventLoop loop, Raises raises) {
+    this.loop = loop;
     this.raises = raises;
   }
 
-  /** Returns how far a cursor may go. If that is below upTo, onChange says when to ask again. */
-  CompletableFuture<Long> raise(
-      String key, long upTo, Runnable onChange, Consumer<Throwable> report) {
-    return raises.add(key, upTo).thenApply(mark -> note(key, upTo, mark, onChange, report));
-  }
-
-  synchronized void removeListener(String key, Runnable onChange) {
+  void removeListener(String key, Runnable onChange) {
     if (busyCounters.containsKey(key)) busyCounters.get(key).listeners.remove(onChange);
   }
 
-  private synchronized long note(
-      String key, long upTo, long mark, Runnable onChange, Consumer<Throwable> report) {
+  /**
+   * Takes the answer to a raise, and returns how far a cursor may go. If that is below upTo,
+   * onChange says when to ask again.
+   */
+  long note(String key, long upTo, long mark, Runnable onChange, Consumer<Throwable> report) {
     if (mark >= upTo && !busyCounters.containsKey(key)) return upTo;
     if (busyCounters.isEmpty()) retrySoon();
     Busy busy = busyCounters.computeIfAbsent(key, unused -> new Busy(key, report));
@@ -93,29 +106,28 @@ final class Marks {
   }
 
   private void retrySoon() {
-    CompletableFuture.delayedExecutor(RETRY_EVERY_MS, MILLISECONDS, CALLBACKS).execute(this::retry);
+    loop.at(Deadline.inMs(RETRY_EVERY_MS), this::retry);
   }
 
-  private synchronized void retry() {
+  private void retry() {
     // An entry outlasts its pause, which also applies if the counter becomes busy again.
     busyCounters
         .values()
         .removeIf(it -> it.mark >= it.upTo && it.dueAtMs <= nowMs() && it != waiting);
     Busy first = null;
-    synchronized (raises) {
-      for (Busy busy : busyCounters.values()) {
-        if (nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) giveUp(busy);
-        if (busy.mark >= busy.upTo || busy.isRetrying) continue;
-        if (busy.dueAtMs <= (first == null ? nowMs() : first.dueAtMs)) first = busy;
-        busy.isRetrying = true;
-        raises.add(busy.key, busy.upTo).whenComplete((mark, error) -> endRetry(busy, mark));
-      }
+    for (Busy busy : busyCounters.values()) {
+      if (!busy.listeners.isEmpty()) busy.wantedAtMs = nowMs();
+      if (nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) giveUp(busy);
+      if (busy.mark >= busy.upTo || busy.isRetrying) continue;
+      if (busy.dueAtMs <= (first == null ? nowMs() : first.dueAtMs)) first = busy;
+      busy.isRetrying = true;
+      raises.add(busy.key, busy.upTo).whenComplete((mark, error) -> endRetry(busy, mark));
     }
     if (first != null && waiting == null) startWaiting(first);
     if (!busyCounters.isEmpty()) retrySoon();
   }
 
-  private synchronized void endRetry(Busy busy, Long mark) {
+  private void endRetry(Busy busy, Long mark) {
     busy.isRetrying = false;
     if (mark == null) giveUp(busy);
     else busy.observe(mark);
@@ -128,27 +140,27 @@ final class Marks {
   }
 
   private void startWaiting(Busy busy) {
-    String entry = "[" + busy.key + ",\"" + busy.upTo + "\"," + busy.waitMs + "]";
+    long startedAtMs = nowMs();
+    long markBefore = busy.mark;
     waiting = busy;
-    CALLBACKS.execute(() -> waitFor(busy, entry));
+    var raise = raises.addWaiting(busy.key, busy.upTo, busy.waitMs);
+    raise.whenComplete(
+        (mark, error) -> {
+          waiting = null;
+          if (error == null) busy.observe(mark);
+          else busy.report.accept(FeedRuntime.errorOf(error));
+          pause(busy, Math.min(nowMs() - startedAtMs, WAIT_MAX_MS), busy.mark > markBefore);
+        });
   }
 
-  private void waitFor(Busy busy, String entry) {
-    long startedAtMs = nowMs();
-    long mark = 0;
-    try {
-      mark = raises.call(List.of(entry))[0];
-    } catch (Throwable error) {
-      busy.report.accept(error);
-    }
-    // A timeout thus doubles the next wait and its pause, and short transactions shrink them again.
-    long lengthMs = Math.min(nowMs() - startedAtMs, WAIT_MAX_MS);
-    synchronized (this) {
-      busy.observe(mark);
-      busy.waitMs = Math.min(Math.max(2 * lengthMs, WAIT_MIN_MS), WAIT_MAX_MS);
-      busy.dueAtMs = nowMs() + Math.max(PAUSE_FACTOR * lengthMs, WAIT_AFTER_MS);
-      waiting = null;
-    }
+  /** A timeout doubles the next wait, and short transactions shrink it again. */
+  private static void pause(Busy busy, long lengthMs, boolean hasMoved) {
+    busy.waitMs = Math.min(Math.max(2 * lengthMs, WAIT_MIN_MS), WAIT_MAX_MS);
+    if (!hasMoved)
+      busy.pauseMs = Math.min(PAUSE_FACTOR * Math.max(lengthMs, busy.pauseMs), PAUSE_MAX_MS);
+    double share = ThreadLocalRandom.current().nextDouble(PAUSE_SHARE_MIN, 1);
+    busy.restsUntilMs = nowMs() + Math.max(PAUSE_FACTOR * lengthMs, WAIT_AFTER_MS);
+    busy.dueAtMs = Math.max(busy.restsUntilMs, nowMs() + (long) (share * busy.pauseMs));
   }
 
   private static long nowMs() {

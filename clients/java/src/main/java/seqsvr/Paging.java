@@ -4,9 +4,6 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
-import java.util.TreeMap;
-import java.util.function.IntFunction;
-import java.util.function.ToLongFunction;
 
 /** Turns the results of one device's reads into pages. */
 final class Paging<Row> {
@@ -20,55 +17,61 @@ final class Paging<Row> {
 
   final boolean isEarly;
   private final int size;
-  private final ToLongFunction<Row> seqOf;
 
   /** The number of each row above the cursor that the device has received. */
   private final List<Long> sent = new ArrayList<>();
+
+  /** The limit of the next scan if the last one held no complete number to send, and else 0. */
+  private int grownLimit;
 
   long cursor;
 
   /** Whether the last page has left out rows that the device may receive now. */
   boolean hasRest;
 
-  Paging(long cursor, int size, boolean isEarly, ToLongFunction<Row> seqOf) {
+  Paging(long cursor, int size, boolean isEarly) {
     this.cursor = cursor;
     this.size = size;
     this.isEarly = isEarly;
-    this.seqOf = seqOf;
   }
 
   boolean acceptsEarlyRows() {
     return isEarly && sent.size() < EARLY_ROWS_MAX;
   }
 
-  /** Reads until it has a complete number to send, and moves the cursor no further than safe. */
-  Feed.Page<Row> page(long safe, IntFunction<List<Row>> read) {
+  /** Begins to collect the rows for the next page, whose cursor goes no further than safe. */
+  Scan<Row> newScan(long safe) {
     // The extra row shows whether the last number of a full page is complete.
-    for (int limit = sent.size() + size + 1; ; ) {
-      var rows = new ArrayList<Row>();
-      long leftOut = take(read.apply(limit), limit, safe, rows);
-      boolean isRestDue = leftOut > 0 && (leftOut <= safe || acceptsEarlyRows());
-      if (rows.isEmpty() && isRestDue && (leftOut <= safe || limit <= EARLY_ROWS_MAX)) {
-        if (limit > ROWS_PER_NUMBER_MAX)
-          throw Errors.invalid("over " + ROWS_PER_NUMBER_MAX + " rows share the number " + leftOut);
-        limit = Math.min(limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
-        continue;
-      }
-      long reached = leftOut > 0 ? Math.min(safe, leftOut - 1) : safe;
-      boolean more = isRestDue && reached > cursor;
-      cursor = reached;
-      hasRest = more || (isRestDue && !rows.isEmpty());
-      sent.removeIf(seq -> seq <= reached);
-      return new Feed.Page<>(rows, Long.toString(reached), more);
+    return new Scan<>(cursor, grownLimit > 0 ? grownLimit : sent.size() + size + 1, safe);
+  }
+
+  /** Makes a page from a complete scan. Returns null if that needs a scan with a higher limit. */
+  Feed.Page<Row> cut(Scan<Row> scan) {
+    long safe = scan.safe;
+    var rows = new ArrayList<Row>();
+    long leftOut = take(scan, rows);
+    boolean isRestDue = leftOut > 0 && (leftOut <= safe || acceptsEarlyRows());
+    if (rows.isEmpty() && isRestDue && (leftOut <= safe || scan.limit <= EARLY_ROWS_MAX)) {
+      if (scan.limit > ROWS_PER_NUMBER_MAX)
+        throw Errors.invalid("over " + ROWS_PER_NUMBER_MAX + " rows share the number " + leftOut);
+      grownLimit = Math.min(scan.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
+      return null;
     }
+    long reached = leftOut > 0 ? Math.min(safe, leftOut - 1) : safe;
+    boolean more = isRestDue && reached > cursor;
+    cursor = reached;
+    grownLimit = 0;
+    hasRest = more || (isRestDue && !rows.isEmpty());
+    sent.removeIf(seq -> seq <= reached);
+    return new Feed.Page<>(rows, Long.toString(reached), more);
   }
 
   /** Adds the rows to send. Returns the first number left out, or 0 at the end of the table. */
-  private long take(List<Row> result, int limit, long safe, List<Row> rows) {
-    var groups = group(result, limit);
-    long cutOff = result.size() == limit ? groups.pollLastEntry().getKey() : 0;
+  private long take(Scan<Row> scan, List<Row> rows) {
+    long safe = scan.safe;
+    long cutOff = scan.isFull() ? scan.groups.pollLastEntry().getKey() : 0;
     var known = new HashSet<>(sent);
-    for (var group : groups.entrySet()) {
+    for (var group : scan.groups.entrySet()) {
       long seq = group.getKey();
       int count = group.getValue().size();
       if (seq > safe && known.contains(seq)) continue;
@@ -78,21 +81,5 @@ final class Paging<Row> {
       rows.addAll(group.getValue());
     }
     return cutOff;
-  }
-
-  private TreeMap<Long, List<Row>> group(List<Row> result, int limit) {
-    if (result == null) throw Errors.invalid("read must return a list, got null");
-    if (result.size() > limit)
-      throw Errors.invalid("read must return at most " + limit + " rows, got " + result.size());
-    var groups = new TreeMap<Long, List<Row>>();
-    for (Row row : result) {
-      long seq = seqOf.applyAsLong(row);
-      if (seq <= cursor)
-        throw Errors.invalid("read must return rows above " + cursor + ", got " + seq);
-      groups.computeIfAbsent(seq, unused -> new ArrayList<>()).add(row);
-      if (seq < groups.lastKey())
-        throw Errors.invalid("read must order its rows, got " + seq + " after " + groups.lastKey());
-    }
-    return groups;
   }
 }

@@ -47,7 +47,7 @@ final class Pool {
   private final Supplier<CompletableFuture<? extends Connection<?>>> connect;
   private final Deque<Connection<?>> idle = new ArrayDeque<>();
 
-  /** It has at most one entry for each blocked thread of the application. */
+  /** It has at most one entry for each blocked thread and each device of a feed. */
   private final Deque<CompletableFuture<Connection<?>>> waiting = new ArrayDeque<>();
 
   /** The connections that are idle, lent or still connecting. */

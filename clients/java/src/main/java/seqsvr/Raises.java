@@ -1,102 +1,102 @@
 package seqsvr;
 
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.CompletableFuture.supplyAsync;
 
 import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.HashSet;
-import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import seqsvr.Turns.Job;
 
 /** Calls the mark's procedure. Counters that arrive during a call form the next batch. */
 final class Raises {
   /** Each counter of a call takes an entry in PostgreSQL's lock table. */
   private static final int BATCH_MAX = 100;
 
-  private static final int WORKERS_MAX = 2;
+  /** How many raises that do not wait run at once. */
+  private static final int CONCURRENCY = 2;
 
-  /** Serves all callers of a counter that arrive before it starts. */
-  private record Raise(String key, long upTo, CompletableFuture<Long> mark) {}
-
+  private final FeedRuntime<?> runtime;
   private final Feed.RaiseMarks raiseMarks;
-  private final long timeoutMs;
-  private final Map<String, Raise> queue = new LinkedHashMap<>();
-  private final Set<String> running = new HashSet<>();
-  private int workerCount;
+  private final Turns<Long, Long> batches;
+  private final Turns<String, Long> waits;
 
-  Raises(Feed.RaiseMarks raiseMarks, long timeoutMs) {
+  Raises(FeedRuntime<?> runtime, Feed.RaiseMarks raiseMarks, long timeoutMs) {
+    this.runtime = runtime;
     this.raiseMarks = raiseMarks;
-    this.timeoutMs = timeoutMs;
+    batches =
+        new Turns<>(
+            runtime.loop,
+            new Turns.Limits("raiseMarks", CONCURRENCY, BATCH_MAX, timeoutMs, "RESOURCE_EXHAUSTED"),
+            batch -> supplyAsync(() -> serve(batch), runtime.threads));
+    waits =
+        new Turns<>(
+            runtime.loop,
+            new Turns.Limits("raiseMarks", 1, 1, timeoutMs + Marks.WAIT_MAX_MS, "TIMEOUT"),
+            only -> supplyAsync(() -> call(List.of(only.get(0).request))[0], runtime.threads));
   }
 
-  /** Returns the counter's mark. Counters that are added under this object's lock share a batch. */
-  synchronized CompletableFuture<Long> add(String key, long upTo) {
-    if (queue.size() >= FeedRuntime.WAITING_MAX)
-      return CompletableFuture.failedFuture(FeedRuntime.exhausted("has too many waiting raises"));
-    Raise old = queue.getOrDefault(key, new Raise(key, upTo, new CompletableFuture<>()));
-    var mark = old.mark.isDone() ? new CompletableFuture<Long>() : old.mark;
-    queue.put(key, new Raise(key, Math.max(upTo, old.upTo), mark));
-    if (workerCount < WORKERS_MAX) {
-      workerCount += 1;
-      FeedRuntime.CALLBACKS.execute(this::work);
+  /** Returns the counter's mark. Waiting raises of one counter become the highest of them. */
+  CompletableFuture<Long> add(String key, long upTo) {
+    return batches.run(new Turns.Terms(key, "", false), upTo, Math::max);
+  }
+
+  /** Does {@link #add} in a call of its own, which waits for the counter's open writers. */
+  CompletableFuture<Long> addWaiting(String key, long upTo, long waitMs) {
+    String entry = "[" + key + ",\"" + upTo + "\"," + waitMs + "]";
+    return waits.run(new Turns.Terms(key, "", false), entry);
+  }
+
+  private long[] call(List<String> entries) {
+    if (runtime.isClosed) throw FeedRuntime.closed();
+    String answer;
+    try {
+      answer = String.valueOf(raiseMarks.raise("[" + String.join(",", entries) + "]"));
+    } catch (Throwable error) {
+      throw FeedRuntime.errorOf(error);
     }
-    return mark.orTimeout(timeoutMs, MILLISECONDS);
-  }
-
-  long[] call(List<String> entries) throws Exception {
-    String answer = String.valueOf(raiseMarks.raise("[" + String.join(",", entries) + "]"));
     String[] marks = answer.split(",");
     if (marks.length != entries.size() || !answer.matches("\\d+(,\\d+)*"))
       throw Errors.invalid("raiseMarks must return the column marks, got %.80s".formatted(answer));
     return Arrays.stream(marks).mapToLong(Long::parseLong).toArray();
   }
 
-  private void work() {
-    for (var batch = exchange(List.of()); !batch.isEmpty(); batch = exchange(batch)) {
-      Throwable error = attempt(batch);
-      if (error != null && batch.size() > 1) isolate(new ArrayList<>(batch), error);
+  /** Answers each counter. If a batch and three samples of it all fail, it is an outage. */
+  private Long serve(List<Job<Long, Long>> batch) {
+    RuntimeException error = attempt(batch);
+    if (error == null || batch.size() == 1) return null;
+    var rest = new ArrayList<>(batch);
+    for (int halves = 0; halves <= 2 && !rest.isEmpty(); halves++) {
+      if (attempt(List.of(rest.remove(halves * (rest.size() - 1) / 2))) != null) continue;
+      bisect(rest);
+      return null;
     }
-  }
-
-  /** Ends a batch, and returns the next. A counter whose call hangs occupies only one worker. */
-  private synchronized List<Raise> exchange(List<Raise> ended) {
-    ended.forEach(it -> running.remove(it.key));
-    var batch =
-        queue.values().stream().filter(it -> !running.contains(it.key)).limit(BATCH_MAX).toList();
-    batch.forEach(it -> running.add(queue.remove(it.key).key));
-    if (batch.isEmpty()) workerCount -= 1;
-    return batch;
+    throw error;
   }
 
   /** Answers a batch, or returns its error. A counter that fails alone gets that error. */
-  private Throwable attempt(List<Raise> batch) {
+  private RuntimeException attempt(List<Job<Long, Long>> batch) {
+    // A batch that has timed out is not split further.
+    if (batch.stream().allMatch(job -> job.answer.isDone())) return null;
     try {
       long[] marks =
-          call(batch.stream().map(it -> "[" + it.key + ",\"" + it.upTo + "\"]").toList());
-      for (int at = 0; at < marks.length; at++) batch.get(at).mark.complete(marks[at]);
+          call(
+              batch.stream().map(it -> "[" + it.terms.key() + ",\"" + it.request + "\"]").toList());
+      runtime.loop.execute(
+          () -> {
+            for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);
+          });
       return null;
-    } catch (Throwable error) {
-      if (batch.size() == 1) batch.get(0).mark.completeExceptionally(error);
+    } catch (RuntimeException error) {
+      if (batch.size() == 1)
+        runtime.loop.execute(() -> batch.get(0).answer.completeExceptionally(error));
       return error;
     }
   }
 
-  /** Finds the counters that failed a batch. If three samples all fail alone, it is an outage. */
-  private void isolate(List<Raise> rest, Throwable error) {
-    for (int halves = 0; halves <= 2 && !rest.isEmpty(); halves++) {
-      if (attempt(List.of(rest.remove(halves * (rest.size() - 1) / 2))) != null) continue;
-      bisect(rest);
-      return;
-    }
-    rest.forEach(it -> it.mark.completeExceptionally(error));
-  }
-
-  private void bisect(List<Raise> batch) {
+  private void bisect(List<Job<Long, Long>> batch) {
     int middle = batch.size() / 2;
     for (var half : List.of(batch.subList(0, middle), batch.subList(middle, batch.size())))
-      if (!half.isEmpty() && attempt(half) != null && half.size() > 1) bisect(half);
+      if (attempt(half) != null && half.size() > 1) bisect(half);
   }
 }

@@ -448,7 +448,7 @@ public final class SeqClient implements AutoCloseable {
       List<?> rows = gateway.sendOnce(Command.STABLE, words, deadline, blockMs);
       return rows.isEmpty() ? after : Long.parseLong((String) ((List<?>) rows.get(0)).get(1));
     } catch (Errors.Refused error) {
-      throw error.code().equals("OUT_OF_RANGE") ? new Follower.CursorAheadException(error) : error;
+      throw Follower.CursorAheadException.ifOutOfRange(error);
     }
   }
 

@@ -45,6 +45,7 @@ final class Spring {
 
   /** Returns whether a test runs in a transaction that Spring will roll back. */
   static boolean isInTestTransaction() {
+    if (!isInTransaction()) return false;
     try {
       Class<?> test = Class.forName("org.springframework.test.context.transaction.TestTransaction");
       return (boolean) test.getMethod("isActive").invoke(null);

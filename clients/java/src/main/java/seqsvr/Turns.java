@@ -1,71 +1,205 @@
 package seqsvr;
 
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static seqsvr.FeedRuntime.exhausted;
 
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
-import java.util.LinkedHashSet;
+import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.function.BinaryOperator;
+import java.util.function.Function;
 
-/** Limits the callbacks of a feed. Keys take turns, and one key gets at most half of the places. */
-final class Turns {
-  private final int placeCount;
-  private final long timeoutMs;
+/**
+ * Limits the calls of one callback, and batches its requests. Keys take turns, and one key gets at
+ * most half of the places. It runs on the event loop.
+ */
+final class Turns<Request, Answer> {
+  /** How many calls may run on after their timeout, unless ABANDONED_PER_PLACE allows more. */
+  private static final int ABANDONED_MAX = 100;
 
-  /** The key whose turn is next comes first. */
-  private final Map<String, Set<CompletableFuture<Void>>> waiting = new LinkedHashMap<>();
+  private static final int ABANDONED_PER_PLACE = 10;
 
-  private final Map<String, Integer> running = new HashMap<>();
-  private int waitingCount;
-  private int runningCount;
+  /**
+   * A request may wait for {@code timeoutMs}. Its call may then run as long before it gives up its
+   * place and fails with {@code overrunCode}. If that is null, a call has no time limit.
+   */
+  record Limits(
+      String callback, int placeCount, int batchMax, long timeoutMs, String overrunCode) {}
 
-  Turns(int placeCount, long timeoutMs) {
-    this.placeCount = placeCount;
-    this.timeoutMs = timeoutMs;
-  }
+  /**
+   * Waiting requests with equal terms become one. With {@code awaitsOverrun}, a request still gets
+   * the result of a call that has given up its place.
+   */
+  record Terms(String key, Object sharedBy, boolean awaitsOverrun) {}
 
-  /** The caller must release the place if the result succeeds, and continue on another thread. */
-  synchronized CompletableFuture<Void> acquire(String key) {
-    if (waitingCount >= FeedRuntime.WAITING_MAX)
-      throw FeedRuntime.exhausted("has " + waitingCount + " waiting requests");
-    var turn = new CompletableFuture<Void>();
-    waiting.computeIfAbsent(key, unused -> new LinkedHashSet<>()).add(turn);
-    waitingCount += 1;
-    grant();
-    turn.orTimeout(timeoutMs, MILLISECONDS).whenComplete((none, error) -> remove(key, turn));
-    return turn;
-  }
+  /** One request, and the answer for all its callers. */
+  static final class Job<Request, Answer> {
+    final Terms terms;
+    final CompletableFuture<Answer> answer = new CompletableFuture<>();
+    Request request;
+    private int callerCount;
+    private Future<?> timer;
 
-  synchronized void release(String key) {
-    running.compute(key, (unused, count) -> count == 1 ? null : count - 1);
-    runningCount -= 1;
-    grant();
-  }
-
-  private void grant() {
-    for (String key; runningCount < placeCount && (key = nextKey()) != null; ) {
-      var turns = waiting.remove(key);
-      waiting.put(key, turns);
-      var turn = turns.iterator().next();
-      remove(key, turn);
-      if (!turn.complete(null)) continue;
-      running.merge(key, 1, Integer::sum);
-      runningCount += 1;
+    Job(Terms terms) {
+      this.terms = terms;
     }
   }
 
-  private String nextKey() {
-    for (String key : waiting.keySet())
-      if (2 * running.getOrDefault(key, 0) < placeCount) return key;
-    return null;
+  private final EventLoop loop;
+  private final Limits limits;
+  private final Function<List<Job<Request, Answer>>, CompletableFuture<Answer>> call;
+  private final Places running;
+  private final Places abandoned;
+
+  /** The next key comes first. A job leaves BEFORE its call begins, so none joins an older read. */
+  private final Map<String, Map<Terms, Job<Request, Answer>>> waiting = new LinkedHashMap<>();
+
+  private int waitingCount;
+  private boolean isScheduled;
+
+  /** The result of {@code call} ends it, and answers the jobs that it has not answered itself. */
+  Turns(
+      EventLoop loop,
+      Limits limits,
+      Function<List<Job<Request, Answer>>, CompletableFuture<Answer>> call) {
+    this.loop = loop;
+    this.limits = limits;
+    this.call = call;
+    running = new Places(limits.placeCount);
+    abandoned = new Places(Math.max(ABANDONED_MAX, ABANDONED_PER_PLACE * limits.placeCount));
   }
 
-  private synchronized void remove(String key, CompletableFuture<Void> turn) {
-    var turns = waiting.get(key);
-    if (turns == null || !turns.remove(turn)) return;
+  CompletableFuture<Answer> run(Terms terms, Request request) {
+    return run(terms, request, (first, added) -> first);
+  }
+
+  /** Cancelling the result withdraws only this caller. Without a turn, it is RESOURCE_EXHAUSTED. */
+  CompletableFuture<Answer> run(Terms terms, Request request, BinaryOperator<Request> merge) {
+    if (waitingCount >= FeedRuntime.WAITING_MAX)
+      return exhausted(waitingCount + " requests already wait for " + limits.callback);
+    if (!abandoned.hasRoomFor(terms.key))
+      return exhausted(
+          "%d calls of %s have timed out and still not returned"
+              .formatted(abandoned.usedCount, limits.callback));
+    var jobs = waiting.computeIfAbsent(terms.key, unused -> new LinkedHashMap<>());
+    var job = jobs.computeIfAbsent(terms, this::newJob);
+    job.request = job.callerCount++ == 0 ? request : merge.apply(job.request, request);
+    var answer = job.answer.copy();
+    answer.whenComplete(
+        (value, error) -> {
+          if (--job.callerCount == 0) remove(job);
+        });
+    schedule();
+    return answer;
+  }
+
+  private Job<Request, Answer> newJob(Terms terms) {
+    var job = new Job<Request, Answer>(terms);
+    Runnable expire =
+        () -> {
+          remove(job);
+          job.answer.completeExceptionally(timeout("RESOURCE_EXHAUSTED", "could not start"));
+        };
+    job.timer = loop.at(Deadline.inMs(limits.timeoutMs), expire);
+    waitingCount += 1;
+    return job;
+  }
+
+  private void remove(Job<Request, Answer> job) {
+    var jobs = waiting.get(job.terms.key);
+    if (jobs == null || !jobs.remove(job.terms, job)) return;
+    if (jobs.isEmpty()) waiting.remove(job.terms.key);
     waitingCount -= 1;
-    if (turns.isEmpty()) waiting.remove(key);
+    job.timer.cancel(false);
+  }
+
+  /** Calls begin in a later step, so all devices that one message wakes can share them. */
+  private void schedule() {
+    if (isScheduled || waiting.isEmpty()) return;
+    isScheduled = true;
+    loop.execute(
+        () -> {
+          isScheduled = false;
+          for (var batch = take(); !batch.isEmpty(); batch = take()) start(batch);
+        });
+  }
+
+  private List<Job<Request, Answer>> take() {
+    var batch = new ArrayList<Job<Request, Answer>>();
+    if (running.isFull()) return batch;
+    for (var entry : waiting.entrySet()) {
+      if (running.hasRoomFor(entry.getKey()))
+        batch.add(entry.getValue().values().iterator().next());
+      if (batch.size() == limits.batchMax) break;
+    }
+    for (var job : batch) {
+      waiting.put(job.terms.key, waiting.remove(job.terms.key));
+      remove(job);
+    }
+    return batch;
+  }
+
+  private void start(List<Job<Request, Answer>> batch) {
+    running.add(batch, 1);
+    Future<?> timer =
+        limits.overrunCode == null
+            ? new CompletableFuture<>()
+            : loop.at(Deadline.inMs(limits.timeoutMs), () -> abandon(batch));
+    var ended = completedFuture(batch).thenCompose(call);
+    ended.whenCompleteAsync(
+        (answer, error) -> {
+          (timer.cancel(false) ? running : abandoned).add(batch, -1);
+          for (var job : batch) {
+            if (error == null) job.answer.complete(answer);
+            else job.answer.completeExceptionally(error);
+          }
+          schedule();
+        },
+        loop);
+  }
+
+  /** A call gives up its place and its keys, because its reply may be lost for good. */
+  private void abandon(List<Job<Request, Answer>> batch) {
+    running.add(batch, -1);
+    abandoned.add(batch, 1);
+    for (var job : batch)
+      if (!job.terms.awaitsOverrun)
+        job.answer.completeExceptionally(timeout(limits.overrunCode, "did not return"));
+    schedule();
+  }
+
+  private RuntimeException timeout(String code, String what) {
+    String message = "%s %s within %d ms".formatted(limits.callback, what, limits.timeoutMs);
+    return new Errors.Failed(code, message, null);
+  }
+
+  /** Counts calls. A key whose calls hang must leave half of the places to the others. */
+  private static final class Places {
+    private final int placeCount;
+    private final Map<String, Integer> usedByKey = new HashMap<>();
+    private int usedCount;
+
+    Places(int placeCount) {
+      this.placeCount = placeCount;
+    }
+
+    boolean isFull() {
+      return usedCount >= placeCount;
+    }
+
+    boolean hasRoomFor(String key) {
+      return !isFull() && 2 * usedByKey.getOrDefault(key, 0) < placeCount;
+    }
+
+    void add(List<? extends Job<?, ?>> batch, int count) {
+      usedCount += count;
+      for (var job : batch)
+        if (usedByKey.merge(job.terms.key, count, Integer::sum) == 0)
+          usedByKey.remove(job.terms.key);
+    }
   }
 }

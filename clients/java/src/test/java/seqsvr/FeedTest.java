@@ -1,15 +1,23 @@
 package seqsvr;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static seqsvr.FakeGateway.array;
+import static seqsvr.FakeGateway.error;
 
 import io.lettuce.core.RedisException;
 import java.io.IOException;
+import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
@@ -19,6 +27,10 @@ import org.springframework.transaction.annotation.Transactional;
 
 /** The rules that feeds share in all languages are tested in test/clients/feed.suite.ts. */
 class FeedTest extends ClientFixture {
+  private static final String NO_EARLY = error("REFUSED INVALID_ARGUMENT: expected KEY or UID");
+
+  private final AtomicInteger readCount = new AtomicInteger();
+
   static class Database {
     @Bean
     DataSourceTransactionManager transactionManager() {
@@ -33,18 +45,107 @@ class FeedTest extends ClientFixture {
   }
 
   @Test
-  void syncReadsOnItsThreadAndRefusesSpringsTransactionExceptInATest() throws Exception {
+  void syncReadsOnItsThreadAndRefusesSpringsTransactionExceptInATest() throws Throwable {
     var feed = client.feed((id, after, limit) -> List.of(Thread.currentThread()), row -> 1);
     var manager = new Database().transactionManager();
     var status = manager.getTransaction(null);
     assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", () -> feed.sync("a", null));
     manager.rollback(status);
 
-    var spring = new TestContextManager(ApplicationsTest.class);
-    var method = ApplicationsTest.class.getMethod("neverCommits");
-    spring.beforeTestMethod(new ApplicationsTest(), method);
-    assertEquals(List.of(Thread.currentThread()), feed.sync("a", 0).rows());
-    spring.afterTestMethod(new ApplicationsTest(), method, null);
+    inTestTransaction(
+        () -> assertEquals(List.of(Thread.currentThread()), feed.sync("a", 0).rows()));
+  }
+
+  @Test
+  void aSharedReadLeavesItsCallerExceptInASpringTest() throws Throwable {
+    var tenant = new InheritableThreadLocal<String>();
+    tenant.set("ada");
+    Feed.Read<String, Reader> read =
+        (id, after, limit) -> List.of(new Reader(Thread.currentThread(), tenant.get()));
+    var feed = client.feed(read, row -> 1).shared(true).context(task -> () -> tenant.set("bob"));
+    Reader reader = feed.sync("a", 0).rows().get(0);
+    assertNotSame(Thread.currentThread(), reader.thread);
+    assertEquals(null, reader.tenant);
+    var caller = new Reader(Thread.currentThread(), "ada");
+    inTestTransaction(() -> assertEquals(List.of(caller), feed.sync("a", 0).rows()));
+  }
+
+  @Test
+  void readsForEveryPollAfterEarlyWasRefusedOnce() throws Exception {
+    gateway.script("SEQ.STABLE", NO_EARLY);
+    var feed = emptyFeed();
+    for (int count = 0; count < 3; count++) assertEquals("1", feed.sync("a", 1).cursor());
+    feed.sync("a", 1, Duration.ofMillis(300));
+    assertEquals(4, readCount.get());
+    assertEquals(
+        1, gateway.calls("SEQ.STABLE").stream().filter(it -> it.contains("EARLY")).count());
+  }
+
+  @Test
+  void anInvalidCounterLeavesIdlePollsOn() throws Exception {
+    var invalid = error("REFUSED INVALID_ARGUMENT: a key is too long");
+    gateway.script("SEQ.STABLE", invalid, invalid);
+    var feed = emptyFeed();
+    assertFails(RedisException.class, "INVALID_ARGUMENT", () -> feed.sync("invalid", 1));
+    for (int count = 0; count < 3; count++) feed.sync("a", 1);
+    assertEquals(1, readCount.get());
+  }
+
+  @Test
+  void aDoubleWithoutLatestCausesNoIdlePollAndNoWarning() throws Exception {
+    gateway.script("SEQ.STABLE", "*1\r\n" + array("a", "5"));
+    var feed = client.feed((id, after, limit) -> List.of(9L), Long::longValue);
+    for (int cursor : List.of(0, 5, 5))
+      assertEquals(new Feed.Page<>(List.of(9L), "5", false), feed.sync("a", cursor));
+    assertEquals(3, count("SEQ.STABLE"));
+    assertEquals(List.of(), warnings);
+  }
+
+  @Test
+  void syncOutlastsAnAbsentOwnerUntilItsFeedIsClosed() throws Exception {
+    var absent = error("LOADING UNAVAILABLE: no owner");
+    var feed = emptyFeed();
+    gateway.script("SEQ.STABLE", absent, FakeGateway.HANG_UP, "*1\r\n" + array("a", "5", "5", "1"));
+    assertEquals("5", feed.sync("a", 0).cursor());
+    gateway.script("SEQ.STABLE", Collections.nCopies(1_000, absent).toArray(String[]::new));
+    var poll =
+        inThread(
+            () ->
+                assertThrows(RedisException.class, () -> feed.sync("a", 5, Duration.ofMinutes(1))));
+    until(() -> count("SEQ.STABLE") > 4);
+    feed.close();
+    assertEquals("CLOSED", SeqError.codeOf(poll.get()));
+  }
+
+  @Test
+  void oneReadServesMoreDevicesThanMayBlockInDeliver() throws Exception {
+    var gate = new CompletableFuture<Void>();
+    var pages = new LinkedBlockingQueue<String>();
+    Feed.Deliver<Long> deliver =
+        page -> {
+          pages.add(page.cursor());
+          if (page.cursor().equals("2")) gate.get();
+        };
+    try (var feed = emptyFeed().shared(true)) {
+      for (int at = 0; at < 600; at++) feed.follow("a", 0, deliver, error -> {});
+      for (int at = 0; at < 600; at++) assertEquals("1", pages.take());
+      readCount.set(0);
+      gateway.publish(2);
+      until(() -> pages.size() == FeedRuntime.DELIVERIES_MAX / 2);
+      int before = readCount.get();
+      gate.complete(null);
+      until(() -> pages.size() == 600);
+      assertEquals(before, readCount.get());
+    }
+  }
+
+  @Test
+  void syncPassesOnAnErrorOfItsRead() {
+    Feed.Read<String, Long> read =
+        (id, after, limit) -> {
+          throw new AssertionError("a test's own check");
+        };
+    assertThrows(AssertionError.class, () -> client.feed(read, Long::longValue).sync("a", 0));
   }
 
   @Test
@@ -92,7 +193,25 @@ class FeedTest extends ClientFixture {
     assertFails(RedisException.class, "CLOSED", () -> feed.follow("a", 0, page -> {}, it -> {}));
   }
 
-  private Feed<Object, Long> emptyFeed() {
-    return client.feed((id, after, limit) -> List.of(), Long::longValue);
+  static void inTestTransaction(Executable test) throws Throwable {
+    var spring = new TestContextManager(ApplicationsTest.class);
+    var method = ApplicationsTest.class.getMethod("neverCommits");
+    spring.beforeTestMethod(new ApplicationsTest(), method);
+    try {
+      test.execute();
+    } finally {
+      spring.afterTestMethod(new ApplicationsTest(), method, null);
+    }
   }
+
+  private Feed<Object, Long> emptyFeed() {
+    Feed.Read<Object, Long> read =
+        (id, after, limit) -> {
+          readCount.incrementAndGet();
+          return List.of();
+        };
+    return client.feed(read, Long::longValue);
+  }
+
+  private record Reader(Thread thread, String tenant) {}
 }

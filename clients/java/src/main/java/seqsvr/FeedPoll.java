@@ -1,0 +1,81 @@
+package seqsvr;
+
+import java.util.ArrayList;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.UnaryOperator;
+
+/** Serves one sync: it finds one page, and may wait for it. */
+final class FeedPoll<Id, Row> extends FeedDevice<Id, Row> {
+  /** A waiting sync holds an unmoved cursor back, because the device would ask again at once. */
+  private static final long HOLD_BACK_MS = 1_000;
+
+  private final boolean mayWait;
+  private final Deadline end;
+  private final Deadline holdEnd;
+
+  /** The read that a blocked caller must run, or the empty task that ends its wait. */
+  private final BlockingQueue<Runnable> callerTasks = new LinkedBlockingQueue<>();
+
+  FeedPoll(Feed<Id, Row> feed, Id id, Object cursor, long waitMs) {
+    super(feed, id, cursor);
+    mayWait = waitMs > 0;
+    end = Deadline.inMs(waitMs);
+    holdEnd = end.atMostMs(HOLD_BACK_MS);
+  }
+
+  /** Blocks until the page is ready, and runs unshared reads on this thread. */
+  Feed.Page<Row> run() throws InterruptedException {
+    start(new Reading(callerTasks::add, UnaryOperator.identity(), true), this::begin);
+    try {
+      while (!ended.isDone()) callerTasks.take().run();
+      return ended.join();
+    } catch (RuntimeException error) {
+      if (FeedRuntime.causeOf(error) instanceof Error fatal) throw fatal;
+      throw FeedRuntime.errorOf(error);
+    } finally {
+      ended.cancel(false);
+    }
+  }
+
+  @Override
+  void onFailure(Throwable error) {
+    ended.completeExceptionally(error);
+  }
+
+  @Override
+  void onEnd(Throwable error) {
+    // A read that the caller has left behind does nothing now, except free its place.
+    for (Runnable read; (read = callerTasks.poll()) != null; ) read.run();
+    callerTasks.add(() -> {});
+  }
+
+  private void begin() {
+    if (mayWait) runtime.waiting.add(this);
+    ask(() -> raise(this::readOrWait));
+  }
+
+  private void readOrWait() {
+    if (safe > paging.cursor || end.hasPassed()) readUnlessIdle();
+    else if (holdEnd.hasPassed() && expectsEarlyRows()) read(this::endUnlessEmpty);
+    else awaitNews();
+  }
+
+  /** No row is above latest. A new device reads anyway, in case its rows are above the counter. */
+  private void readUnlessIdle() {
+    boolean isIdle = paging.cursor > 0 && latest == paging.cursor && safe == paging.cursor;
+    if (!isIdle || runtime.check.takeSample()) read(ended::complete);
+    else ended.complete(new Feed.Page<>(new ArrayList<>(), Long.toString(safe), false));
+  }
+
+  private void endUnlessEmpty(Feed.Page<Row> page) {
+    if (page.rows().isEmpty()) awaitNews();
+    else ended.complete(page);
+  }
+
+  private void awaitNews() {
+    listen();
+    Deadline until = expectsEarlyRows() ? holdEnd : end;
+    await(runtime.loop.completeAt(until, due), none -> raise(this::readOrWait));
+  }
+}

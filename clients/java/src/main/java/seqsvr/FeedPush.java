@@ -1,0 +1,138 @@
+package seqsvr;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static seqsvr.FeedRuntime.errorOf;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Consumer;
+import java.util.function.UnaryOperator;
+
+/** Serves one follow: it delivers page after page, and has a thread only during a callback. */
+final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscription {
+  private static final long BACKOFF_MIN_MS = 200;
+  private static final long BACKOFF_MAX_MS = 5_000;
+
+  private final Feed.Deliver<Row> deliver;
+  private final Consumer<RuntimeException> onEnd;
+
+  /** Completing it frees the device's place among the deliveries. */
+  private CompletableFuture<Void> place = completedFuture(null);
+
+  private CompletableFuture<Void> delivery = completedFuture(null);
+
+  /** A page that has been read, and waits for its place. */
+  private Feed.Page<Row> unsent;
+
+  private long backoffMs = BACKOFF_MIN_MS;
+
+  FeedPush(
+      Feed<Id, Row> feed,
+      Id id,
+      Object cursor,
+      Feed.Deliver<Row> deliver,
+      Consumer<RuntimeException> onEnd) {
+    super(feed, id, cursor);
+    this.deliver = deliver;
+    this.onEnd = onEnd;
+  }
+
+  void run(UnaryOperator<Runnable> context) {
+    if (runtime.isClosed) throw FeedRuntime.closed();
+    start(new Reading(runtime.threads, context, true), this::begin);
+  }
+
+  @Override
+  public void close() {
+    ended.complete(null);
+  }
+
+  @Override
+  void onFailure(Throwable failure) {
+    place.complete(null);
+    RuntimeException error = errorOf(failure);
+    boolean isRefused = !isChecked && !SeqError.isRetryable(error);
+    if (isRefused || error instanceof Errors.Invalid) ended.completeExceptionally(error);
+    if (ended.isDone()) return;
+    Deadline retry = Deadline.inMs(ThreadLocalRandom.current().nextLong(backoffMs));
+    backoffMs = Math.min(2 * backoffMs, BACKOFF_MAX_MS);
+    hasHint = true;
+    await(
+        runtime.call(() -> feed.report(id, error)),
+        none -> await(runtime.loop.completeAt(retry, new CompletableFuture<>()), it -> step()));
+  }
+
+  /** The application gets the error only after a running call of deliver has returned. */
+  @Override
+  void onEnd(Throwable error) {
+    unsent = null;
+    delivery.thenRun(
+        () -> {
+          place.complete(null);
+          if (error != null) runtime.call(() -> onEnd.accept(errorOf(error)));
+        });
+  }
+
+  private void begin() {
+    runtime.waiting.add(this);
+    listen();
+    awaitNews();
+  }
+
+  private void awaitNews() {
+    place.complete(null);
+    backoffMs = BACKOFF_MIN_MS;
+    if (paging.hasRest) step();
+    else await(due, none -> step());
+  }
+
+  /** The node may lag, so only the owner can reject a cursor. */
+  private void step() {
+    if (unsent != null) takePlace(this::send);
+    else if (isChecked) raise(this::readIfDue);
+    else ask(this::step);
+  }
+
+  /**
+   * An unshared read waits for a place, which limits the pages in memory. A shared one does not,
+   * because that would split the devices of one message into several reads.
+   */
+  private void readIfDue() {
+    if (safe == paging.cursor && !expectsEarlyRows() && !paging.hasRest) awaitNews();
+    else if (isShared) readNews(() -> takePlace(this::send));
+    else takePlace(() -> readNews(this::send));
+  }
+
+  private void takePlace(Runnable next) {
+    place = new CompletableFuture<>();
+    await(runtime.deliveries.run(new Turns.Terms(key, this, true), place), none -> next.run());
+  }
+
+  private void readNews(Runnable next) {
+    long after = paging.cursor;
+    read(
+        page -> {
+          if (page.rows().isEmpty() && paging.cursor == after) {
+            awaitNews();
+          } else {
+            unsent = page;
+            next.run();
+          }
+        });
+  }
+
+  private void send() {
+    Feed.Page<Row> page = unsent;
+    unsent = null;
+    delivery = runtime.call(() -> deliverUnlessEnded(page));
+    await(delivery.copy(), none -> awaitNews());
+  }
+
+  private void deliverUnlessEnded(Feed.Page<Row> page) {
+    try {
+      if (!ended.isDone()) deliver.deliver(page);
+    } catch (Throwable error) {
+      ended.completeExceptionally(errorOf(error));
+    }
+  }
+}

@@ -1,0 +1,32 @@
+package seqsvr;
+
+import io.lettuce.core.RedisException;
+
+/** Decides when one call is sent again after transient errors, and which of them it reports. */
+final class Retries {
+  /** The pause after a call's first connection has failed, which may only have been stale. */
+  private static final long RECONNECT_AFTER_MS = 10;
+
+  private final Deadline deadline;
+  private Deadline end;
+  RedisException reported;
+
+  Retries(Deadline deadline) {
+    this.deadline = deadline;
+    end = deadline;
+  }
+
+  /** Notes a failed attempt, and returns the end of the pause after it. */
+  Deadline pauseAfter(RedisException error) {
+    end = error instanceof Errors.WrongCluster ? end.atMostMs(Gateway.REFUSAL_MAX_MS) : deadline;
+    boolean mayBeStale = reported == null && error instanceof Errors.Failed;
+    // An attempt that only waited for a connection says less than the one before it.
+    boolean hasOnlyWaited = error instanceof Errors.NotConnected it && it.code().equals("TIMEOUT");
+    if (reported == null || !hasOnlyWaited) reported = error;
+    return end.atMostMs(mayBeStale ? RECONNECT_AFTER_MS : Gateway.RESEND_EVERY_MS);
+  }
+
+  boolean isOver() {
+    return end.hasPassed();
+  }
+}

@@ -1,0 +1,78 @@
+package seqsvr;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Future;
+
+/** Follows each counter once, and tells all its devices in one step of the event loop. */
+final class Watches {
+  /** A reader below every number also hears of a counter that stands at 0. */
+  private static final long BEFORE_ALL = -1;
+
+  private static final class Watch {
+    final Set<FeedDevice<?, ?>> devices = new HashSet<>();
+    Follower.Reader reader;
+    Follower.Range last;
+
+    void tell(Follower.Range range) {
+      last = range;
+      for (var device : devices) device.onNews(range);
+    }
+  }
+
+  private final SeqClient client;
+  private final EventLoop loop;
+  private final Map<Counter, Watch> watches = new HashMap<>();
+  private Future<?> idleTimer = completedFuture(null);
+  private volatile Follower follower;
+
+  Watches(SeqClient client, EventLoop loop) {
+    this.client = client;
+    this.loop = loop;
+  }
+
+  void join(FeedDevice<?, ?> device) {
+    idleTimer.cancel(false);
+    if (follower == null) follower = new Follower(client, loop, device.isCallerDaemon);
+    Counter counter = device.counter;
+    Watch watch = watches.computeIfAbsent(counter, unused -> new Watch());
+    watch.devices.add(device);
+    if (watch.last != null) device.onNews(watch.last);
+    if (watch.reader == null)
+      watch.reader =
+          follower.addEarly(counter, BEFORE_ALL, watch::tell, error -> fail(counter, watch, error));
+  }
+
+  void leave(FeedDevice<?, ?> device) {
+    Watch watch = watches.get(device.counter);
+    if (watch == null || !watch.devices.remove(device) || !watch.devices.isEmpty()) return;
+    watch.reader.close();
+    remove(device.counter, watch);
+  }
+
+  /** Closes the connection. Any thread may call it. */
+  void disconnect() {
+    Follower open = follower;
+    if (open != null) open.close();
+  }
+
+  private void fail(Counter counter, Watch watch, RuntimeException error) {
+    remove(counter, watch);
+    for (var device : watch.devices) device.ended.completeExceptionally(error);
+  }
+
+  /** The connection outlasts the gap between two long polls. */
+  private void remove(Counter counter, Watch watch) {
+    if (!watches.remove(counter, watch) || !watches.isEmpty()) return;
+    Runnable drop =
+        () -> {
+          disconnect();
+          follower = null;
+        };
+    idleTimer = loop.at(Deadline.inMs(FeedRuntime.IDLE_MAX_MS), drop);
+  }
+}
