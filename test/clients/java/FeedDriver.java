@@ -9,6 +9,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.logging.Logger;
 import seqsvr.Counter;
@@ -16,7 +17,10 @@ import seqsvr.Feed;
 import seqsvr.SeqClient;
 import seqsvr.SeqError;
 
-/** Runs the requests of feed/driver.ts with the library in clients/java. */
+/**
+ * Runs the requests of feed/driver.ts with the library in clients/java. With the argument {@code
+ * async}, it calls syncAsync instead of sync.
+ */
 public final class FeedDriver {
   private static final SeqClient CLIENT =
       new SeqClient(RedisClient.create(System.getenv("SEQSVR_URL")));
@@ -34,6 +38,7 @@ public final class FeedDriver {
   public static void main(String[] arguments) throws Exception {
     Map<String, Feed<String, String>> feeds = new HashMap<>();
     Map<String, FeedDriver> calls = new HashMap<>();
+    boolean isAsync = List.of(arguments).contains("async");
     var lines = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line; (line = lines.readLine()) != null; ) {
       String[] words = line.split(" ");
@@ -41,7 +46,10 @@ public final class FeedDriver {
       var feed = words.length > 2 ? feeds.get(words[2]) : null;
       switch (words[1]) {
         case "feed" -> feeds.put(call.id, call.open(words));
-        case "sync" -> new Thread(() -> call.sync(feed, words)).start();
+        case "sync" -> {
+          if (isAsync) call.syncAsync(feed, words);
+          else new Thread(() -> call.sync(feed, words)).start();
+        }
         case "close" -> call.close(feed);
         case "follow" -> call.follow(feed, words);
         default -> {
@@ -87,6 +95,19 @@ public final class FeedDriver {
     } catch (InterruptedException | RuntimeException error) {
       fail(error);
     }
+  }
+
+  private void syncAsync(Feed<String, String> feed, String[] words) throws InterruptedException {
+    CALLER.set(words[5]);
+    CompletableFuture<Feed.Page<String>> page =
+        words[7].equals("true")
+            ? CLIENT.transaction(run -> run.accept(""), tx -> feed.syncAsync(words[3], words[4]))
+            : feed.syncAsync(words[3], words[4], Duration.ofMillis(Long.parseLong(words[6])));
+    page.whenComplete(
+        (found, error) -> {
+          if (error == null) print(found);
+          else fail(error);
+        });
   }
 
   private void close(Feed<String, String> feed) throws InterruptedException {

@@ -91,7 +91,7 @@ export function java(): Language {
     },
     library: javaCommand('LibraryDriver'),
     transactions: { Java: javaCommand('TransactionDriver') },
-    feeds: { Java: javaCommand('FeedDriver') },
+    feeds: { Java: javaCommand('FeedDriver'), 'Java with syncAsync': javaCommand('FeedDriver', 'async') },
     connections: [{ name: 'Java', command: javaCommand('Burst') }],
     example: javaCommand('Inbox'),
     documentedExample: async () => {

@@ -9,6 +9,7 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
 import java.util.function.Function;
@@ -139,8 +140,9 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
-   * Carries thread-local values to the unshared reads of {@link #follow}, which otherwise have
-   * none. The decorator, such as Spring's TaskDecorator, is applied once on the caller's thread.
+   * Carries thread-local values to the unshared reads of {@link #follow} and {@link #syncAsync},
+   * which otherwise have none. The decorator, such as Spring's TaskDecorator, is applied once on
+   * the caller's thread.
    */
   public Feed<Id, Row> context(UnaryOperator<Runnable> decorator) {
     return configure(() -> context = Objects.requireNonNull(decorator));
@@ -168,6 +170,29 @@ public final class Feed<Id, Row> implements AutoCloseable {
    */
   public Page<Row> sync(Id id, Object cursor, Duration wait) throws InterruptedException {
     return pollOf(id, cursor, wait).run();
+  }
+
+  /** Does {@link #syncAsync(Object, Object, Duration)} without waiting. */
+  public CompletableFuture<Page<Row>> syncAsync(Id id, Object cursor) {
+    return syncAsync(id, cursor, Duration.ZERO);
+  }
+
+  /**
+   * Does {@link #sync(Object, Object, Duration)}, but returns at once and holds no thread while it
+   * waits. Every error fails the future, and cancelling it ends the wait. Its dependent stages may
+   * block. Reads run on a thread of the feed, and fail with TIMEOUT after the {@link #timeout}.
+   *
+   * <p>In a Spring test's transaction it blocks like sync, because only this thread sees the rows.
+   */
+  public CompletableFuture<Page<Row>> syncAsync(Id id, Object cursor, Duration wait) {
+    try {
+      var poll = pollOf(id, cursor, wait);
+      if (Spring.isInTestTransaction()) return CompletableFuture.completedFuture(poll.run());
+      return poll.runAsync(context);
+    } catch (InterruptedException | RuntimeException error) {
+      if (error instanceof InterruptedException) Thread.currentThread().interrupt();
+      return CompletableFuture.failedFuture(error);
+    }
   }
 
   /**

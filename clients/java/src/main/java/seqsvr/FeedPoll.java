@@ -2,6 +2,7 @@ package seqsvr;
 
 import java.util.ArrayList;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.UnaryOperator;
 
@@ -36,6 +37,20 @@ final class FeedPoll<Id, Row> extends FeedDevice<Id, Row> {
     } finally {
       ended.cancel(false);
     }
+  }
+
+  /** Returns at once. A worker completes the result, because dependent stages may block. */
+  CompletableFuture<Feed.Page<Row>> runAsync(UnaryOperator<Runnable> context) {
+    start(new Reading(runtime.threads, context, false), this::begin);
+    var result = new CompletableFuture<Feed.Page<Row>>();
+    ended.whenCompleteAsync(
+        (page, error) -> {
+          if (error == null) result.complete(page);
+          else result.completeExceptionally(FeedRuntime.errorOf(error));
+        },
+        runtime.workers);
+    result.whenComplete((page, error) -> ended.cancel(false));
+    return result;
   }
 
   @Override
