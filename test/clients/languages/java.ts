@@ -92,6 +92,7 @@ export function java(): Language {
     library: javaCommand('LibraryDriver'),
     transactions: { Java: javaCommand('TransactionDriver') },
     feeds: { Java: javaCommand('FeedDriver'), 'Java with syncAsync': javaCommand('FeedDriver', 'async') },
+    feedCosts: { Java: async () => ['java', `@${CLASS_PATH_FILE}`, 'FeedCost'] },
     connections: [{ name: 'Java', command: javaCommand('Burst') }],
     example: javaCommand('Inbox'),
     documentedExample: async () => {
