@@ -14,6 +14,8 @@ export interface CancelSignal {
  * EventTarget with one listener. Listeners run once, in registration order. If one throws, the rest are skipped.
  */
 export class Canceller implements CancelSignal {
+  /** Most signals have one listener at a time, which then needs no set. It is older than those in the set. */
+  #first: (() => void) | undefined;
   #listeners: Set<() => void> | undefined;
   #aborted = false;
   #reason: unknown;
@@ -28,7 +30,7 @@ export class Canceller implements CancelSignal {
 
   /** Lets tests check that a finished call leaked no listener. */
   get listenerCount(): number {
-    return this.#listeners?.size ?? 0;
+    return Number(this.#first !== undefined) + (this.#listeners?.size ?? 0);
   }
 
   /** Only the first call has an effect. */
@@ -36,6 +38,9 @@ export class Canceller implements CancelSignal {
     if (this.#aborted) return;
     this.#aborted = true;
     this.#reason = reason;
+    const first = this.#first;
+    this.#first = undefined;
+    first?.();
     // Set iteration skips deleted entries, so a listener that an earlier listener removed is not called.
     for (const listener of this.#listeners ?? []) listener();
     this.#listeners = undefined;
@@ -43,13 +48,14 @@ export class Canceller implements CancelSignal {
 
   /** A listener added after the abort is never called, as with AbortSignal. */
   addEventListener(_type: 'abort', listener: () => void): void {
-    if (this.#aborted) return;
-    this.#listeners ??= new Set();
-    this.#listeners.add(listener);
+    if (this.#aborted || listener === this.#first) return;
+    if (this.#first === undefined && !this.#listeners?.size) this.#first = listener;
+    else (this.#listeners ??= new Set()).add(listener);
   }
 
   removeEventListener(_type: 'abort', listener: () => void): void {
-    this.#listeners?.delete(listener);
+    if (listener === this.#first) this.#first = undefined;
+    else this.#listeners?.delete(listener);
   }
 }
 

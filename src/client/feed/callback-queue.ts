@@ -124,10 +124,10 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
   }
 
   #remove(job: Job<Request, Answer>): void {
-    if (!this.#isWaiting(job)) return;
     const jobs = this.#waiting.get(job.request.key);
-    if (jobs?.size === 1) this.#waiting.delete(job.request.key);
-    else jobs?.delete(job.name);
+    if (jobs?.get(job.name) !== job) return;
+    jobs.delete(job.name);
+    if (jobs.size === 0) this.#waiting.delete(job.request.key);
     this.#waitingJobCount -= 1;
     this.#waitingCallerCount -= job.callers.size;
     job.cancelTimer();
@@ -168,8 +168,8 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
       const [job] = jobs.values();
       if (job === undefined || hasHalf(key, this.#running, this.#options.concurrency)) continue;
       this.#remove(job);
-      if (this.#waiting.delete(key)) this.#waiting.set(key, jobs);
-      batch.set(key, [...(batch.get(key) ?? []), job]);
+      if (jobs.size > 0 && this.#waiting.delete(key)) this.#waiting.set(key, jobs);
+      if (batch.get(key)?.push(job) === undefined) batch.set(key, [job]);
       if (++jobCount === this.#options.batchMax) break;
     }
     return batch;
@@ -196,7 +196,8 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
 
   /** Answers the jobs that still have callers, or returns the failure. A key that fails alone gets the error. */
   async #attempt(groups: readonly Job<Request, Answer>[][]): Promise<{ readonly error: unknown } | undefined> {
-    const jobs = groups.flat().filter(({ callers }) => callers.size > 0);
+    const jobs: Job<Request, Answer>[] = [];
+    for (const group of groups) for (const job of group) if (job.callers.size > 0) jobs.push(job);
     if (jobs.length === 0) return undefined;
     try {
       const answers = await this.#options.call(jobs.map(({ request }) => request));
