@@ -109,6 +109,33 @@ func Code(err error) string {
 	return ""
 }
 
+// Argument returns "id" or "cursor" if a [Feed] has rejected that argument, which deserves a 4xx, and otherwise "". The
+// code INVALID_ARGUMENT without an argument is the application's own mistake, such as a wrong query.
+func Argument(err error) string {
+	if rejected, ok := errors.AsType[*argumentError](err); ok {
+		return rejected.argument
+	}
+	if errors.Is(err, ErrCursorAhead) {
+		return "cursor"
+	}
+	return ""
+}
+
+type argumentError struct {
+	error
+	argument string
+}
+
+// withArgument names the device's argument in an error that came from checking it, or from asking about its counter.
+func withArgument(argument string, err error) error {
+	if Code(err) != "INVALID_ARGUMENT" {
+		return err
+	}
+	return &argumentError{withCode("INVALID_ARGUMENT", err), argument}
+}
+func (e *argumentError) Unwrap() error { return e.error }
+func (*argumentError) RedisError()     {}
+
 type codedError struct {
 	error
 	code string

@@ -6,12 +6,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"regexp"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 )
 
 const concurrencyMax = 1_000
+
+var uuidText = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
 
 // FeedID is a value of the table's counter column. Pass a UUID in the form in which the column stores it.
 type FeedID interface {
@@ -52,14 +57,16 @@ type FeedOptions[ID FeedID, Row any] struct {
 // A cursor is that of the device's last page, as a decimal string or an integer. A new device has 0 or "".
 // Both methods return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an invalid
 // id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a number.
+// [Argument] tells a device's mistakes from the others.
 type Feed[ID FeedID, Row any] struct {
-	client   *Client
-	options  FeedOptions[ID, Row]
-	turns    *turns
-	marks    *marks
-	shared   *sharedReads[Row]
-	check    counterCheck
-	warnings pace
+	client          *Client
+	options         FeedOptions[ID, Row]
+	turns           *turns
+	marks           *marks
+	shared          *sharedReads[Row]
+	check           counterCheck
+	warnings        pace
+	spellingWarning sync.Once
 	// open ends at Close. It does not descend from the client's context, which would then keep every feed.
 	open  context.Context
 	close context.CancelCauseFunc
@@ -146,6 +153,9 @@ func (f *Feed[ID, Row]) read(ctx context.Context, id ID, request rowsRequest) (r
 		return f.shared.read(ctx, request, call)
 	}
 	err = f.turns.run(ctx, request.key, func(ctx context.Context) error {
+		// The caller gets the callback's own error, if any, so only the log can name the remedy.
+		advise := func() { f.warn(fmt.Sprintf("the feed of %v waits", id), timedOut("Read", f.options.Timeout)) }
+		defer time.AfterFunc(f.options.Timeout, advise).Stop()
 		rows, err = call(ctx)
 		return err
 	})
@@ -162,16 +172,29 @@ func (f *Feed[ID, Row]) raiseWhileOpen(ctx context.Context, batch string) (strin
 func (f *Feed[ID, Row]) newDevice(ctx context.Context, id ID, cursor any) (*device[ID, Row], error) {
 	key, idErr := encodeID(reflect.ValueOf(id))
 	after, cursorErr := parseCursor(cursor)
-	if err := cmp.Or(idErr, cursorErr); err != nil {
+	if err := cmp.Or(withArgument("id", idErr), withArgument("cursor", cursorErr)); err != nil {
 		return nil, err
 	}
 	if outer := scopesOf(ctx); outer.isJoined && len(outer.chain.open()) > 0 {
 		return nil, invalid("a feed must not be read inside a transaction or scope, because an old snapshot can hide rows")
 	}
 	d := &device[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), upTo: after, safe: after}
+	f.checkSpelling(key, d.counter)
 	d.paging = paging[Row]{size: f.options.PageSize, isEarly: !f.options.InOrder, seqOf: f.options.Seq, cursor: after}
 	d.ctx, d.end = context.WithCancelCause(ctx)
 	return d, nil
+}
+
+// checkSpelling warns once. A database gives both spellings of a UUID one mark, but as keys they are two counters.
+func (f *Feed[ID, Row]) checkSpelling(key string, counter Counter) {
+	id := strings.Trim(key, `"`)
+	lower := strings.ToLower(id)
+	if f.marks != nil && id != lower && !strings.Contains(counter.name, lower) && uuidText.MatchString(id) {
+		f.spellingWarning.Do(func() {
+			warn("the id "+id+" is a UUID in upper case", "if its writers use lower case, the feed raises their mark to "+
+				"the number of another counter, and their writes fail: pass the id as the database stores it")
+		})
+	}
 }
 
 func (f *Feed[ID, Row]) report(id ID, err error) {

@@ -39,7 +39,7 @@ type device[ID FeedID, Row any] struct {
 func (d *device[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
 	startedAt := time.Now()
 	d.upTo, d.latest, err = d.feed.check.ask(d.ctx, d.counter, d.cursor)
-	for err == nil {
+	for err = withArgument("id", err); err == nil; {
 		if err = d.raise(); err != nil {
 			break
 		}
@@ -119,14 +119,15 @@ func (d *device[ID, Row]) await(deadline <-chan time.Time) error {
 }
 
 func (d *device[ID, Row]) listen(cursor int64) {
-	d.end(d.feed.client.follow(d.ctx, d.counter, cursor, d.isEarly, func(next Range) error {
+	err := d.feed.client.follow(d.ctx, d.counter, cursor, d.isEarly, func(next Range) error {
 		select {
 		case <-d.news:
 		default:
 		}
 		d.news <- next
 		return nil
-	}))
+	})
+	d.end(withArgument("id", err))
 }
 
 // raise never passes on the device's own cursor, which could lock timely writers out.

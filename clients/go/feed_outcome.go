@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+const poolAdvice = "give its query a timeout, and check that waiting requests hold no connections of its pool"
+
 // outcome is the result of a callback that runs in a goroutine of the feed. It is valid once done is closed.
 type outcome[Value any] struct {
 	value Value
@@ -41,6 +43,9 @@ func (o *outcome[Value]) fail(err error) { o.finish(*new(Value), err) }
 
 // withTimeout returns the context of a callback, whose cause names that callback once the time is over.
 func withTimeout(ctx context.Context, name string, timeout time.Duration) (context.Context, context.CancelFunc) {
-	cause := fmt.Errorf("seqsvr: %s did not return within %v: %w", name, timeout, context.DeadlineExceeded)
-	return context.WithTimeoutCause(ctx, timeout, cause)
+	return context.WithTimeoutCause(ctx, timeout, timedOut(name, timeout))
+}
+
+func timedOut(name string, timeout time.Duration) error {
+	return fmt.Errorf("seqsvr: %s did not return within %v: %s: %w", name, timeout, poolAdvice, context.DeadlineExceeded)
 }

@@ -79,7 +79,7 @@ func (r *raises) await(ctx context.Context, added *raise) (int64, error) {
 	case <-added.done:
 		return added.value, added.err
 	case <-time.After(r.timeout):
-		return 0, exhausted("RaiseMarks did not answer within %v", r.timeout)
+		return 0, exhausted("RaiseMarks did not answer within %v: %s", r.timeout, poolAdvice)
 	case <-ctx.Done():
 		return 0, context.Cause(ctx)
 	}

@@ -95,6 +95,7 @@ export interface SeqErrorOptions {
   readonly attempts?: number;
   /** Set if the call reached a different cluster or node than intended. */
   readonly misdirected?: Misdirection;
+  readonly argument?: FeedArgument;
   /**
    * True with NOT_OWNER if the calling AllocSvr's incarnation is over, and not just its ownership of a section.
    * Internal.
@@ -118,6 +119,9 @@ export type ConnectionFault = 'refused' | 'notTls' | 'closed';
 /** Whether the dialled address now belongs to another cluster, or to another node of the same cluster. */
 export type Misdirection = 'cluster' | 'node';
 
+/** What a device passes to a feed. */
+export type FeedArgument = 'id' | 'cursor';
+
 let hasStacks = true;
 
 /**
@@ -140,6 +144,11 @@ export class SeqError extends Error {
   readonly redirect: Redirect | undefined;
   /** Set if the call reached a different cluster or node than intended. */
   readonly misdirected: Misdirection | undefined;
+  /**
+   * Set if a feed has rejected this argument of sync() or follow(), which deserves a 4xx. An INVALID_ARGUMENT without it
+   * is the application's own mistake, such as a wrong query.
+   */
+  declare readonly argument?: FeedArgument;
   /** True with NOT_OWNER if the calling AllocSvr's incarnation is over. Internal: a client never receives it. */
   declare readonly superseded?: true;
   /** True with UNAVAILABLE if the caller's floor is above the counter. Internal. */
@@ -165,6 +174,7 @@ export class SeqError extends Error {
     this.retryAfterMs = options.retryAfterMs;
     this.redirect = options.redirect;
     this.misdirected = options.misdirected;
+    if (options.argument !== undefined) this.argument = options.argument;
     if (options.superseded === true) this.superseded = true;
     if (options.floorRefused === true) this.floorRefused = true;
     if (options.leaseSuspended === true) this.leaseSuspended = true;
@@ -203,6 +213,7 @@ export class SeqError extends Error {
       ...optional('redirect', options.redirect ?? this.redirect),
       ...optional('seenVersion', options.seenVersion ?? this.seenVersion),
       ...optional('misdirected', options.misdirected ?? this.misdirected),
+      ...optional('argument', options.argument ?? this.argument),
       ...optional('superseded', options.superseded ?? this.superseded),
       ...optional('floorRefused', options.floorRefused ?? this.floorRefused),
       ...optional('leaseSuspended', options.leaseSuspended ?? this.leaseSuspended),

@@ -14,6 +14,8 @@ export const BATCH_EVERY_MS = 10;
 export const ABANDONED_MAX = 100;
 const ABANDONED_PER_PLACE = 10;
 
+const POOL_ADVICE = 'give its query a timeout, and check that waiting requests hold no connections of its pool';
+
 /** Shared calls must not inherit the tenant or the transaction of the caller that happens to start them. */
 const NO_CONTEXT = new AsyncResource('seqsvr.feed');
 
@@ -180,7 +182,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     const { name, clock, timeoutMs } = this.#options;
     const groups = [...batch.values()];
     const cancelTimer = clock.after(timeoutMs, () => {
-      rejectAll(groups, new SeqError('TIMEOUT', `${name} did not return within ${timeoutMs} ms`));
+      rejectAll(groups, new SeqError('TIMEOUT', `${name} did not return within ${timeoutMs} ms: ${POOL_ADVICE}`));
       this.#running.delete(batch);
       this.#abandoned.add(batch);
       this.#dispatch();

@@ -9,6 +9,7 @@ import { higherOf } from '../reading/stable-tracker.js';
 import type { Target } from '../routing/table.js';
 import type { CounterCheck } from './counter-check.js';
 import type { Marks } from './marks.js';
+import { withArgument } from './options.js';
 import { type Page, Paging, type PagingOptions } from './paging.js';
 
 /** A waiting sync holds an unmoved cursor back for this long, because the device would ask again immediately. */
@@ -112,7 +113,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
         }
         attempt = 0;
       } catch (error) {
-        if (SeqError.is(error, 'INVALID_ARGUMENT')) this.onError(error);
+        if (SeqError.is(error, 'INVALID_ARGUMENT')) this.#fail(error);
         if (this.#ended.aborted) break;
         this.#hasHint = true;
         report(error, this.#device.id);
@@ -143,6 +144,10 @@ export class DeviceReader<Row, Id> implements WatchReader {
   }
 
   onError(error: unknown): void {
+    this.#fail(withArgument(error));
+  }
+
+  #fail(error: unknown): void {
     if (!this.#ended.aborted) this.#failure = error;
     this.end(error);
   }
@@ -155,7 +160,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
   #attach(stop: () => void): void {
     const { clientClosing, feedClosing } = this.#feed;
     const { signal } = this.#device;
-    const onClose = (): void => (feedClosing.aborted ? this.onError(feedClosing.reason) : stop());
+    const onClose = (): void => (feedClosing.aborted ? this.#fail(feedClosing.reason) : stop());
     this.#detach = onAbort([clientClosing, feedClosing, signal], onClose);
     if (clientClosing.aborted || feedClosing.aborted || signal?.aborted) onClose();
   }
@@ -168,7 +173,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
       this.#upTo = higherOf(cursor, tracker.stable);
       this.#latest = answer.latest;
     } catch (error) {
-      throw this.#ended.aborted ? this.#ended.reason : error;
+      throw this.#ended.aborted ? this.#ended.reason : withArgument(error);
     }
   }
 

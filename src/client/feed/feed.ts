@@ -1,15 +1,16 @@
 import { AsyncResource } from 'node:async_hooks';
 import { Canceller, eitherOf } from '../../base/cancellation.js';
-import { invalid, messageOf, SeqError, show } from '../../base/errors.js';
+import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../base/errors.js';
 import { parseKey } from '../../model/keys.js';
 import type { ClientCore } from '../core.js';
-import { targetOf } from '../counter.js';
+import { CounterHandle, targetOf } from '../counter.js';
 import { checkObject, checkSignal, parseCursor, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
+import type { Target } from '../routing/table.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 import { CounterCheck } from './counter-check.js';
 import { DeviceReader, type FeedParts } from './device-reader.js';
 import { Marks } from './marks.js';
-import { encodeId, type FeedOptions, parseFeedOptions, type RowsRequest } from './options.js';
+import { encodeId, type FeedOptions, parseFeedOptions, type RowsRequest, withArgument } from './options.js';
 import type { Page } from './paging.js';
 
 /**
@@ -18,7 +19,7 @@ import type { Page } from './paging.js';
  *
  * Both methods fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
  * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
- * 10,000 rows share a number.
+ * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
  */
 export interface Feed<Row, Id = string> {
   /**
@@ -51,6 +52,7 @@ export interface SyncOptions {
 const WARN_EVERY_MS = 1_000;
 const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
 const SYNC_KEYS: ReadonlySet<string> = new Set(['waitMs', ...FOLLOW_KEYS]);
+const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
 const DONE = { done: true, value: undefined } as const;
 
 interface QueuedRead<Id> extends RowsRequest<Id> {
@@ -66,6 +68,7 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
   readonly #reads: CallbackQueue<QueuedRead<Id>, readonly Row[]>;
   readonly #closing = new Canceller();
   #warnedAtMs = Number.NEGATIVE_INFINITY;
+  #hasWarnedOfSpelling = false;
 
   constructor(core: ClientCore, options: FeedOptions<Row, Id>) {
     const { pageSize, early, shared, concurrency, timeoutMs } = parseFeedOptions(options);
@@ -139,21 +142,37 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
 
   #readerOf(id: Id, cursor: unknown, { signal }: SyncOptions): DeviceReader<Row, Id> {
     const { counter, read, shared } = this.#options;
-    const key = encodeId(id);
+    const key = parse('id', () => encodeId(id));
     checkSignal(signal);
     if (counter === undefined && typeof id !== 'string')
       throw invalid(`an id must be a string unless the feed has the option counter, got ${show(id)}`);
     if (this.#core.writer.scopes.innermost?.isInTransaction)
       throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
+    const given = parse('id', () =>
+      counter === undefined ? new CounterHandle(this.#core, parseKey(id)) : counter(id),
+    );
+    const target = targetOf(given);
+    this.#checkSpelling(id, target);
     const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
     return new DeviceReader(this.#parts, {
       id,
       key,
       signal,
-      target: counter === undefined ? parseKey(id) : targetOf(counter(id)),
-      cursor: parseCursor(cursor ?? 0n, 'a cursor'),
+      target,
+      cursor: parse('cursor', () => parseCursor(cursor ?? 0n, 'a cursor')),
       read: (after, limit, ended) => this.#reads.run({ id, key, after, limit, context }, ended),
     });
+  }
+
+  /** The database treats both spellings of a UUID as one counter with one mark, but as keys they are two counters. */
+  #checkSpelling(id: Id, target: Target): void {
+    if (this.#hasWarnedOfSpelling || this.#parts.marks === undefined || typeof id !== 'string') return;
+    if (!UUID.test(id) || id === id.toLowerCase() || String(target).includes(id.toLowerCase())) return;
+    this.#hasWarnedOfSpelling = true;
+    this.#core.config.onWarning?.(
+      `the id ${show(id)} is a UUID in upper case. If its writers use lower case, the feed raises their mark to the ` +
+        'number of another counter, and their writes fail: pass the id as the database stores it',
+    );
   }
 
   async #read(reads: readonly QueuedRead<Id>[]): Promise<readonly (readonly Row[])[]> {
@@ -186,5 +205,13 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
     if (clock.nowMs() - this.#warnedAtMs < WARN_EVERY_MS) return;
     this.#warnedAtMs = clock.nowMs();
     onWarning?.(message);
+  }
+}
+
+function parse<Value>(argument: FeedArgument, parseIt: () => Value): Value {
+  try {
+    return parseIt();
+  } catch (error) {
+    throw withArgument(error, argument);
   }
 }

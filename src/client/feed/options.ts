@@ -1,4 +1,4 @@
-import { invalid, show } from '../../base/errors.js';
+import { type FeedArgument, invalid, SeqError, show } from '../../base/errors.js';
 import type { Counter } from '../counter.js';
 import { checkFunction, checkObject, parseBoolean, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import { ROWS_PER_NUMBER_MAX } from './paging.js';
@@ -75,6 +75,12 @@ export function parseFeedOptions<Row, Id>(options: FeedOptions<Row, Id>): FeedSe
     concurrency: parseInteger(options.concurrency ?? 8, { what: 'concurrency', min: 1, max: 1_000 }),
     timeoutMs: parseInteger(options.timeoutMs ?? 10_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
   };
+}
+
+/** Names the device's argument in an error that came from checking it, or from asking about its counter. */
+export function withArgument(error: unknown, argument: FeedArgument = 'id'): unknown {
+  if (SeqError.is(error, 'OUT_OF_RANGE')) return error.with({ argument: 'cursor' });
+  return SeqError.is(error, 'INVALID_ARGUMENT') ? error.with({ argument }) : error;
 }
 
 /** Returns an id as the JSON that the mark's procedure reads. Throws INVALID_ARGUMENT unless it is a FeedId. */

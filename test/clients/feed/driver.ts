@@ -20,7 +20,8 @@ const WARNING = 'warning ';
  * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`, and then overwrites the
  *   page's list of rows.
  * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.
- * - Both keep CALLER in their context. If they fail, they print `error CODE`, or `error database` for a callback.
+ * - Both keep CALLER in their context. If they fail, they print `error CODE ARGUMENT: MESSAGE`, where ARGUMENT may be
+ *   empty, or `error database` for a callback.
  * - `close FEED` closes the feed, writes to the key `other` with its client, and prints `ok`.
  *
  * Each callback connects to PORT, and sends `read ID AFTER LIMIT CALLER` or `raise BATCH`. CALLER is `nobody` outside a
@@ -105,6 +106,6 @@ async function answer(table: MemoryTable, line: string): Promise<string> {
 
 function pageOf(line: string): Page<RowText> {
   const [event, cursor = '', more, ...rows] = line.trimEnd().split(' ');
-  if (event !== 'page') throw new Error(line.replace(/^error /, ''));
-  return { rows, cursor, more: more === 'true' };
+  if (event === 'page') return { rows, cursor, more: more === 'true' };
+  throw new Error(line.replace(/^error |\s*:.*/g, ''), { cause: line });
 }

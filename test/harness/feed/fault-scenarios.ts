@@ -83,6 +83,21 @@ const WRONG_COUNTERS: Scenarios = {
     expect(feed.warnings.length).to.be.within(2, 1 + (nowMs() - startMs) / CONFIRM_EVERY_MS);
   },
 
+  async 'warns once of a UUID in upper case if it has the mark, and still serves it'({ a, b, open, write, until }) {
+    const [upper, other] = [a, b].map((id) => `ABC${id.slice(3).toUpperCase()}`) as [string, string];
+    await write(upper, 'row');
+    const unmarked = await open({ hasMark: false });
+    await unmarked.sync(upper, '0');
+    expect(unmarked.warnings).to.deep.equal([]);
+    const feed = await open();
+    await feed.sync(a, '0');
+    expect(namesOf(await feed.sync(upper, '0'))).to.deep.equal(['row']);
+    await feed.sync(other, '0');
+    await until(() => feed.warnings.length > 0);
+    expect(feed.warnings).to.have.length(1);
+    expect(feed.warnings[0]).to.include(upper).and.to.include('as the database stores it');
+  },
+
   async 'does not warn of a row that is newer than its stable number'({ a, table, open, write, pause }) {
     await write(a, 'first');
     table.onRaise = () => write(a, 'newer').then(() => undefined);
@@ -127,12 +142,18 @@ const LOST_REPLIES: Scenarios = {
       const [gate, readCount] = [new Gate(), table.reads.length];
       table.onRead = (rows) => (table.reads.length === readCount + 1 ? gate.opened.then(() => rows) : rows);
       const feed = await scene.open({ shared, concurrency: 1, timeoutMs: 500 });
-      const slow = feed.sync(a, '0').then(namesOf, (error: Error) => error.message);
+      const slow = feed.sync(a, '0');
+      const outcome = slow.then(namesOf, (error: Error) => error.message);
       await until(() => table.reads.length > readCount);
       await pause(500 + QUIET_MS);
       expect(namesOf(await feed.sync(a, '0'))).to.deep.equal(['row']);
       gate.open();
-      expect(await slow).to.deep.equal(scene.awaitsSlowReads && !shared ? ['row'] : 'TIMEOUT');
+      expect(await outcome).to.deep.equal(scene.awaitsSlowReads && !shared ? ['row'] : 'TIMEOUT');
+      const told = await slow.then(
+        () => feed.warnings.join(),
+        (error: Error) => String(error.cause),
+      );
+      expect(told, 'the error, or else a warning, has the remedy').to.match(/read did not return.* pool/i);
     }
   },
 

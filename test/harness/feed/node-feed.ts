@@ -63,5 +63,5 @@ function takeRows(page: Page<RowText>): Page<RowText> {
 }
 
 function throwCode(error: unknown): never {
-  throw SeqError.is(error) ? new Error(error.code, { cause: error }) : error;
+  throw SeqError.is(error) ? new Error([error.code, error.argument ?? []].flat().join(' '), { cause: error }) : error;
 }

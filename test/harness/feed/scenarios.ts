@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { EARLY_ROWS_MAX, ROWS_PER_NUMBER_MAX } from '../../../src/client/feed/paging.js';
+import { KEY_BYTES_MAX } from '../../../src/model/keys.js';
 import { violation } from '../violation.js';
 import { COST_SCENARIOS } from './cost-scenarios.js';
 import { FAULT_SCENARIOS } from './fault-scenarios.js';
@@ -53,11 +54,18 @@ const PAGES: Scenarios = {
     const ahead = BigInt(await write(a, 'row')) + 1_000_000n;
     const feed = await open();
     for (const cursor of ['abc', '-1', '1.5', String(2n ** 63n), String(ahead)]) {
-      const code = cursor === String(ahead) ? 'OUT_OF_RANGE' : 'INVALID_ARGUMENT';
+      const code = cursor === String(ahead) ? 'OUT_OF_RANGE cursor' : 'INVALID_ARGUMENT cursor';
       expect(await outcomeOf(feed.sync(a, cursor)), cursor).to.equal(code);
       expect(await outcomeOf(feed.follow(a, cursor).next()), cursor).to.equal(code);
     }
     expect([...table.reads, ...table.raises]).to.deep.equal([]);
+  },
+
+  async 'names an invalid id as the argument of its error'({ a, table, open }) {
+    const [feed, id] = [await open(), `${a}/${'x'.repeat(KEY_BYTES_MAX)}`];
+    expect(await outcomeOf(feed.sync(id, '0'))).to.equal('INVALID_ARGUMENT id');
+    expect(await outcomeOf(feed.follow(id, '0').next())).to.equal('INVALID_ARGUMENT id');
+    expect(table.reads).to.deep.equal([]);
   },
 
   async 'keeps every digit of a cursor above 2^53'({ a, open, write }) {

@@ -20,7 +20,10 @@ export interface SyncTerms {
   readonly isInTransaction?: boolean;
 }
 
-/** A feed in any language. The message of an error is its code, or `database` if it came from a callback. */
+/**
+ * A feed in any language. The message of an error is its code, followed by the argument that it names if any, or
+ * `database` if it came from a callback.
+ */
 export interface TestedFeed {
   /** The ids whose failures it has reported. */
   readonly reported: readonly string[];

@@ -59,7 +59,7 @@ func main() {
 				if err := it.run(ctx, own, verb, args); errors.Is(err, errDatabase) {
 					fmt.Println(id, "error database")
 				} else if err != nil {
-					fmt.Println(id, "error", seqsvr.Code(err))
+					fmt.Println(id, "error", seqsvr.Code(err), seqsvr.Argument(err)+":", err)
 				}
 			}()
 		}

@@ -116,7 +116,7 @@ describe('client/feed', () => {
     const follows = ['0', first, '0'].map((cursor) => feed.follow(a, cursor));
     const copies = follows.map((follow) => Copy.following(follow));
     await until(() => copies[0]!.cursor === first);
-    expect(await outcomeOf(feed.follow(a, '99').next())).to.equal('OUT_OF_RANGE');
+    expect(await outcomeOf(feed.follow(a, '99').next())).to.equal('OUT_OF_RANGE cursor');
     expect(namesOf(await feed.sync(a, '0', { waitMs: 1_000 }))).to.deep.equal(['first']);
     expect(owner.watch.watched.size).to.equal(1);
     follows[0]!.hangUp();

@@ -1,5 +1,6 @@
 import { every } from '../../../../src/base/clock.js';
 import type { Counter } from '../../../../src/client/client.js';
+import { parseKey } from '../../../../src/model/keys.js';
 import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
 import type { WatchedCounter } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { openNodeFeed } from '../../../harness/feed/node-feed.js';
@@ -32,7 +33,9 @@ export class VirtualOwner extends ScriptedCluster {
     };
   }
 
-  readonly counterOf = (id: unknown): Counter => this.client.uid(this.#uidOf(id));
+  /** Only uids have a table here, but an id must be a valid key all the same. */
+  readonly counterOf = (id: unknown): Counter =>
+    this.client.uid(this.#uidOf(typeof id === 'string' ? parseKey(id) : id));
 
   newScene({ isBatched = false } = {}): Scene {
     return new Scene({
