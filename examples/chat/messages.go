@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,6 +14,9 @@ import (
 const (
 	pageSize   = 500
 	membersMax = 1000
+	// The database ends a statement after queryTimeout. Its caller gives up on a lost reply a second later.
+	queryTimeout = 8 * time.Second
+	replyTimeout = queryTimeout + time.Second
 
 	// The lock lets several backends start at once.
 	schema = `SELECT pg_advisory_xact_lock(1);
@@ -21,7 +25,9 @@ const (
 			user_id bigint, sender bigint, id text, recipient bigint NOT NULL, chat_group text NOT NULL,
 			body text NOT NULL, seq bigint NOT NULL, place bigint NOT NULL,
 			sent_at timestamptz NOT NULL DEFAULT clock_timestamp(),
-			PRIMARY KEY (user_id, sender, id), UNIQUE (user_id, seq))`
+			PRIMARY KEY (user_id, sender, id), UNIQUE (user_id, seq));
+		ALTER TABLE messages ADD COLUMN IF NOT EXISTS is_deleted boolean NOT NULL DEFAULT false;
+		CREATE TABLE IF NOT EXISTS users (id bigint PRIMARY KEY, is_active boolean NOT NULL DEFAULT true)`
 	addMember    = `INSERT INTO members VALUES ($1, $2) ON CONFLICT DO NOTHING`
 	removeMember = `DELETE FROM members WHERE chat_group = $1 AND user_id = $2`
 
@@ -31,6 +37,11 @@ const (
 	upsert = `INSERT INTO messages AS old (user_id, sender, id, recipient, chat_group, body, seq, place)
 		SELECT user_id, @from, @id, @to, @group, @text, seq, seq FROM taken ORDER BY user_id
 		ON CONFLICT (user_id, sender, id) DO UPDATE SET seq = GREATEST(old.seq, excluded.seq)`
+	// change edits or deletes. A tombstone stays one. A condition on seq instead of GREATEST would drop a change that
+	// commits after one with a higher number.
+	change = `UPDATE messages AS old SET seq = GREATEST(old.seq, taken.seq), is_deleted = is_deleted OR @deleted,
+			body = CASE WHEN is_deleted OR @deleted THEN '' ELSE @text END
+		FROM taken WHERE old.user_id = taken.user_id AND sender = @from AND id = @id`
 )
 
 // draft is what a device sends. It chooses the id, and repeats it in every resend.
@@ -40,6 +51,8 @@ type draft struct {
 	To    int64  `json:"to,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
+	// IsDeleted turns an edit into a deletion. Devices then get the message without its text.
+	IsDeleted bool `json:"deleted,omitempty"`
 }
 
 // message is what a device gets. It sorts by Place, and replaces a message with the same sender and id.
@@ -56,17 +69,51 @@ type page struct {
 	Cursor   string    `json:"cursor"`
 }
 
+func emptyPage(cursor int64) page { return page{[]message{}, fmt.Sprint(cursor)} }
+
 func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
-	db, err := pgxpool.New(ctx, url)
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	config.ConnConfig.RuntimeParams["statement_timeout"] = fmt.Sprint(queryTimeout.Milliseconds())
+	db, err := pgxpool.NewWithConfig(ctx, config)
 	if err == nil {
 		_, err = db.Exec(ctx, schema)
 	}
 	return db, err
 }
 
+// authorize is the access check. It returns the user's id as the database stores it.
+func authorize(ctx context.Context, db *pgxpool.Pool, named int64) (user int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	// This example registers and trusts everyone. Check the request's session here.
+	if _, err = db.Exec(ctx, `INSERT INTO users (id) VALUES ($1) ON CONFLICT DO NOTHING`, named); err != nil {
+		return 0, err
+	}
+	err = db.QueryRow(ctx, `SELECT id FROM users WHERE id = $1 AND is_active`, named).Scan(&user)
+	if errors.Is(err, pgx.ErrNoRows) {
+		err = errForbidden
+	}
+	return user, err
+}
+
+// store runs one statement, which commits by itself.
+func store(ctx context.Context, db *pgxpool.Pool, statement string, args pgx.NamedArgs) error {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	result, err := db.Exec(ctx, statement, args)
+	if err == nil && result.RowsAffected() == 0 {
+		err = errUnknownMessage
+	}
+	return err
+}
+
 func (it draft) args(users, seqs []int64) pgx.NamedArgs {
 	return pgx.NamedArgs{
-		"id": it.ID, "from": it.From, "to": it.To, "group": it.Group, "text": it.Text, "users": users, "seqs": seqs,
+		"id": it.ID, "from": it.From, "to": it.To, "group": it.Group, "text": it.Text, "deleted": it.IsDeleted,
+		"users": users, "seqs": seqs,
 	}
 }
 
@@ -85,7 +132,7 @@ func recipientsOf(ctx context.Context, db *pgxpool.Pool, it draft) ([]int64, err
 
 // readMessages returns the user's first messages above after.
 func readMessages(ctx context.Context, db *pgxpool.Pool, user, after int64, limit int) ([]message, error) {
-	rows, _ := db.Query(ctx, `SELECT id, sender, recipient, chat_group, body, seq, place, sent_at FROM messages
-		WHERE user_id = $1 AND seq > $2 ORDER BY seq LIMIT $3`, user, after, limit)
+	rows, _ := db.Query(ctx, `SELECT id, sender, recipient, chat_group, body, is_deleted, seq, place, sent_at
+		FROM messages WHERE user_id = $1 AND seq > $2 ORDER BY seq LIMIT $3`, user, after, limit)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[message])
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"sync"
@@ -16,21 +17,22 @@ const (
 	storeUnderRow = `WITH taken AS (
 		INSERT INTO counters SELECT user_id, 1 FROM unnest(@users::bigint[]) AS user_id ORDER BY user_id
 		ON CONFLICT (user_id) DO UPDATE SET seq = counters.seq + 1
-		RETURNING user_id, seq, pg_notify('inbox', user_id || ' ' || seq)) ` + upsert
+		RETURNING user_id, seq, pg_notify('inbox', user_id || ' ' || seq)) `
 	// unknown makes a device ask the database for its counter.
 	unknown = -1
 )
 
 // rowInboxes does the same with a counter row and NOTIFY, for comparison. The row's lock orders the commits.
 type rowInboxes struct {
-	db   *pgxpool.Pool
-	lock sync.Mutex
+	db       *pgxpool.Pool
+	stopping context.Context
+	lock     sync.Mutex
 	// devices has a channel with the newest number for each device of each user.
 	devices map[int64]map[chan int64]bool
 }
 
 func newRowInboxes(ctx context.Context, db *pgxpool.Pool) (inboxes, error) {
-	r := &rowInboxes{db: db, devices: map[int64]map[chan int64]bool{}}
+	r := &rowInboxes{db: db, stopping: ctx, devices: map[int64]map[chan int64]bool{}}
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
 			log.Print("listening again after: ", r.listen(ctx))
@@ -40,9 +42,22 @@ func newRowInboxes(ctx context.Context, db *pgxpool.Pool) (inboxes, error) {
 	return r, err
 }
 
-func (r *rowInboxes) send(ctx context.Context, users []int64, message draft) error {
-	_, err := r.db.Exec(ctx, storeUnderRow, message.args(users, nil))
-	return err
+func (r *rowInboxes) send(ctx context.Context, statement string, users []int64, message draft) error {
+	return store(ctx, r.db, storeUnderRow+statement, message.args(users, nil))
+}
+
+func (r *rowInboxes) sync(ctx context.Context, user, cursor int64) (page, error) {
+	next, errDone := emptyPage(cursor), errors.New("the wait is over")
+	ctx, cancel := context.WithTimeoutCause(ctx, longPollFor, errDone)
+	defer cancel()
+	err := r.follow(ctx, user, cursor, func(first page) error {
+		next = first
+		return errDone
+	})
+	if err != errDone {
+		return page{}, err
+	}
+	return next, nil
 }
 
 func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
@@ -64,7 +79,9 @@ func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver fun
 	for {
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return context.Cause(ctx)
+		case <-r.stopping.Done():
+			return r.stopping.Err()
 		case upTo := <-news:
 			if upTo == unknown {
 				row := r.db.QueryRow(ctx, `SELECT COALESCE(MAX(seq), 0) FROM counters WHERE user_id = $1`, user)

@@ -14,7 +14,7 @@ import (
 )
 
 const storeUnderSeqs = `WITH taken (user_id, seq) AS (
-	SELECT * FROM unnest(@users::bigint[], @seqs::bigint[])) ` + upsert
+	SELECT * FROM unnest(@users::bigint[], @seqs::bigint[])) `
 
 // seqsvrInboxes is all that this backend knows about seqsvr.
 type seqsvrInboxes struct {
@@ -24,7 +24,7 @@ type seqsvrInboxes struct {
 }
 
 // newSeqsvrInboxes takes the comma-separated URLs of the nodes. The first one's token and TLS mode apply to all.
-func newSeqsvrInboxes(urls string, db *pgxpool.Pool) (inboxes, error) {
+func newSeqsvrInboxes(stopping context.Context, urls string, db *pgxpool.Pool, hasMark bool) (inboxes, error) {
 	var first *redis.Options
 	var addresses []string
 	for url := range strings.SplitSeq(urls, ",") {
@@ -38,32 +38,49 @@ func newSeqsvrInboxes(urls string, db *pgxpool.Pool) (inboxes, error) {
 	if err != nil {
 		return nil, err
 	}
-	feed, err := seqsvr.NewFeed(client, seqsvr.FeedOptions[int64, message]{
+	options := seqsvr.FeedOptions[int64, message]{
+		Shared: true,
 		Read: func(ctx context.Context, user, after int64, limit int) ([]message, error) {
 			return readMessages(ctx, db, user, after, limit)
 		},
 		Seq:      func(it message) int64 { return it.Seq },
 		Counter:  inboxOf,
 		PageSize: pageSize,
-	})
-	return seqsvrInboxes{client, db, feed}, err
+	}
+	if hasMark {
+		options.RaiseMarks = func(ctx context.Context, batch string) (marks string, err error) {
+			err = db.QueryRow(ctx, `CALL seqsvr_mark.try_raise_inboxes($1)`, batch).Scan(&marks)
+			return marks, err
+		}
+	}
+	feed, err := seqsvr.NewFeed(client, options)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(stopping, feed.Close)
+	return seqsvrInboxes{client, db, feed}, nil
 }
 
-func (s seqsvrInboxes) send(ctx context.Context, users []int64, message draft) error {
+func (s seqsvrInboxes) send(ctx context.Context, statement string, users []int64, message draft) error {
 	counters := make([]seqsvr.Counter, len(users))
 	for at, user := range users {
 		counters[at] = inboxOf(user)
 	}
 	_, err := s.client.WriteMany(ctx, counters, func(seqs []int64) error {
 		// A statement that is cut off may still commit, and readers would wait for it.
-		_, err := s.db.Exec(context.WithoutCancel(ctx), storeUnderSeqs, message.args(users, seqs))
+		err := store(context.WithoutCancel(ctx), s.db, storeUnderSeqs+statement, message.args(users, seqs))
 		refusal, isRefused := errors.AsType[*pgconn.PgError](err)
-		if isRefused && refusal.SeverityUnlocalized == "ERROR" {
+		if errors.Is(err, errUnknownMessage) || (isRefused && refusal.SeverityUnlocalized == "ERROR") {
 			return errors.Join(seqsvr.ErrRolledBack, err)
 		}
 		return err
 	})
 	return err
+}
+
+func (s seqsvrInboxes) sync(ctx context.Context, user, cursor int64) (page, error) {
+	next, err := s.feed.Sync(ctx, user, cursor, longPollFor)
+	return page{next.Rows, next.Cursor}, err
 }
 
 func (s seqsvrInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {

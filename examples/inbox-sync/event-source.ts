@@ -6,7 +6,7 @@ import type { Page } from './inbox.js';
 
 const RECONNECT_AFTER_MS = 1_000;
 /** Pings keep proxies from closing an idle stream, and let the page notice a dead one. */
-const PING_EVERY_MS = 15_000;
+export const PING_EVERY_MS = 15_000;
 const SEQ_MAX = 2n ** 63n - 1n;
 
 interface Stream {

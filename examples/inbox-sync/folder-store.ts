@@ -23,6 +23,7 @@ export function openFolder(root: string): Store {
     return commit;
   };
   return {
+    inboxOf: (uid) => Promise.resolve(uid),
     put(draft, { uids, seqs }) {
       const firsts = uids.map((uid) => `${uid}.${draft.id}.first`);
       const stored = firsts.filter((name) => existsSync(join(root, name))).map(load);

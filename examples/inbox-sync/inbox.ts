@@ -23,11 +23,14 @@ export interface Inboxes {
   sync(uid: bigint, after: bigint, signal: AbortSignal): Promise<Page>;
   /** Yields pages until the signal aborts. */
   push(uid: bigint, after: bigint, signal: AbortSignal): AsyncIterable<Page>;
+  /** Ends the waiting devices' requests, while sends go on. */
+  close(): void;
 }
 
 /** Inboxes that miss nothing. */
 export function inboxesOf(client: SeqClient, store: Store): Inboxes {
   const feed = client.feed({
+    shared: true,
     read: (uid: bigint, after, limit) => store.read(uid, { after, limit }),
     raiseMarks: store.raiseMarks,
     counter: (uid) => client.uid(uid),
@@ -47,6 +50,7 @@ export function inboxesOf(client: SeqClient, store: Store): Inboxes {
       for await (const { rows, cursor } of feed.follow(uid, after, { signal }))
         yield { messages: rows, cursor: BigInt(cursor) };
     },
+    close: () => feed.close(),
   };
 }
 
@@ -70,5 +74,6 @@ export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
     async *push(uid, after, signal) {
       for (let page = await sync(uid, after); !signal.aborted; page = await sync(uid, page.cursor)) yield page;
     },
+    close: () => undefined,
   };
 }

@@ -6,18 +6,21 @@ import { text as readText } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient, SeqError } from 'seqsvr/client';
 import { toJson } from './device.js';
-import { serveEventSource } from './event-source.js';
+import { PING_EVERY_MS, serveEventSource } from './event-source.js';
 import { openFolder } from './folder-store.js';
-import { type Inboxes, inboxesOf, plainInboxesOf } from './inbox.js';
+import { type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.js';
 import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './store.js';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
 const CALL_TIMEOUT_MS = 10_000;
+/** How long a stop waits for answers to leave. A device that does not read would hold its stream open. */
+const STOP_WITHIN_MS = 2_000;
 const TEXT_BYTES_MAX = 65_536;
-/** Each insert is delayed by up to this long, as in a busy database, so that writers overtake each other. */
+const isInDemo = process.send !== undefined;
+/** The demo delays each insert by up to this long, as in a busy database, so that writers overtake each other. */
 const INSERT_DELAY_MAX_MS = 30;
 const SEND = /^(\w+) \/inboxes\/(\d{1,20}(?:,\d{1,20})*)\/(messages|receipts)\/([\w-]{1,64})$/;
-const READ = /^GET \/inboxes\/(\d{1,20})\/(messages|events)(?:\?after=(\d{1,19}))?$/;
+const READ = /^GET \/inboxes\/(\d{1,20})\/(messages|events)(?:\?after=([^&]*))?$/;
 const DRAFT_TYPES: Readonly<Record<string, Draft['type']>> = {
   'PUT messages': 'text',
   'PUT receipts': 'receipt',
@@ -33,39 +36,49 @@ const FILES: Readonly<Record<string, { readonly url: URL; readonly type: string 
   'GET /device.js': { url: new URL('device.js', import.meta.url), type: 'text/javascript' },
 };
 
-/** The first message from the parent process. The server answers with its URL. */
+/** The demo sends these as its first message, and gets the server's URL. Otherwise they come from the environment. */
 export interface ServerSettings {
   readonly endpoints: string[];
   readonly location: { readonly postgres: string } | { readonly folder: string };
   readonly isPlain: boolean;
   readonly hasMark: boolean;
+  readonly port?: number;
 }
 
-async function serve({ endpoints, location, isPlain, hasMark }: ServerSettings): Promise<string> {
+async function serve({ endpoints, location, isPlain, hasMark, port = 0 }: ServerSettings): Promise<string> {
   const client = await SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
-  const store = delayed(
-    'postgres' in location ? await openPostgres(location.postgres, { hasMark }) : openFolder(location.folder),
-  );
+  const opened =
+    'postgres' in location ? await openPostgres(location.postgres, { hasMark }) : openFolder(location.folder);
+  const store = isInDemo ? delayed(opened) : opened;
   const inboxes = (isPlain ? plainInboxesOf : inboxesOf)(client, store);
   const server = createServer((request, response) => {
-    handle(request, response, inboxes).catch((error: unknown) => {
+    // Without this header, a browser keeps even a 410.
+    response.setHeader('cache-control', 'no-store');
+    handle(request, response, { inboxes, store }).catch((error: unknown) => {
+      if (statusOf(error) === 500) console.error(error);
       if (response.headersSent) response.destroy();
       else reply(response, statusOf(error), { error: String(error) });
     });
   });
   const shutDown = async (): Promise<void> => {
-    server.close();
+    server.keepAliveTimeout = 1; // A connection ends with its last answer.
+    inboxes.close();
+    await Promise.race([once(server.close(), 'close'), sleep(STOP_WITHIN_MS)]);
     // Close the client BEFORE the database: running writes commit and settle, so that no reader waits for them.
     await client.close();
     await store.close();
     process.exit();
   };
   process.once('SIGTERM', () => void shutDown());
-  await once(server.listen(0, '127.0.0.1'), 'listening');
+  await once(server.listen(port, '127.0.0.1'), 'listening');
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-async function handle(request: IncomingMessage, response: ServerResponse, inboxes: Inboxes): Promise<void> {
+async function handle(
+  request: IncomingMessage,
+  response: ServerResponse,
+  { inboxes, store }: { inboxes: Inboxes; store: Store },
+): Promise<void> {
   const line = `${request.method} ${request.url}`;
   const file = FILES[line.replace(/\?.*/, '')];
   if (file !== undefined) return void response.setHeader('content-type', file.type).end(await readFile(file.url));
@@ -77,36 +90,63 @@ async function handle(request: IncomingMessage, response: ServerResponse, inboxe
     if (sizeBytes > TEXT_BYTES_MAX)
       return reply(response, 413, { error: `Content-Length must be at most ${TEXT_BYTES_MAX}` });
     const uids = [...new Set(recipients.split(',').map(BigInt))];
-    const [seq] = await inboxes.send(uids, { id, type, text: hasText ? await readText(request) : '' });
-    return reply(response, 200, { seq });
+    try {
+      const [seq] = await inboxes.send(uids, { id, type, text: hasText ? await readText(request) : '' });
+      return reply(response, 200, { seq });
+    } catch (error) {
+      // The recipients are the only input of a send that seqsvr can reject.
+      if (SeqError.is(error, 'INVALID_ARGUMENT')) return reply(response, 400, { error: String(error) });
+      throw error;
+    }
   }
-  const [, uid, resource, after = '0'] = READ.exec(line) ?? [];
-  if (uid === undefined) return reply(response, 404, { error: 'no such route' });
+  const [, named, resource, after = '0'] = READ.exec(line) ?? [];
+  if (named === undefined) return reply(response, 404, { error: 'no such route' });
   const closed = new AbortController();
   const { signal } = closed;
   response.on('close', () => closed.abort());
-  if (resource === 'messages') return reply(response, 200, await inboxes.sync(BigInt(uid), BigInt(after), signal));
-  if (request.headers.accept?.includes('text/event-stream') === true) {
+  const uid = await store.inboxOf(BigInt(named));
+  if (uid === undefined) return reply(response, 403, { error: 'this inbox may not be read' });
+  if (resource === 'events' && request.headers.accept?.includes('text/event-stream') === true) {
     // EventSource reconnects to its original URL, so the header is newer than `after`.
     const lastId = String(request.headers['last-event-id'] ?? after);
-    return serveEventSource(response, { lastId, signal, push: (cursor) => inboxes.push(BigInt(uid), cursor, signal) });
+    return serveEventSource(response, { lastId, signal, push: (cursor) => inboxes.push(uid, cursor, signal) });
   }
-  // Other clients can read a status. The headers leave with the first page, so that a wrong cursor still gets one.
+  if (!/^\d{1,19}$/.test(after)) return reply(response, 400, { error: 'after must be the cursor of a page' });
+  const cursor = BigInt(after);
+  if (resource === 'messages') return reply(response, 200, await inboxes.sync(uid, cursor, signal));
+  return streamPages(response, inboxes.push(uid, cursor, signal), { cursor, signal });
+}
+
+/** For clients that can read a status. The headers leave with the first page, so that a wrong cursor still gets one. */
+async function streamPages(
+  response: ServerResponse,
+  pages: AsyncIterable<Page>,
+  { cursor, signal }: { cursor: bigint; signal: AbortSignal },
+): Promise<void> {
+  const send = (page: Page): boolean => response.write(`data: ${toJson(page)}\n\n`);
+  const heartbeats = setInterval(() => send({ messages: [], cursor }), PING_EVERY_MS);
   response.setHeader('content-type', 'text/event-stream');
-  for await (const page of inboxes.push(BigInt(uid), BigInt(after), signal)) {
-    if (!response.write(`data: ${toJson(page)}\n\n`)) await once(response, 'drain', { signal });
+  try {
+    for await (const page of pages) {
+      cursor = page.cursor;
+      if (!send(page)) await once(response, 'drain', { signal });
+    }
+    response.end();
+  } finally {
+    clearInterval(heartbeats);
   }
-  response.end();
 }
 
 function statusOf(error: unknown): number {
   if (error instanceof IdConflict) return 409;
   if (error instanceof UnknownMessage) return 404;
-  if (error instanceof SeqError && error.code === 'OUT_OF_RANGE') return 410;
-  return error instanceof SeqError && error.code === 'INVALID_ARGUMENT' ? 400 : 503;
+  if (!SeqError.is(error)) return 503;
+  if (error.argument !== undefined) return error.code === 'OUT_OF_RANGE' ? 410 : 400;
+  return error.code === 'INVALID_ARGUMENT' ? 500 : 503;
 }
 
 function reply(response: ServerResponse, status: number, body: object): void {
+  if (status === 503) response.setHeader('retry-after', 1);
   response.writeHead(status, { 'content-type': 'application/json' }).end(toJson(body));
 }
 
@@ -114,6 +154,12 @@ function delayed(store: Store): Store {
   return { ...store, put: (draft, to) => sleep(Math.random() * INSERT_DELAY_MAX_MS).then(() => store.put(draft, to)) };
 }
 
-process.on('disconnect', () => process.exit());
-const [settings] = (await once(process, 'message')) as [ServerSettings];
-process.send?.(await serve(settings));
+if (isInDemo) {
+  process.on('disconnect', () => process.exit());
+  const [settings] = (await once(process, 'message')) as [ServerSettings];
+  process.send?.(await serve(settings));
+} else {
+  const { SEQSVR_ENDPOINTS = '127.0.0.1:7070', DATABASE_URL = '', MARK, PORT = '8080' } = process.env;
+  const settings = { endpoints: SEQSVR_ENDPOINTS.split(','), location: { postgres: DATABASE_URL }, port: Number(PORT) };
+  console.log(`serving ${await serve({ ...settings, isPlain: false, hasMark: Boolean(MARK) })}`);
+}

@@ -29,6 +29,8 @@ interface Recipients {
 
 /** The messages of all users, shared by all servers. */
 export interface Store {
+  /** The access check. Returns the uid as the database stores it, or `undefined` if that inbox may not be read. */
+  inboxOf(uid: bigint): Promise<bigint | undefined>;
   /**
    * Stores the message in one transaction, under `seqs[i]` for `uids[i]`. Throws RolledBack only if it certainly stored
    * nothing.
@@ -47,11 +49,15 @@ export class IdConflict extends Error {}
 /** A recipient has no message with the id of an edit or a deletion. */
 export class UnknownMessage extends Error {}
 
+/** Shorter than the feed's timeout and the write timeout. */
+const QUERY_TIMEOUT_MS = 8_000;
+
 /** An edit has its own column, because a resend is compared with the original text. Older tables lack that column. */
 const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
   uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
   PRIMARY KEY (uid, id), UNIQUE (uid, seq));
-  ALTER TABLE inbox_entries ADD COLUMN IF NOT EXISTS edited_text text`;
+  ALTER TABLE inbox_entries ADD COLUMN IF NOT EXISTS edited_text text;
+  CREATE TABLE IF NOT EXISTS inbox_users (uid numeric(20) PRIMARY KEY, is_active boolean NOT NULL DEFAULT true)`;
 /**
  * GREATEST keeps a delayed attempt from moving the message back behind a cursor. ORDER BY keeps two resends from
  * deadlocking.
@@ -74,15 +80,24 @@ type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', strin
 
 export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Store> {
   const { Pool } = await import('pg');
-  const pool = new Pool({ connectionString });
+  // The database ends a slow statement, and the driver gives up on a lost reply a second later.
+  const timeouts = { statement_timeout: QUERY_TIMEOUT_MS, query_timeout: QUERY_TIMEOUT_MS + 1_000 };
+  const pool = new Pool({ connectionString, connectionTimeoutMillis: QUERY_TIMEOUT_MS, ...timeouts });
   const warn = (error: Error): void => console.error(`a connection to PostgreSQL failed: ${error.message}`);
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
   if (hasMark) await installMark(pool);
   return {
     ...(hasMark && { raiseMarks: (batch: string) => raiseMarks(pool, batch) }),
+    async inboxOf(uid) {
+      // This example registers and trusts everyone. Check the request's session here.
+      await pool.query('INSERT INTO inbox_users (uid) VALUES ($1) ON CONFLICT DO NOTHING', [uid]);
+      const { rows } = await pool.query('SELECT uid FROM inbox_users WHERE uid = $1 AND is_active', [uid]);
+      return rows[0] && BigInt(rows[0].uid);
+    },
     async put(draft, to) {
       const db = await pool.connect();
+      let hasEnded = false;
       try {
         try {
           await db.query('BEGIN');
@@ -90,12 +105,15 @@ export async function openPostgres(connectionString: string, { hasMark = false }
         } catch (cause) {
           // Only a ROLLBACK that has succeeded frees the numbers.
           await db.query('ROLLBACK');
+          hasEnded = true;
           throw new RolledBack(cause);
         }
         // A COMMIT that fails may still take effect, so its error is never a RolledBack.
         await db.query('COMMIT');
+        hasEnded = true;
       } finally {
-        db.release();
+        // After a timeout, the connection's transaction may still be open.
+        db.release(!hasEnded);
       }
     },
     async read(uid, { after, limit }) {

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
+import { EXCERPT } from '../harness/blocks.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { portOf } from '../harness/ports.js';
 import { findProgram } from '../harness/processes/find-program.js';
@@ -31,7 +32,7 @@ describe('the Go library', function () {
   it('has a README with the tested versions, and with the code that the GORM and pgx applications run', () => {
     const page = readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8');
     const source = ['gorm.go', 'pgx.go'].map((file) => readFileSync(join(APPLICATION, file), 'utf8')).join('');
-    expect(page.match(/^func .*?^}/gms)).to.have.members(source.match(/^func .*?^}/gms)!);
+    expect(page.replaceAll(EXCERPT, '').match(/^func .*?^}/gms)).to.have.members(source.match(/^func .*?^}/gms)!);
     for (const { go, goRedis } of VERSIONS)
       expect(page).to.include(`Go ${go.replace(/\.\d+$/, '')} with go-redis ${goRedis}`);
   });

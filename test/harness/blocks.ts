@@ -12,6 +12,9 @@ export interface Block {
   readonly reason: string | undefined;
 }
 
+/** A block that is copied from a file, in paragraphs. Its groups are the file's path in the project, and the code. */
+export const EXCERPT = /^<!-- excerpt: (\S+) -->\n```\w+\n(.*?)\n```$/gms;
+
 const NOT_RUN = /^<!-- not run: (.+) -->$/;
 const NONE_RUN = /^<!-- none run: (.+) -->$/m;
 

@@ -1,4 +1,4 @@
-import { AsyncResource } from 'node:async_hooks';
+import { type AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type ServerResponse } from 'node:http';
@@ -21,7 +21,7 @@ import { skip } from '../harness/skip.js';
 import { eventually, untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 
-const BLOCKS = ['readers.md', 'reader-protocol.md', 'client-reference.md'].flatMap((page) =>
+const BLOCKS = ['readers.md', 'reader-protocol.md', 'client-reference.md', 'endpoints.md'].flatMap((page) =>
   blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),
 );
 /** No reservation expires during a test, so only a recipe can release readers. */
@@ -45,6 +45,10 @@ interface Recipes {
   readonly readMany: (requests: RowsRequest[]) => Promise<object[][]>;
   applyOnDevice(messages: Map<string, string>, rows: readonly object[]): void;
   sync(inbox: string, cursor: string, response: ServerResponse): Promise<void>;
+  readonly tenants: AsyncLocalStorage<string>;
+  readonly tenantInboxes: Feed<{ id: string }>;
+  changeAccess(db: PoolClient, inbox: string): Promise<unknown>;
+  syncWithAccess(inbox: string, device: object): Promise<Page<object> & { reset: boolean }>;
   readRanges(
     inbox: string,
     cursor: bigint,
@@ -253,6 +257,59 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     expect([(await get('x')).status, (await get('99')).status]).to.deep.equal([400, 410]);
   });
 
+  it("gives each tenant's sync and follow its own rows under row-level security, and fails without one", async () => {
+    const { primary: db, tenants, tenantInboxes } = recipes;
+    for (const id of ['acme', 'zenith']) await insert(id);
+    await db.query(sqlWith('ROW LEVEL SECURITY'));
+    try {
+      await asAdmin(primary, `SET session_replication_role = replica; UPDATE messages SET tenant = id`);
+      const pages = ['acme', 'zenith'].flatMap((tenant) => {
+        // The pages are read outside the tenant's context, as by a server's own loop.
+        const follow = tenants.run(tenant, () => tenantInboxes.follow(inbox));
+        const first = follow.next().finally(() => follow.return?.());
+        return [
+          tenants.run(tenant, () => tenantInboxes.sync(inbox)),
+          first.then(({ value }): Page<{ id: string }> => value),
+        ];
+      });
+      const ids = (await Promise.all(pages)).map(({ rows }) => rows.map(({ id }) => id).join());
+      expect(ids).to.deep.equal(['acme', 'acme', 'zenith', 'zenith']);
+      expect(await errorOf(tenantInboxes.sync(inbox))).to.include({ message: 'a read needs a tenant' });
+    } finally {
+      await db.query('DROP POLICY own_rows ON messages; ALTER TABLE messages DROP tenant, DISABLE ROW LEVEL SECURITY');
+    }
+  });
+
+  it('resets a waiting device when its access changes, so that hidden rows leave and shown ones arrive', async () => {
+    const { primary: db } = recipes;
+    await db.query(sqlWith('access_version'));
+    await db.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
+    for (const id of ['old', 'new']) await insert(id);
+    await db.query(`ALTER TABLE messages ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+      CREATE POLICY member ON messages USING (id = 'old')`);
+    try {
+      let device = {};
+      const poll = async () => {
+        const page = await recipes.syncWithAccess(inbox, device);
+        if (page.reset) messages.clear();
+        receive((device = page));
+        return [...messages.keys()];
+      };
+      expect(await poll()).to.deep.equal(['old']);
+      const waiting = poll();
+      await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
+      await recipes.transaction(async (own) => {
+        await own.query("ALTER POLICY member ON messages USING (id = 'new')");
+        await recipes.changeAccess(own, inbox);
+      });
+      await edit('new', 'second');
+      expect(await waiting, 'the old copy, with the edit').to.deep.equal(['old', 'new']);
+      expect(await poll()).to.deep.equal(['new']);
+    } finally {
+      await db.query('DROP POLICY member ON messages; ALTER TABLE messages DISABLE ROW LEVEL SECURITY');
+    }
+  });
+
   it('gives each request of readMany its own rows and limit', async () => {
     for (const id of 'abc') await insert(id);
     const requests = [0n, 3n, 1n].map((after) => ({ id: inbox, after, limit: 2 }));
@@ -390,6 +447,10 @@ describe('the statements of docs/readers.md for MySQL', function () {
       }
     });
 });
+
+function sqlWith(words: string): string {
+  return BLOCKS.find(({ language, text }) => language === 'sql' && text.includes(words))!.text;
+}
 
 async function asAdmin({ port, user }: PostgresServer, sql: string): Promise<void> {
   const client = new pg.Client({ host: '127.0.0.1', port, user, database: 'postgres' });

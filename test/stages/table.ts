@@ -219,7 +219,7 @@ const CLIENTS: Stage = {
     ...['clients', 'several-nodes', 'burst', 'feed-cost'].map((name) => clientsJob(name)),
     ...['Python', 'Node', 'Java', 'Go'].map((name) => clientsJob('connections', '--only', name)),
     // These compile recipes against the client's typings.
-    ...['applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),
+    ...['applications', 'stacks', 'services'].map((name) => ({ ...clientsJob(name), readsSource: true })),
   ],
   waiting: [
     ...['Python', 'Node', 'Java', 'Go'].map((name) => ({ ...clientsJob('identity', '--only', name), cores: 1 })),

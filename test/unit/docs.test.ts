@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
+import { EXCERPT } from '../harness/blocks.js';
 import { hasCommit, RELEASES } from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';
 
@@ -93,6 +94,15 @@ describe('documents', () => {
       }
     }
     expect(count).to.be.greaterThan(90);
+  });
+
+  it('prints excerpts as their files have them', () => {
+    const trim = (code: string) => code.replaceAll(/^[ \t]+/gm, '');
+    const excerpts = PAGES.flatMap((page) => [...readFileSync(page, 'utf8').matchAll(EXCERPT)]);
+    expect(excerpts.length).to.be.above(1);
+    for (const [, file = '', code = ''] of excerpts)
+      for (const paragraph of code.split('\n\n'))
+        expect(trim(readFileSync(file, 'utf8')), file).to.include(trim(paragraph));
   });
 
   it('keeps lines under 200 columns', () => {

@@ -14,16 +14,19 @@ interface Listener {
 
 /** Opens a stream and returns a function that closes it. It never reconnects, which would hide a deaf follower. */
 export function openStream(stream: { kind: Application['stream']; url: string }, listener: Listener): () => void {
-  return (stream.kind === 'websocket' ? openWebsocket : openEvents)(stream.url, listener);
+  return (stream.kind === 'websocket' ? listenToWebsocket : openEvents)(stream.url, listener);
 }
 
 export function fetchWebsocketClient(): Promise<void> {
   return installNodePackages(FOLDER, join(HERE, 'applications', 'package.json'));
 }
 
-function openWebsocket(url: string, { onText, onEnd }: Listener): () => void {
-  const Websocket: new (url: string) => EventEmitter & { terminate(): void } = createRequire(`${FOLDER}/`)('ws');
-  const socket = new Websocket(url);
+export function openWebsocket(url: string): EventEmitter & { terminate(): void } {
+  return new (createRequire(`${FOLDER}/`)('ws'))(url);
+}
+
+function listenToWebsocket(url: string, { onText, onEnd }: Listener): () => void {
+  const socket = openWebsocket(url);
   socket.on('message', (bytes) => onText(String(bytes)));
   socket.on('error', onEnd).on('close', (code) => onEnd(`close code ${code}`));
   return () => socket.terminate();

@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
+import { CHAT_ROUTES } from '../services/routes.js';
 import { EXAMPLES, FETCH_LIMIT_MS, filesIn, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.js';
 
 export const QUICK_GO = {
@@ -55,6 +56,17 @@ export function go(): Language {
       { name: 'Go NewFailover', command: ['env', 'GOMAXPROCS=8', 'CLIENT=failover', binary('burst')] },
     ],
     example: [binary('example')],
+    services: [
+      {
+        name: 'Go',
+        stream: 'lines',
+        routes: CHAT_ROUTES,
+        products: ['PostgreSQL'],
+        build: async () =>
+          void (await run(['go', 'build', '-o', binary('chat'), '.'], { cwd: join(EXAMPLES, 'chat'), env: QUICK_GO })),
+        launch: async (env) => [binary('chat'), '-mark', `-listen=127.0.0.1:${env['PORT']}`],
+      },
+    ],
     applications: ['pgx', 'GORM'].map((name) => ({
       name,
       stream: 'events',

@@ -5,9 +5,11 @@ import { join } from 'node:path';
 import { messageOf } from '../../../src/base/errors.js';
 import { lockPortOf } from '../../harness/ports.js';
 import { type Command, type Env, run } from '../../harness/processes/run.js';
+import type { Product } from '../../harness/processes/sql-pool.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { skip } from '../../harness/skip.js';
 import { until } from '../../harness/until.js';
+import type { Routes } from '../services/routes.js';
 
 export const FETCH_LIMIT_MS = 180_000;
 const LOCK_LIMIT_MS = 900_000;
@@ -44,6 +46,7 @@ export interface Language {
   /** Returns the command that the example's README gives, if the one above is a shortcut. */
   readonly documentedExample?: () => Promise<Command>;
   readonly applications?: readonly Application[];
+  readonly services?: readonly Service[];
 }
 
 /** A variant of our library that connections.suite.ts runs. */
@@ -68,6 +71,16 @@ export interface Application {
   readonly build?: () => Promise<void>;
   /** Prepares the database if necessary, and returns the server's command. That gets `env`, and ends on SIGTERM. */
   readonly launch: (env: Env) => Promise<Command>;
+}
+
+/** A complete service that services.suite.ts drives. Its `env` also has MARK and DATABASE_URL. */
+export interface Service extends Omit<Application, 'stream'> {
+  /** How it pushes pages, if it does. 'lines' is one JSON text on each line. */
+  readonly stream?: Application['stream'] | 'lines';
+  readonly routes: Routes;
+  readonly products: readonly Product[];
+  /** Whether an edit with `?after=CURSOR` syncs in the same request. */
+  readonly editAnswersWithPage?: boolean;
 }
 
 /** Fetches and builds a language, or skips the test if that fetch fails. */

@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import type { Command } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { urlOf } from '../applications/database.js';
+import { INBOX_SYNC_ROUTES, MANUAL_ROUTES } from '../services/routes.js';
 import { buildRecipes, commandOf, fetchStacks } from '../stacks/recipes.js';
 import { HERE, installNodePackages, type Language, WORK } from './language.js';
 
@@ -30,6 +31,21 @@ export function node(): Language {
         name: 'Node',
         command: [process.execPath, join(projectRoot, 'dist/test/clients/node/burst.js')],
         usesGrpc: true,
+      },
+    ],
+    services: [
+      {
+        name: 'Node',
+        stream: 'events',
+        routes: INBOX_SYNC_ROUTES,
+        products: ['PostgreSQL'],
+        launch: async () => [process.execPath, join(projectRoot, 'dist/examples/inbox-sync/server.js')],
+      },
+      {
+        name: "the manual's recipes",
+        routes: MANUAL_ROUTES,
+        products: ['PostgreSQL'],
+        launch: async () => [process.execPath, join(projectRoot, 'dist/test/clients/services/manual-server.js')],
       },
     ],
     applications: (['NestJS', 'Drizzle'] as const).map((stack) => ({

@@ -4,9 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"net/http"
 	"slices"
-	"time"
 
 	"gorm.io/gorm"
 	"seqsvr"
@@ -72,21 +70,23 @@ func configFor(isDevelopment bool, checks *sql.DB) (config seqsvr.Config) {
 	return config
 }
 
-func inboxOptions(db *gorm.DB) seqsvr.FeedOptions[string, message] {
-	return seqsvr.FeedOptions[string, message]{
-		Shared: true, // Only if the result does not depend on who asks.
+type tenantKey struct{}
+
+func tenantOptions(db *gorm.DB) seqsvr.FeedOptions[string, message] {
+	return seqsvr.FeedOptions[string, message]{ // Never Shared.
 		Read: func(ctx context.Context, inbox string, after int64, limit int) (rows []message, err error) {
-			err = db.WithContext(ctx).Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Limit(limit).Find(&rows).Error
+			tenant, ok := ctx.Value(tenantKey{}).(string)
+			if !ok {
+				return nil, errors.New("a read needs a tenant")
+			}
+			err = db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+				if err := tx.Exec("SELECT set_config('app.tenant', ?, true)", tenant).Error; err != nil {
+					return err
+				}
+				return tx.Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Limit(limit).Find(&rows).Error
+			})
 			return rows, err
 		},
 		Seq: func(m message) int64 { return m.Seq },
-		RaiseMarks: func(ctx context.Context, batch string) (marks string, err error) { // Only with the mark.
-			err = db.WithContext(ctx).Raw("CALL seqsvr_mark.try_raise_inboxes(?)", batch).Scan(&marks).Error
-			return marks, err
-		},
 	}
-}
-
-func (s service) sync(r *http.Request) (seqsvr.Page[message], error) {
-	return s.inboxes.Sync(r.Context(), r.PathValue("inbox"), r.FormValue("cursor"), 20*time.Second)
 }

@@ -161,3 +161,18 @@ func must[Value any](value Value, err error) Value {
 	}
 	return value
 }
+
+func inboxOptions(db *gorm.DB) seqsvr.FeedOptions[string, message] {
+	return seqsvr.FeedOptions[string, message]{
+		Shared: true,
+		Read: func(ctx context.Context, inbox string, after int64, limit int) (rows []message, err error) {
+			err = db.WithContext(ctx).Where("inbox = ? AND seq > ?", inbox, after).Order("seq").Limit(limit).Find(&rows).Error
+			return rows, err
+		},
+		Seq: func(m message) int64 { return m.Seq },
+		RaiseMarks: func(ctx context.Context, batch string) (marks string, err error) {
+			err = db.WithContext(ctx).Raw("CALL seqsvr_mark.try_raise_inboxes(?)", batch).Scan(&marks).Error
+			return marks, err
+		},
+	}
+}

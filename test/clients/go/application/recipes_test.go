@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net/http/httptest"
 	"os"
 	"strconv"
 	"strings"
@@ -190,20 +189,40 @@ func TestTheServerAcceptsTheSettlesOfAFullScope(t *testing.T) {
 	}
 }
 
-func TestTheSyncEndpointRaisesTheMark(t *testing.T) {
+func TestAFeedOnGormRaisesTheMark(t *testing.T) {
 	ctx, s, m := t.Context(), withGorm, newMessage()
 	must(withPgx.db.Exec(ctx, string(must(os.ReadFile("../../../../examples/fence/mark-postgresql.sql")))))
 	must(withPgx.db.Exec(ctx, `CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')`))
 	defer withPgx.db.Exec(ctx, `CALL seqsvr_mark.unprotect('inboxes', 'messages')`)
 	s.inboxes = must(seqsvr.NewFeed(s.client, inboxOptions(s.db)))
 	m.Seq = must(s.post(ctx, m))
-	request := httptest.NewRequest("GET", "/", nil)
-	request.SetPathValue("inbox", m.Inbox)
-	page := must(s.sync(request))
+	page := must(s.inboxes.Sync(ctx, m.Inbox, 0, 0))
 	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d false}", m, m.Seq))
 	err := s.db.Model(&m).Update("body", "unnumbered").Error
 	rejection, isRejection := errors.AsType[*pgconn.PgError](err)
 	expect(t, fmt.Sprint(err), isRejection && rejection.Code == "40001", true)
+}
+
+func TestEachTenantGetsItsOwnRowsUnderRowLevelSecurity(t *testing.T) {
+	ctx, s, inbox := t.Context(), withGorm, rand.Text()
+	for _, id := range []string{"acme", "zenith"} {
+		must(s.post(ctx, message{Inbox: inbox, ID: id}))
+	}
+	must(withPgx.db.Exec(ctx, `CREATE ROLE reader LOGIN; GRANT SELECT ON messages TO reader;
+		ALTER TABLE messages ENABLE ROW LEVEL SECURITY;
+		CREATE POLICY own_rows ON messages USING (id = current_setting('app.tenant'))`))
+	t.Setenv("PGUSER", "reader")
+	feed := must(seqsvr.NewFeed(s.client, tenantOptions(openGorm())))
+	for _, tenant := range []string{"acme", "zenith"} {
+		own, pushed := context.WithValue(ctx, tenantKey{}, tenant), seqsvr.Page[message]{}
+		err := feed.Follow(own, inbox, 0, func(page seqsvr.Page[message]) error { pushed = page; return errSpam })
+		expect(t, "follow", err, errSpam)
+		for _, page := range []seqsvr.Page[message]{must(feed.Sync(own, inbox, 0, 0)), pushed} {
+			expect(t, "rows", fmt.Sprint(len(page.Rows), " ", page.Rows[0].ID), "1 "+tenant)
+		}
+	}
+	_, err := feed.Sync(ctx, inbox, 0, 0)
+	expect(t, "no tenant", fmt.Sprint(err), "a read needs a tenant")
 }
 
 func newMessage() message { return message{Inbox: rand.Text(), ID: "one", Body: "hello"} }

@@ -1,0 +1,80 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Browser } from 'playwright-core';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
+import { readPage } from '../harness/interfaces/metrics-page.js';
+import { launchChromium } from '../harness/processes/chromium.js';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
+import { skip } from '../harness/skip.js';
+import { until } from '../harness/until.js';
+import { fetchWebsocketClient } from './applications/streams.js';
+import { LANGUAGES } from './languages.js';
+import { prepare } from './languages/language.js';
+import { RunningService } from './services/running-service.js';
+import { scenariosFor } from './services/scenarios.js';
+
+const LIMIT_MS = 900_000;
+const START_LIMIT_MS = 60_000;
+
+for (const language of LANGUAGES)
+  for (const service of language.services ?? [])
+    for (const product of service.products)
+      describe(`the service in ${service.name} on ${product} (long)`, function () {
+        this.timeout(LIMIT_MS);
+        let folder: string;
+        let port: number;
+        let node: ServedNode | undefined;
+        let server: SqlServer | undefined;
+        let running: RunningService;
+        let browser: Browser | undefined;
+
+        before(async function () {
+          await prepare(this, language);
+          await service.build?.();
+          if (service.stream === 'websocket') await fetchWebsocketClient();
+          server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
+          [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-service-')), await freeServePort()];
+          await startSeqsvr();
+          const redisPort = String(port + SERVE_OFFSETS.redis);
+          const addresses = { SEQSVR_URL: `redis://127.0.0.1:${redisPort}`, SEQSVR_ENDPOINTS: `127.0.0.1:${port}` };
+          running = await RunningService.create(service, server);
+          await running.start({ ...addresses, SEQSVR_HOST: '127.0.0.1', SEQSVR_PORT: redisPort }, join(folder, 'log'));
+        });
+
+        afterEach(function () {
+          if (this.currentTest?.state === 'failed') console.log(running.log);
+        });
+
+        after(async () => {
+          await browser?.close();
+          await running?.dispose();
+          await node?.stop();
+          await server?.stop();
+          if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
+        });
+
+        for (const [title, run] of Object.entries(scenariosFor({ hasStream: service.stream !== undefined })))
+          it(title, function () {
+            const openBrowser = async () =>
+              (browser ??= (await launchChromium()) ?? skip(this, 'chromium is not installed'));
+            const crashSeqsvr = () => node!.stop('SIGKILL').then(startSeqsvr);
+            return run({ running, user: service.routes.newUser(), watchCount, crashSeqsvr, openBrowser });
+          });
+
+        function admin(path: string): Promise<Response> {
+          return fetch(`http://127.0.0.1:${port + SERVE_OFFSETS.admin}${path}`);
+        }
+
+        async function startSeqsvr(): Promise<void> {
+          node = new ServedNode(['serve', '--data', join(folder, 'data'), '--port', String(port)]);
+          await until('seqsvr is ready', START_LIMIT_MS, async () => (await admin('/readyz')).ok || undefined);
+        }
+
+        async function watchCount(): Promise<number> {
+          const [count] = readPage(await (await admin('/metrics')).text())
+            .get('seqsvr_alloc_watches')!
+            .samples.values();
+          return count!;
+        }
+      });

@@ -1,0 +1,108 @@
+import { get } from 'node:http';
+import { createInterface } from 'node:readline';
+import { expect } from 'chai';
+import { openWebsocket } from '../applications/streams.js';
+import type { RunningService } from './running-service.js';
+import type { ServicePage } from './routes.js';
+
+/** A device's copy of one user's messages. */
+export class Device {
+  readonly messages = new Map<string, string>();
+  /** The id of every row that has arrived, with repeats. */
+  readonly arrivals: string[] = [];
+  cursor = '0';
+  readonly #running: RunningService;
+  readonly #user: string;
+
+  constructor(running: RunningService, user: string) {
+    this.#running = running;
+    this.#user = user;
+  }
+
+  receive({ rows, cursor }: ServicePage): void {
+    for (const { id, body } of rows) {
+      this.arrivals.push(id);
+      if (body === undefined) this.messages.delete(id);
+      else this.messages.set(id, body);
+    }
+    this.cursor = cursor;
+  }
+
+  /** Makes one long poll, and returns its status. */
+  async poll(signal?: AbortSignal): Promise<number> {
+    const { routes } = this.#running;
+    const { status, text } = await this.#running.get(routes.poll(this.#user, this.cursor), signal);
+    if (status === 200) this.receive(routes.parse(text));
+    return status;
+  }
+
+  /** Polls until the signal is aborted. Rejects at any answer but a page or a 503. */
+  async pollUntil(signal: AbortSignal): Promise<void> {
+    try {
+      for (;;) expect(await this.poll(signal)).to.be.oneOf([200, 503]);
+    } catch (error) {
+      if (!signal.aborted) throw error;
+    }
+  }
+
+  /** Opens a stream from the cursor. A browser's EventSource keeps its first URL, and sends `lastEventId`. */
+  connect({ lastEventId }: { readonly lastEventId?: string | undefined } = {}): Stream {
+    const { routes, service, url } = this.#running;
+    const address = `${url}${routes.stream(this.#user, lastEventId === undefined ? this.cursor : '0')}`;
+    const stream = new Stream((text) => this.receive(routes.parse(text)));
+    if (service.stream === 'websocket') stream.openWebsocket(address);
+    else stream.openHttp(address, { isEvents: service.stream === 'events', lastEventId });
+    return stream;
+  }
+}
+
+/** Server-sent events, lines of JSON, or a websocket. */
+export class Stream {
+  /** A websocket that is accepted has 101. */
+  status: number | undefined;
+  cacheControl: string | undefined;
+  lastEventId: string | undefined;
+  /** When anything last arrived, be it a page, a comment or a ping. */
+  heardAtMs = 0;
+  hasEnded = false;
+  close: () => void = () => undefined;
+  readonly #onPage: (text: string) => void;
+
+  constructor(onPage: (text: string) => void) {
+    this.#onPage = onPage;
+  }
+
+  openWebsocket(url: string): void {
+    const socket = openWebsocket(url);
+    socket.on('open', () => (this.status = 101));
+    socket.on('unexpected-response', (_request, response) => (this.status = response.statusCode));
+    socket.on('ping', this.#hear).on('message', (bytes) => (this.#hear(), this.#onPage(String(bytes))));
+    socket.on('error', this.#end).on('close', this.#end);
+    this.close = () => socket.terminate();
+  }
+
+  openHttp(url: string, { isEvents, lastEventId }: { isEvents: boolean; lastEventId: string | undefined }): void {
+    const headers = {
+      ...(isEvents && { accept: 'text/event-stream' }),
+      ...(lastEventId && { 'last-event-id': lastEventId }),
+    };
+    const sent = get(url, { agent: false, headers }, (response) => {
+      [this.status, this.cacheControl] = [response.statusCode, response.headers['cache-control']];
+      let event = 'message';
+      const onEventLine = (line: string) => {
+        const [, field, value = ''] = /^(\w*): ?(.*)/.exec(line) ?? [];
+        if (line === '' || field === 'event') event = value || 'message';
+        if (field === 'id') this.lastEventId = value;
+        if (field === 'data' && event === 'message') this.#onPage(value);
+      };
+      const lines = createInterface({ input: response }).on('line', this.#hear);
+      if (response.statusCode === 200) lines.on('line', isEvents ? onEventLine : this.#onPage);
+      lines.on('error', this.#end).on('close', this.#end);
+    });
+    sent.on('error', this.#end);
+    this.close = () => sent.destroy();
+  }
+
+  readonly #hear = (): void => void (this.heardAtMs = performance.now());
+  readonly #end = (): void => void (this.hasEnded = true);
+}

@@ -1,0 +1,47 @@
+// Serves the recipes of docs/readers.md with the routes of the Django example. It adds only routing and registration.
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { join } from 'node:path';
+import { json } from 'node:stream/consumers';
+import { pathToFileURL } from 'node:url';
+import { transformSync } from 'esbuild';
+import { blocksOf } from '../../harness/blocks.js';
+import { projectRoot } from '../../harness/project-root.js';
+
+const ROUTE = /^\/inboxes\/([\w-]{1,64})\/messages(?:\/([\w-]+))?$/;
+
+const blocks = blocksOf(readFileSync(join(projectRoot, 'docs/readers.md'), 'utf8'));
+const source = blocks.flatMap(({ language, text }) => (language === 'ts' ? text : [])).join('\n');
+const file = join(projectRoot, 'dist', `recipes-${process.pid}.mjs`);
+const { code } = transformSync(source.replace('127.0.0.1:7070', process.env['SEQSVR_ENDPOINTS']!), { loader: 'ts' });
+writeFileSync(file, code);
+const recipes = await import(pathToFileURL(file).href).finally(() => rmSync(file));
+await recipes.primary.query(blocks.find(({ language }) => language === 'sql')!.text);
+
+async function handle(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
+  const url = new URL(request.url!, 'http://service');
+  const [, name, id] = ROUTE.exec(url.pathname) ?? [];
+  const answer = (status: number) => response.writeHead(status, { 'cache-control': 'no-store' }).end('{}');
+  if (name === undefined) return answer(404);
+  await recipes.primary.query('INSERT INTO users (name) VALUES ($1) ON CONFLICT DO NOTHING', [name]);
+  const inbox = await recipes.inboxOf(name);
+  if (inbox === undefined) return answer(403);
+  if (request.method === 'GET') return recipes.sync(inbox, url.searchParams.get('after'), response);
+  const message = (request.method === 'DELETE' ? { body: null } : await json(request)) as {
+    id?: string;
+    body: unknown;
+  };
+  try {
+    await recipes.transaction((db: unknown) =>
+      (id ? recipes.edit : recipes.insert)(db, inbox, id ?? message.id, message.body),
+    );
+    return answer(200);
+  } catch (error) {
+    const isStored = (error as { code?: string }).code === '23505';
+    return answer(isStored ? 200 : String(error).includes('no message has') ? 404 : 503);
+  }
+}
+
+const server = createServer((request, response) => void handle(request, response));
+server.listen(Number(process.env['PORT']), '127.0.0.1');
+process.once('SIGTERM', () => void recipes.stop(server).then(() => process.exit()));

@@ -1,0 +1,127 @@
+import { once } from 'node:events';
+import { type IncomingHttpHeaders, type IncomingMessage, request } from 'node:http';
+import { type AddressInfo, connect, createServer, type Server } from 'node:net';
+import { text as readText } from 'node:stream/consumers';
+import { expect } from 'chai';
+import { messageOf } from '../../../src/base/errors.js';
+import { freePort } from '../../harness/ports.js';
+import { GuardedProcess } from '../../harness/processes/guarded-process.js';
+import { Database } from '../../harness/processes/mark-database.js';
+import type { Env } from '../../harness/processes/run.js';
+import type { SqlServer } from '../../harness/processes/sql-server.js';
+import { until } from '../../harness/until.js';
+import type { Service } from '../languages/language.js';
+import type { Call, Routes } from './routes.js';
+
+const START_LIMIT_MS = 180_000;
+const ANSWER_LIMIT_MS = 60_000;
+
+export interface Answer {
+  readonly status: number;
+  readonly headers: IncomingHttpHeaders;
+  readonly text: string;
+}
+
+/** A service on a database of its own, which has the mark. */
+export class RunningService {
+  readonly service: Service;
+  readonly routes: Routes;
+  readonly database: Database;
+  /** How many packets the service has sent to its database. Each statement takes at least one. */
+  packetCount = 0;
+  url = '';
+  #relay: Server | undefined;
+  #process: GuardedProcess | undefined;
+
+  private constructor(service: Service, database: Database) {
+    this.service = service;
+    this.routes = service.routes;
+    this.database = database;
+  }
+
+  static async create(service: Service, server: SqlServer): Promise<RunningService> {
+    return new RunningService(service, await Database.create(server));
+  }
+
+  get log(): string {
+    return this.#process?.lastWords() ?? '';
+  }
+
+  /** The service creates its tables, and the test then protects them as its README says. */
+  async start(seqsvrEnv: Env, logFile: string): Promise<void> {
+    const { user, database } = this.database.address;
+    const [port, databasePort] = [await freePort(), await this.#openRelay()];
+    const env = {
+      ...seqsvrEnv,
+      PORT: String(port),
+      MARK: '1',
+      DATABASE_URL: `${this.database.isPostgres ? 'postgresql' : 'mariadb'}://${user}@127.0.0.1:${databasePort}/${database}`,
+      ...(this.database.isPostgres && {
+        PGHOST: '127.0.0.1',
+        PGPORT: String(databasePort),
+        PGUSER: user,
+        PGDATABASE: database,
+      }),
+    };
+    const [program, ...args] = await this.service.launch(env);
+    this.#process = new GuardedProcess({ program, args, env, logFile, signal: 'TERM' });
+    this.url = `http://127.0.0.1:${port}`;
+    await until(`${this.service.name} answers`, START_LIMIT_MS, () => this.get(this.routes.poll('1', 'x'))).catch(
+      (error: unknown) => expect.fail(`${messageOf(error)}\n${this.log}`),
+    );
+    await this.database.install();
+    await this.database.protect(this.routes.mark);
+  }
+
+  /** Each call has a connection of its own. Every answer must forbid caching. */
+  async call({ method, path, body }: Call, signal = AbortSignal.timeout(ANSWER_LIMIT_MS)): Promise<Answer> {
+    const headers = typeof body === 'object' ? { 'content-type': 'application/json' } : {};
+    const sent = request(`${this.url}${path}`, { method, headers, signal, agent: false });
+    const [response] = (await once(sent.end(typeof body === 'object' ? JSON.stringify(body) : body), 'response')) as [
+      IncomingMessage,
+    ];
+    const answer = { status: response.statusCode!, headers: response.headers, text: await readText(response) };
+    expect(answer.headers['cache-control'] ?? '', `${method} ${path}: ${answer.status}`).to.include('no-store');
+    return answer;
+  }
+
+  get(path: string, signal?: AbortSignal): Promise<Answer> {
+    return this.call({ method: 'GET', path }, signal);
+  }
+
+  /** Returns the body of an answer that must be a success. */
+  async succeed(call: Call): Promise<string> {
+    const { status, text } = await this.call(call);
+    expect(status, `${call.method} ${call.path}: ${text}\n${this.log}`).to.be.within(200, 299);
+    return text;
+  }
+
+  /** Returns the messages of the table, by id. */
+  async messagesOf(user: string): Promise<Map<string, string>> {
+    const rows = await this.database.admin.query(this.routes.select, user);
+    return new Map(rows.map(({ id, body }) => [String(id), String(body)]));
+  }
+
+  /** Sends SIGTERM, and waits for the exit. */
+  async stop(): Promise<void> {
+    await this.#process?.stop();
+  }
+
+  async dispose(): Promise<void> {
+    await this.stop();
+    this.#relay?.close();
+    await this.database[Symbol.asyncDispose]();
+  }
+
+  async #openRelay(): Promise<number> {
+    this.#relay = createServer({ noDelay: true }, (near) => {
+      const far = connect({ port: this.database.address.port, host: '127.0.0.1', noDelay: true });
+      const end = () => [near, far].forEach((socket) => socket.destroy());
+      near.on('data', () => (this.packetCount += 1));
+      for (const socket of [near, far]) socket.on('error', end).on('close', end);
+      near.pipe(far).pipe(near);
+    });
+    await once(this.#relay.listen(0, '127.0.0.1'), 'listening');
+    return (this.#relay.address() as AddressInfo).port;
+  }
+}

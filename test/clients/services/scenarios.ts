@@ -1,0 +1,314 @@
+import { setMaxListeners } from 'node:events';
+import { expect } from 'chai';
+import type { Browser } from 'playwright-core';
+import { times } from '../../harness/feed/scene.js';
+import { pause, until } from '../../harness/until.js';
+import { violation } from '../../harness/violation.js';
+import { Device } from './device.js';
+import type { Call } from './routes.js';
+import type { RunningService } from './running-service.js';
+
+/** Far below the 20 s of a long poll, and the 12 s that a wrong counter or an open reservation would cost. */
+const PROMPT_MS = 6_000;
+const HEARTBEAT_LIMIT_MS = 25_000;
+/** Some frameworks notice a closed connection only at the second heartbeat, and a port's watches linger. */
+const GONE_LIMIT_MS = 40_000;
+const QUERY_LIMIT_MS = 15_000;
+const CATCH_UP_LIMIT_MS = 60_000;
+const CHANNEL_DEVICE_COUNT = 200;
+const WAITING_DEVICE_COUNT = 1_000;
+const STOP_LIMIT_MS = 3_000;
+
+export interface Stage {
+  readonly running: RunningService;
+  /** A new one for each scenario. */
+  readonly user: string;
+  /** How many counters seqsvr is watching for any reader. */
+  readonly watchCount: () => Promise<number>;
+  /** Kills seqsvr with SIGKILL, and starts it again. */
+  readonly crashSeqsvr: () => Promise<void>;
+  readonly openBrowser: () => Promise<Browser>;
+}
+
+type Scenarios = Readonly<Record<string, (stage: Stage) => Promise<void>>>;
+
+const READING: Scenarios = {
+  async 'delivers each message to a waiting long poll'({ running, user }) {
+    const device = new Device(running, user);
+    for (let count = 0; count < 10; count++) {
+      const poll = device.poll(AbortSignal.timeout(PROMPT_MS));
+      await pause(200);
+      await running.succeed(running.routes.send(user, `m${count}`, 'hello é😀'));
+      expect(await poll).to.equal(200);
+    }
+    expect(device.messages.size).to.equal(10);
+    await expectEqual(running, user, [device]);
+  },
+
+  async 'sends the new text when a device edits and then syncs'({ running, user }) {
+    const { routes, service } = running;
+    const device = new Device(running, user);
+    for (let count = 0; count < 10; count++) {
+      await running.succeed(routes.send(user, `m${count}`, 'draft'));
+      const edit = routes.edit(user, `m${count}`, 'final');
+      if (service.editAnswersWithPage)
+        device.receive(routes.parse(await running.succeed({ ...edit, path: `${edit.path}?after=${device.cursor}` })));
+      else await running.succeed(edit).then(() => device.poll());
+      expect(device.messages.get(`m${count}`), violation('a device keeps an old text')).to.equal('final');
+    }
+  },
+
+  async 'keeps an edit and a deletion when the message is sent again'({ running, user }) {
+    const { routes } = running;
+    const sends = ['edited', 'deleted'].map((id) => routes.send(user, id, 'draft'));
+    const changes = [
+      routes.edit(user, 'edited', 'final'),
+      routes.delete(user, 'deleted'),
+      routes.edit(user, 'deleted', 'again'),
+    ];
+    for (const call of [...sends, ...changes, ...sends]) await running.succeed(call);
+    const device = new Device(running, user);
+    await device.poll();
+    expect([...device.messages]).to.deep.equal([['edited', 'final']]);
+  },
+
+  async 'shares the reads of many devices'({ running, user }) {
+    const devices = times(CHANNEL_DEVICE_COUNT, () => new Device(running, user));
+    await running.succeed(running.routes.send(user, 'first', 'hello'));
+    await Promise.all(devices.map((device) => device.poll()));
+    const polls = Promise.all(devices.map((device) => device.poll()));
+    await untilQuiet(running);
+    const before = running.packetCount;
+    await running.succeed(running.routes.send(user, 'second', 'hello'));
+    await polls;
+    expect(running.packetCount - before, 'packets to the database').to.be.below(CHANNEL_DEVICE_COUNT / 2);
+    await expectEqual(running, user, devices);
+  },
+
+  async 'takes the id from its access check, so another spelling reads the same counter'({ running, user }) {
+    const { routes, service } = running;
+    await running.succeed(routes.send(user, 'first', 'hello'));
+    const [device, other] = [new Device(running, user), new Device(running, routes.respell(user))];
+    await Promise.all([device, other].map((it) => it.poll(AbortSignal.timeout(PROMPT_MS))));
+    await running.succeed(routes.send(routes.respell(user), 'second', 'hello'));
+    await Promise.all([device, other].map((it) => it.poll(AbortSignal.timeout(PROMPT_MS))));
+    expect([other.cursor, other.messages.size]).to.deep.equal([device.cursor, 2]);
+    await running.database.admin.query(routes.block, user);
+    expect(await other.poll()).to.equal(403);
+    if (service.stream === undefined) return;
+    const stream = other.connect();
+    expect(await until('the stream is refused', PROMPT_MS, () => stream.status)).to.equal(403);
+    stream.close();
+  },
+
+  async "answers a device's mistakes with 4xx"({ running, user }) {
+    const { routes } = running;
+    await running.succeed(routes.send(user, 'first', 'hello'));
+    const statusOf = async (cursor: string) => (await running.get(routes.poll(user, cursor))).status;
+    for (const cursor of ['abc', '-1', '1.5', String(2n ** 63n)])
+      expect(await statusOf(cursor), cursor).to.be.oneOf([400, 422]);
+    expect(await statusOf(String(2n ** 62n))).to.equal(routes.aheadStatus);
+    for (const name of ['9'.repeat(600), '%00'])
+      expect((await running.get(routes.poll(name, '0'))).status, name.slice(0, 9)).to.be.within(400, 499);
+    for (const call of [routes.edit(user, 'unknown', 'text'), routes.delete(user, 'unknown')])
+      expect((await running.call(call)).status, call.method).to.equal(404);
+  },
+
+  async 'answers its own wrong query with 500'({ running, user }) {
+    const { database, routes } = running;
+    await running.succeed(routes.send(user, 'first', 'hello'));
+    const { feed } = routes.mark;
+    await database.admin.query(
+      database.isPostgres
+        ? `CREATE OR REPLACE PROCEDURE seqsvr_mark.try_raise_${feed}(INOUT marks text) LANGUAGE sql AS $$ SELECT 'wrong' $$`
+        : `CREATE OR REPLACE PROCEDURE seqsvr_mark_try_raise_${feed}(batch longtext) SELECT 'wrong' AS marks`,
+    );
+    try {
+      expect(await new Device(running, user).poll()).to.equal(500);
+    } finally {
+      if (!database.isPostgres) await database.admin.query(`DROP PROCEDURE seqsvr_mark_try_raise_${feed}`);
+      await database.protect(routes.mark);
+    }
+    expect(await new Device(running, user).poll()).to.equal(200);
+  },
+
+  async 'ends a query that the database blocks, and recovers'({ running, user }) {
+    const { database, routes } = running;
+    await running.succeed(routes.send(user, 'first', 'hello'));
+    const [locker, device] = [database.connect(), new Device(running, user)];
+    const blocked = database.isPostgres
+      ? "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+      : "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%lock%'";
+    const isBlocked = async () => (await database.admin.query(blocked)).length > 0;
+    await locker.query(
+      database.isPostgres ? `BEGIN; LOCK TABLE ${routes.mark.table}` : `LOCK TABLES ${routes.mark.table} WRITE`,
+    );
+    try {
+      const poll = running.get(routes.poll(user, '0'));
+      await until('the read waits for the lock', PROMPT_MS, async () => (await isBlocked()) || undefined);
+      await until('the read ends in the database', QUERY_LIMIT_MS, async () => !(await isBlocked()) || undefined);
+      const { status, headers } = await poll;
+      expect([status, Number(headers['retry-after']) > 0]).to.deep.equal([503, true]);
+    } finally {
+      await locker.query(database.isPostgres ? 'COMMIT' : 'UNLOCK TABLES');
+    }
+    expect([await device.poll(), device.messages.size]).to.deep.equal([200, 1]);
+  },
+
+  async 'lets no browser keep the answer to a cursor above its counter'({ running, user, openBrowser }) {
+    const { routes } = running;
+    const device = new Device(running, user);
+    await running.succeed(routes.send(user, 'first', 'hello'));
+    await device.poll();
+    const ahead = routes.poll(user, String(BigInt(device.cursor) + 1n));
+    await using context = await (await openBrowser()).newContext();
+    const tab = await context.newPage();
+    // Any answer with a body gives the tab the service's origin.
+    await tab.goto(`${running.url}${routes.poll(user, '0')}`);
+    const status = () => tab.evaluate(async (path) => (await fetch(path)).status, ahead);
+    expect(await status()).to.equal(routes.aheadStatus);
+    for (const id of ['second', 'third']) await running.succeed(routes.send(user, id, 'hello'));
+    expect(await status()).to.equal(200);
+  },
+};
+
+const STREAMING: Scenarios = {
+  async 'resumes a stream from its cursor'({ running, user }) {
+    const device = new Device(running, user);
+    let lastEventId: string | undefined;
+    for (const id of ['first', 'second', 'third']) {
+      await running.succeed(running.routes.send(user, id, 'hello'));
+      const before = device.cursor;
+      const stream = device.connect({ lastEventId });
+      await until(`${id} arrives`, PROMPT_MS, () => device.cursor !== before || undefined);
+      await pause(100);
+      stream.close();
+      if (running.service.stream !== 'websocket') expect(stream.cacheControl).to.include('no-store');
+      if (running.service.stream === 'events') expect(stream.lastEventId).to.equal(device.cursor);
+      if (id === 'second') lastEventId = stream.lastEventId;
+    }
+    expect(device.arrivals).to.deep.equal(['first', 'second', 'third']);
+  },
+
+  async 'sends heartbeats on a quiet stream, and ends it when its device has gone'({ running, watchCount }) {
+    await until('earlier devices have gone', GONE_LIMIT_MS, async () => (await watchCount()) === 0 || undefined);
+    const streams = times(50, () => new Device(running, running.routes.newUser()).connect());
+    await until('all streams follow', PROMPT_MS, async () => (await watchCount()) === streams.length || undefined);
+    await pause(1_000);
+    const sinceMs = performance.now();
+    await until(
+      'heartbeats',
+      HEARTBEAT_LIMIT_MS,
+      () => streams.every(({ heardAtMs }) => heardAtMs > sinceMs) || undefined,
+    );
+    expect(streams.filter(({ hasEnded }) => hasEnded)).to.have.length(0);
+    for (const stream of streams) stream.close();
+    await until('the follows end', GONE_LIMIT_MS, async () => (await watchCount()) === 0 || undefined);
+  },
+};
+
+const ENDING: Scenarios = {
+  async 'keeps devices equal to the table through edits, deletes and a kill of seqsvr'({ running, user, crashSeqsvr }) {
+    const { routes, service } = running;
+    const [devices, stop] = [times(4, () => new Device(running, user)), new AbortController()];
+    const streams = service.stream === undefined ? [] : devices.slice(2).map((device) => device.connect());
+    const polls = devices.slice(0, devices.length - streams.length).map((device) => device.pollUntil(stop.signal));
+    const repeat = (call: Call) =>
+      until('a change is stored', CATCH_UP_LIMIT_MS, async () => (await running.call(call)).status < 300 || undefined);
+    let isCrashOver = false;
+    const change = async (writer: number) => {
+      for (let count = 0, leftCount = 10; leftCount > 0; count++, leftCount -= Number(isCrashOver)) {
+        await repeat(routes.send(user, `m${writer}-${count}`, 'draft'));
+        const older = `m${writer}-${count >> 1}`;
+        await repeat(count % 3 === 0 ? routes.delete(user, older) : routes.edit(user, older, `edit ${count}`));
+        await pause(20);
+      }
+    };
+    try {
+      const crash = pause(1_500)
+        .then(crashSeqsvr)
+        .finally(() => (isCrashOver = true));
+      await Promise.all([crash, ...times(4, change)]);
+      await repeat(routes.send(user, 'last', 'hello'));
+      const { table, counter } = routes.mark;
+      const [last] = await running.database.admin.query(
+        `SELECT MAX(seq) AS seq FROM ${table} WHERE ${counter} = ?`,
+        user,
+      );
+      const hasCaughtUp = ({ cursor }: Device) => BigInt(cursor) >= BigInt(last!['seq'] as string);
+      await until(
+        'all cursors pass the last message',
+        CATCH_UP_LIMIT_MS,
+        () => devices.every(hasCaughtUp) || undefined,
+      );
+      await expectEqual(running, user, devices);
+    } finally {
+      stop.abort();
+      for (const stream of streams) stream.close();
+    }
+    await Promise.all(polls);
+  },
+
+  /** This comes last, because it stops the service. */
+  async 'holds no connection for 1,000 waiting devices, and stops within 3 s'({ running, user, watchCount }) {
+    const { routes, service, database } = running;
+    const users = times(WAITING_DEVICE_COUNT, () => routes.newUser());
+    const streamCount = service.stream === undefined ? 0 : WAITING_DEVICE_COUNT / 2;
+    await until('earlier devices have gone', GONE_LIMIT_MS, async () => (await watchCount()) === 0 || undefined);
+    const signal = AbortSignal.timeout(CATCH_UP_LIMIT_MS);
+    setMaxListeners(0, signal);
+    const poll = async (name: string) => {
+      for (let cursor = '0'; ; ) {
+        const answer = await running.get(routes.poll(name, cursor), signal).catch((error: Error) => error);
+        if (answer instanceof Error) return answer.message;
+        if (answer.status !== 200) return `${answer.status} ${Number(answer.headers['retry-after']) > 0}`;
+        cursor = routes.parse(answer.text).cursor;
+      }
+    };
+    const [streams, polls] = [[], []] as [ReturnType<Device['connect']>[], Promise<string>[]];
+    for (const [at, name] of users.entries()) {
+      if (at < streamCount) streams.push(new Device(running, name).connect());
+      else polls.push(poll(name));
+      // A server's queue of new connections is short.
+      if (at % 50 === 49)
+        await until('the devices wait', PROMPT_MS, async () => (await watchCount()) > at || undefined);
+    }
+    const open = database.isPostgres
+      ? "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in%'"
+      : 'SELECT trx_id FROM information_schema.innodb_trx';
+    expect(await database.admin.query(open), 'open transactions').to.deep.equal([]);
+    const device = new Device(running, user);
+    const sentAtMs = performance.now();
+    await running.succeed(routes.send(user, 'first', 'hello')).then(() => device.poll());
+    expect([device.messages.size, performance.now() - sentAtMs < STOP_LIMIT_MS]).to.deep.equal([1, true]);
+    const stoppedAtMs = performance.now();
+    await running.stop();
+    const stopMs = Math.round(performance.now() - stoppedAtMs);
+    console.log(`        stopped in ${stopMs} ms`);
+    expect(stopMs).to.be.below(STOP_LIMIT_MS);
+    expect(new Set(await Promise.all(polls)), 'the status, and whether it has Retry-After').to.deep.equal(
+      new Set(['503 true']),
+    );
+    await until('the streams end', PROMPT_MS, () => streams.every(({ hasEnded }) => hasEnded) || undefined);
+  },
+};
+
+/** The rules of docs/endpoints.md, in the order in which they must run. */
+export function scenariosFor({ hasStream }: { readonly hasStream: boolean }): Scenarios {
+  return { ...READING, ...(hasStream && STREAMING), ...ENDING };
+}
+
+async function expectEqual(running: RunningService, user: string, devices: readonly Device[]): Promise<void> {
+  const table = await running.messagesOf(user);
+  for (const { messages } of devices)
+    expect(messages, violation('a device differs from the table')).to.deep.equal(table);
+}
+
+/** Waits until the service has sent nothing to its database for a second. */
+async function untilQuiet(running: RunningService): Promise<void> {
+  await until('the service is idle', QUERY_LIMIT_MS, async () => {
+    const before = running.packetCount;
+    await pause(1_000);
+    return running.packetCount === before || undefined;
+  });
+}
