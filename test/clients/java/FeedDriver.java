@@ -136,7 +136,10 @@ public final class FeedDriver {
   }
 
   private void fail(Throwable error) {
-    say("error " + Objects.toString(SeqError.codeOf(error), error.getMessage()));
+    String code = SeqError.codeOf(error);
+    String argument = Objects.toString(SeqError.argumentOf(error), "");
+    if (code == null) say("error " + error.getMessage());
+    else say("error %s %s: %s".formatted(code, argument, error.getMessage()));
   }
 
   private void say(String event) {

@@ -61,6 +61,15 @@ final class Errors {
     return new Invalid("INVALID_ARGUMENT", message, null);
   }
 
+  /** Names the device's argument in an error from checking it, or from asking about its counter. */
+  static RuntimeException withArgument(String argument, RuntimeException error) {
+    if (error instanceof Follower.CursorAheadException ahead) ahead.argument = "cursor";
+    if (!"INVALID_ARGUMENT".equals(SeqError.codeOf(error))) return error;
+    if (error instanceof Refused refused) refused.argument = argument;
+    if (error instanceof Invalid invalid) invalid.argument = argument;
+    return error;
+  }
+
   /** Looks through the causes, because Lettuce wraps an error reply to its handshake. */
   private static String codeOfReplyIn(Throwable error) {
     if (error == null) return "UNAVAILABLE";
@@ -100,6 +109,7 @@ final class Errors {
   static final class Refused extends RedisCommandExecutionException implements SeqError {
     private static final long serialVersionUID = 1;
     private final String code;
+    String argument;
 
     Refused(String code, String message, Throwable cause) {
       super(message, cause);
@@ -153,6 +163,7 @@ final class Errors {
   static final class Invalid extends IllegalArgumentException implements SeqError {
     private static final long serialVersionUID = 1;
     private final String code;
+    String argument;
 
     Invalid(String code, String message, Throwable cause) {
       super(message, cause);

@@ -28,7 +28,7 @@ import java.util.regex.Pattern;
  * <p>A cursor above its counter gives {@link Follower.CursorAheadException}.
  * IllegalArgumentException reports an invalid id, cursor or setting, a callback's result that
  * breaks its rules, or over 10,000 rows with one number. A row above its counter is delivered, and
- * logged as a warning.
+ * logged as a warning. {@link SeqError#argumentOf} tells a device's mistakes from the others.
  */
 public final class Feed<Id, Row> implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(10);
@@ -75,6 +75,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   boolean isShared;
   private final Read<Id, Row> read;
   private final ToLongFunction<Row> seqOf;
+  private final FeedWarnings warnings = new FeedWarnings();
   private RaiseMarks raiseMarks;
   private Function<Id, Counter> counter = Feed::keyOf;
   private int pageSize = 500;
@@ -169,7 +170,9 @@ public final class Feed<Id, Row> implements AutoCloseable {
    * @throws IllegalArgumentException inside a transaction, except that of a Spring test
    */
   public Page<Row> sync(Id id, Object cursor, Duration wait) throws InterruptedException {
-    return pollOf(id, cursor, wait).run();
+    var poll = pollOf(id, cursor, wait);
+    if (!wait.isZero()) warnings.checkWaitingThread();
+    return poll.run();
   }
 
   /** Does {@link #syncAsync(Object, Object, Duration)} without waiting. */
@@ -227,10 +230,13 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   Counter counterOf(Id id) {
-    return Objects.requireNonNull(counter.apply(id), "counter must not return null");
+    Counter mapped = Objects.requireNonNull(counter.apply(id), "counter must not return null");
+    if (raiseMarks != null && id instanceof String text) warnings.checkSpelling(text, mapped);
+    return mapped;
   }
 
   Scan.Result<Row> query(Id id, long after, int limit) {
+    warnings.checkReadingThread();
     try {
       return Scan.Result.of(read.read(id, after, limit), limit, seqOf);
     } catch (Exception error) {
@@ -296,7 +302,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
     String text = Objects.toString(cursor, "0");
     if (CURSOR.matcher(text).matches() && Long.parseUnsignedLong(text) >= 0)
       return Long.parseLong(text);
-    throw Errors.invalid("a cursor must be an integer from 0 to 2^63-1, got %.40s".formatted(text));
+    String message = "a cursor must be an integer from 0 to 2^63-1, got %.40s".formatted(text);
+    throw Errors.withArgument("cursor", Errors.invalid(message));
   }
 
   /** Returns an id as the mark's procedure reads it. */
@@ -304,7 +311,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
     if (id instanceof byte[] bytes) return "{\"hex\":\"" + HexFormat.of().formatHex(bytes) + "\"}";
     boolean isInteger = id instanceof Integer || id instanceof Long || id instanceof BigInteger;
     if (!isInteger && !(id instanceof String) && !(id instanceof UUID))
-      throw Errors.invalid("an id must be a String, an integer, a UUID or bytes, got " + id);
+      throw Errors.withArgument(
+          "id", Errors.invalid("an id must be a String, an integer, a UUID or bytes, got " + id));
     var json = new StringBuilder("\"");
     for (char unit : id.toString().toCharArray()) {
       if (unit >= ' ' && unit != '"' && unit != '\\') json.append(unit);

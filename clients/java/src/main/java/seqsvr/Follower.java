@@ -58,6 +58,7 @@ public final class Follower implements AutoCloseable {
   /** A cursor is above its counter, so its reader would skip new records. Start it from 0. */
   public static final class CursorAheadException extends RuntimeException implements SeqError {
     private static final long serialVersionUID = 1;
+    String argument;
 
     CursorAheadException(Throwable cause) {
       super(cause.getMessage(), cause);

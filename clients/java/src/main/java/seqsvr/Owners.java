@@ -66,8 +66,9 @@ final class Owners {
         .handle(
             (rows, error) -> {
               questionCount -= 1;
-              if (error != null) throw Follower.CursorAheadException.ifOutOfRange(errorOf(error));
-              return answerOf(rows, question.cursor, isEarly);
+              if (error == null) return answerOf(rows, question.cursor, isEarly);
+              var failure = Follower.CursorAheadException.ifOutOfRange(errorOf(error));
+              throw Errors.withArgument("id", failure);
             });
   }
 

@@ -2,7 +2,8 @@ package seqsvr;
 
 /**
  * An exception that has an error code. It is an interface because each exception extends the class
- * that Lettuce or the JDK has for its situation.
+ * that Lettuce or the JDK has for its situation. The static methods look through the
+ * CompletionException or ExecutionException in which a future wraps it.
  */
 public interface SeqError {
   /** Returns a code of seqsvr, such as INVALID_ARGUMENT, RESOURCE_EXHAUSTED or TIMEOUT. */
@@ -10,7 +11,18 @@ public interface SeqError {
 
   /** Returns the code of an exception from this library, and null for any other exception. */
   static String codeOf(Throwable error) {
-    return error instanceof SeqError coded ? coded.code() : null;
+    return FeedRuntime.causeOf(error) instanceof SeqError coded ? coded.code() : null;
+  }
+
+  /**
+   * Returns "id" or "cursor" if a feed has rejected that argument, which deserves a 4xx, and
+   * otherwise null. An INVALID_ARGUMENT without one is the application's own mistake.
+   */
+  static String argumentOf(Throwable error) {
+    Throwable cause = FeedRuntime.causeOf(error);
+    if (cause instanceof Follower.CursorAheadException ahead) return ahead.argument;
+    if (cause instanceof Errors.Refused refused) return refused.argument;
+    return cause instanceof Errors.Invalid invalid ? invalid.argument : null;
   }
 
   /**
@@ -18,8 +30,9 @@ public interface SeqError {
    * after a transaction has committed.
    */
   static boolean isRetryable(Throwable error) {
-    if (error instanceof SeqClient.LateCommitException || error instanceof Errors.FailedCheck)
+    Throwable cause = FeedRuntime.causeOf(error);
+    if (cause instanceof SeqClient.LateCommitException || cause instanceof Errors.FailedCheck)
       return false;
-    return error instanceof SeqError coded && Errors.TRANSIENT_CODES.contains(coded.code());
+    return cause instanceof SeqError coded && Errors.TRANSIENT_CODES.contains(coded.code());
   }
 }

@@ -33,6 +33,8 @@ final class Spring {
           "org.springframework.transaction.interceptor.TransactionAspectSupport",
           Scope.class.getName());
 
+  private static final Set<String> SESSION_HOLDERS = Set.of("EntityManagerHolder", "SessionHolder");
+
   private static final boolean IS_PRESENT = isPresent();
 
   private Spring() {}
@@ -52,6 +54,13 @@ final class Spring {
     } catch (ReflectiveOperationException absent) {
       return false;
     }
+  }
+
+  /** Returns whether this thread has a session of JPA or Hibernate, as with open-in-view. */
+  static boolean hasSession() {
+    if (!IS_PRESENT) return false;
+    return getResourceMap().values().stream()
+        .anyMatch(it -> SESSION_HOLDERS.contains(it.getClass().getSimpleName()));
   }
 
   /** An outer transaction of another manager keeps its connection bound, and is counted too. */

@@ -1,5 +1,6 @@
 package seqsvr;
 
+import static java.lang.System.Logger.Level.WARNING;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static seqsvr.FeedRuntime.exhausted;
 
@@ -22,6 +23,10 @@ final class Turns<Request, Answer> {
   private static final int ABANDONED_MAX = 100;
 
   private static final int ABANDONED_PER_PLACE = 10;
+
+  private static final String OVERRUN =
+      "%s did not return within %d ms: give its query a timeout, and check that waiting requests"
+          + " hold no connections of its pool";
 
   /**
    * A request may wait for {@code timeoutMs}. Its call may then run as long before it gives up its
@@ -102,7 +107,8 @@ final class Turns<Request, Answer> {
     Runnable expire =
         () -> {
           remove(job);
-          job.answer.completeExceptionally(timeout("RESOURCE_EXHAUSTED", "could not start"));
+          String text = limits.callback + " could not start within " + limits.timeoutMs + " ms";
+          job.answer.completeExceptionally(new Errors.Failed("RESOURCE_EXHAUSTED", text, null));
         };
     job.timer = loop.at(Deadline.inMs(limits.timeoutMs), expire);
     waitingCount += 1;
@@ -166,15 +172,12 @@ final class Turns<Request, Answer> {
   private void abandon(List<Job<Request, Answer>> batch) {
     running.add(batch, -1);
     abandoned.add(batch, 1);
-    for (var job : batch)
-      if (!job.terms.awaitsOverrun)
-        job.answer.completeExceptionally(timeout(limits.overrunCode, "did not return"));
+    String text = OVERRUN.formatted(limits.callback, limits.timeoutMs);
+    for (var job : batch) {
+      if (job.terms.awaitsOverrun) SeqClient.LOG.log(WARNING, text);
+      else job.answer.completeExceptionally(new Errors.Failed(limits.overrunCode, text, null));
+    }
     schedule();
-  }
-
-  private RuntimeException timeout(String code, String what) {
-    String message = "%s %s within %d ms".formatted(limits.callback, what, limits.timeoutMs);
-    return new Errors.Failed(code, message, null);
   }
 
   /** Counts calls. A key whose calls hang must leave half of the places to the others. */

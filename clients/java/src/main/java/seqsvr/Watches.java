@@ -62,7 +62,8 @@ final class Watches {
 
   private void fail(Counter counter, Watch watch, RuntimeException error) {
     remove(counter, watch);
-    for (var device : watch.devices) device.ended.completeExceptionally(error);
+    var failure = Errors.withArgument("id", error);
+    for (var device : watch.devices) device.ended.completeExceptionally(failure);
   }
 
   /** The connection outlasts the gap between two long polls. */
