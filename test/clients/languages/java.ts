@@ -2,6 +2,7 @@ import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Command, type Env, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
+import { INBOX_ROUTES } from '../services/routes.js';
 import {
   type Application,
   EXAMPLES,
@@ -11,6 +12,7 @@ import {
   installOnce,
   type Language,
   LIBRARIES,
+  type Service,
   WORK,
 } from './language.js';
 
@@ -21,6 +23,7 @@ export const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugi
 const MAVEN_LIMIT_MS = 600_000;
 const JAVA_VERSION_MIN = 17;
 const PROJECTS = join(WORK, 'maven');
+const SPRING_JAR = join(PROJECTS, 'spring-boot/target/spring-inbox-0.jar');
 const CLASS_PATH_FILE = join(WORK, 'java', 'class-path-arguments');
 
 export function java(): Language {
@@ -100,6 +103,7 @@ export function java(): Language {
       return ['mvn', '-B', '-q', '-f', copyProject(join(EXAMPLES, 'java'), 'example'), 'compile', 'exec:java'];
     },
     applications: [springBoot()],
+    services: [springService()],
   };
 }
 
@@ -128,7 +132,26 @@ function springBoot(): Application {
       await installLibrary();
       await maven(copyProject(join(EXAMPLES, 'spring-boot'), 'spring-boot'), ['package']);
     },
-    launch: async () => ['java', ...QUICK_JVM, '-jar', join(PROJECTS, 'spring-boot/target/spring-inbox-0.jar')],
+    launch: async () => ['java', ...QUICK_JVM, '-jar', SPRING_JAR],
+  };
+}
+
+/** It runs without QUICK_JVM, because the time to stop must hold with the command of its README. */
+function springService(): Service {
+  return {
+    ...springBoot(),
+    routes: INBOX_ROUTES,
+    products: ['PostgreSQL', 'MariaDB'],
+    editAnswersWithPage: true,
+    launch: async (env) => {
+      const { protocol, username, host, pathname } = new URL(env['DATABASE_URL']!);
+      const mariadb = [
+        '--spring.profiles.active=mariadb',
+        `--spring.datasource.url=jdbc:mariadb://${host}${pathname}`,
+        `--spring.datasource.username=${username}`,
+      ];
+      return ['java', '-jar', SPRING_JAR, ...(protocol === 'mariadb:' ? mariadb : [])];
+    },
   };
 }
 

@@ -5,6 +5,8 @@ import io.lettuce.core.RedisURI;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
+import org.springframework.boot.tomcat.ConfigurableTomcatWebServerFactory;
+import org.springframework.boot.web.server.WebServerFactoryCustomizer;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
 import org.springframework.jdbc.core.simple.JdbcClient;
@@ -28,18 +30,33 @@ public class InboxApplication {
       @Value("${seqsvr.url}") String url,
       @Value("${seqsvr.nodes}") String nodes,
       Environment environment,
-      JdbcClient jdbc) {
+      MessageRepository messages) {
     SeqClient client =
         nodes.isEmpty() ? new SeqClient(redis) : new SeqClient(redis, RedisURI.create(url), nodes);
     if (!environment.matchesProfiles("dev")) return client;
     // The check can share the pool, because a scope ends after its connection is returned.
-    return client.withVisibilityCheck((inbox, seq) -> InboxService.isVisible(jdbc, inbox, seq));
+    return client.withVisibilityCheck(
+        (counter, seq) -> {
+          String inbox = counter.name().substring(InboxService.KEY_PREFIX.length());
+          return messages.existsByInboxAndSeqGreaterThanEqual(inbox, seq);
+        });
   }
 
   @Bean
-  Feed<String, InboxService.Message> feed(SeqClient client, InboxService inboxes) {
-    return client
-        .feed(inboxes::read, message -> Long.parseLong(message.seq()))
-        .counter(InboxService::inboxOf);
+  Feed<String, Message> feed(
+      SeqClient client,
+      MessageRepository messages,
+      JdbcClient jdbc,
+      @Value("${seqsvr.mark}") String mark,
+      @Value("${seqsvr.raise-marks}") String raiseMarks) {
+    Feed<String, Message> feed = client.feed(messages::read, message -> message.seq);
+    feed.counter(InboxService::counterOf).shared(true);
+    if (mark.isEmpty()) return feed;
+    return feed.raiseMarks(batch -> jdbc.sql(raiseMarks).param(batch).query(String.class).single());
+  }
+
+  @Bean
+  WebServerFactoryCustomizer<ConfigurableTomcatWebServerFactory> noStore() {
+    return tomcat -> tomcat.addEngineValves(new NoStoreValve());
   }
 }

@@ -1,38 +1,35 @@
 package example.inbox;
 
-import example.inbox.InboxService.Message;
-import io.lettuce.core.RedisException;
-import java.io.IOException;
-import java.util.List;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.context.event.EventListener;
 import org.springframework.http.HttpStatus;
-import org.springframework.http.ProblemDetail;
-import org.springframework.web.bind.annotation.ExceptionHandler;
+import org.springframework.web.bind.annotation.DeleteMapping;
 import org.springframework.web.bind.annotation.GetMapping;
+import org.springframework.web.bind.annotation.PatchMapping;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestBody;
+import org.springframework.web.bind.annotation.RequestHeader;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.servlet.mvc.method.annotation.SseEmitter;
 import seqsvr.Feed;
-import seqsvr.Follower;
-import seqsvr.SeqClient;
-import seqsvr.SeqError;
 
 @RestController
 @RequestMapping("/inboxes/{user}")
 class InboxController {
-  private static final long NO_TIMEOUT = 0;
+  /** Tomcat ends an asynchronous request after 30 s. */
+  private static final int WAIT_MAX_SECONDS = 25;
 
   record Draft(String id, String body) {}
 
-  record Receipt(String seq) {}
-
-  record Page(String upTo, boolean more, List<Message> messages) {
-    Page(Feed.Page<Message> page) {
-      this(page.cursor(), page.more(), page.rows());
+  record Receipt(String seq) {
+    Receipt(long seq) {
+      this(Long.toString(seq));
     }
   }
 
@@ -45,41 +42,61 @@ class InboxController {
   }
 
   @PostMapping("/messages")
-  Receipt send(@PathVariable String user, @RequestBody Draft draft) throws Exception {
-    if (draft.id() == null || draft.body() == null)
-      throw new ResponseStatusException(
-          HttpStatus.BAD_REQUEST, "a message must have an id and a body");
-    return new Receipt(Long.toString(inboxes.send(user, draft.id(), draft.body())));
+  Receipt send(@PathVariable String user, @RequestBody Draft draft) throws InterruptedException {
+    require(draft.id() != null && draft.body() != null, "a message must have an id and a body");
+    return new Receipt(inboxes.send(inboxes.authorize(user), draft.id(), draft.body()));
+  }
+
+  @PatchMapping("/messages/{id}")
+  Receipt edit(@PathVariable String user, @PathVariable String id, @RequestBody Draft draft)
+      throws InterruptedException {
+    require(draft.body() != null, "an edit must have a body");
+    return new Receipt(inboxes.edit(inboxes.authorize(user), id, draft.body()));
+  }
+
+  @PatchMapping(path = "/messages/{id}", params = "after")
+  CompletableFuture<Page> editAndSync(
+      @PathVariable String user,
+      @PathVariable String id,
+      @RequestBody Draft draft,
+      @RequestParam String after)
+      throws InterruptedException {
+    edit(user, id, draft);
+    return sync(user, after, 0);
+  }
+
+  @DeleteMapping("/messages/{id}")
+  Receipt delete(@PathVariable String user, @PathVariable String id) throws InterruptedException {
+    return new Receipt(inboxes.delete(inboxes.authorize(user), id));
   }
 
   @GetMapping("/messages")
-  Page sync(@PathVariable String user, @RequestParam(defaultValue = "0") long after)
-      throws InterruptedException {
-    return new Page(feed.sync(user, after));
+  CompletableFuture<Page> sync(
+      @PathVariable String user,
+      @RequestParam(defaultValue = "0") String after,
+      @RequestParam(defaultValue = "0") int wait) {
+    require(wait >= 0, "wait must not be negative");
+    Duration limit = Duration.ofSeconds(Math.min(wait, WAIT_MAX_SECONDS));
+    return feed.syncAsync(inboxes.authorize(user), after, limit).thenApply(Page::new);
   }
 
   @GetMapping("/stream")
-  SseEmitter stream(@PathVariable String user, @RequestParam(defaultValue = "0") long after)
-      throws IOException {
-    var emitter = new SseEmitter(NO_TIMEOUT);
-    emitter.send(SseEmitter.event().comment("connected"));
-    var subscription =
-        feed.follow(user, after, page -> emitter.send(new Page(page)), emitter::completeWithError);
-    emitter.onCompletion(subscription::close);
-    return emitter;
+  SseEmitter stream(
+      @PathVariable String user,
+      @RequestParam(defaultValue = "0") String after,
+      @RequestHeader(name = "Last-Event-ID", defaultValue = "") String lastEventId) {
+    // EventSource reconnects to its first URL, so the header is newer.
+    String cursor = lastEventId.isEmpty() ? after : lastEventId;
+    return new EventStream().follow(feed, inboxes.authorize(user), cursor);
   }
 
-  @ExceptionHandler({
-    RedisException.class,
-    SeqClient.LateException.class,
-    Follower.CursorAheadException.class,
-    IllegalArgumentException.class
-  })
-  ProblemDetail explain(RuntimeException error) {
-    HttpStatus status = HttpStatus.SERVICE_UNAVAILABLE; // The sender retries with the same id.
-    if (error instanceof Follower.CursorAheadException) status = HttpStatus.CONFLICT;
-    if (error instanceof IllegalArgumentException
-        || "INVALID_ARGUMENT".equals(SeqError.codeOf(error))) status = HttpStatus.BAD_REQUEST;
-    return ProblemDetail.forStatusAndDetail(status, error.getMessage());
+  /** Spring sends this event BEFORE it waits for running requests, and closes the beans after. */
+  @EventListener(ContextClosedEvent.class)
+  void endWaitingRequests() {
+    feed.close();
+  }
+
+  private static void require(boolean isValid, String rule) {
+    if (!isValid) throw new ResponseStatusException(HttpStatus.BAD_REQUEST, rule);
   }
 }

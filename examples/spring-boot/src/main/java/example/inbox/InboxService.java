@@ -1,8 +1,9 @@
 package example.inbox;
 
-import java.util.List;
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.util.function.LongConsumer;
 import org.springframework.http.HttpStatus;
-import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.stereotype.Service;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.server.ResponseStatusException;
@@ -10,57 +11,78 @@ import seqsvr.Counter;
 import seqsvr.SeqClient;
 
 @Service
-public class InboxService {
-  /** Numbers are strings in JSON, because JavaScript rounds integers above 2^53. */
-  public record Message(String id, String seq, String body) {}
+class InboxService {
+  static final String KEY_PREFIX = "inbox/";
 
-  private static final String KEY_PREFIX = "inbox/";
+  /** A key has at most 512 bytes. */
+  private static final int NAME_MAX_BYTES = 512 - KEY_PREFIX.length();
 
-  // Keep the higher number, or a delayed attempt would move the message behind a cursor.
-  private static final String UPSERT =
-      """
-      INSERT INTO messages (inbox, id, seq, body) VALUES (?, ?, ?, ?)
-      ON CONFLICT (inbox, id) DO UPDATE SET seq = GREATEST(messages.seq, EXCLUDED.seq)
-      """;
-  private static final String SELECT =
-      "SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq LIMIT ?";
+  /** PostgreSQL's index has room for 2,700 bytes of a name and an id. */
+  private static final int ID_MAX_BYTES = 2_000;
 
   private final SeqClient client;
-  private final JdbcClient jdbc;
+  private final UserRepository users;
+  private final MessageRepository messages;
   private final TransactionTemplate template;
 
-  InboxService(SeqClient client, JdbcClient jdbc, TransactionTemplate template) {
+  InboxService(
+      SeqClient client,
+      UserRepository users,
+      MessageRepository messages,
+      TransactionTemplate template) {
     this.client = client;
-    this.jdbc = jdbc;
+    this.users = users;
+    this.messages = messages;
     this.template = template;
   }
 
-  static Counter inboxOf(String user) {
-    return Counter.key(KEY_PREFIX + user);
+  static Counter counterOf(String inbox) {
+    return Counter.key(KEY_PREFIX + inbox);
   }
 
-  static boolean isVisible(JdbcClient jdbc, Counter inbox, long seq) {
-    return jdbc.sql("SELECT EXISTS (SELECT 1 FROM messages WHERE inbox = ? AND seq >= ?)")
-        .params(inbox.name().substring(KEY_PREFIX.length()), seq)
-        .query(Boolean.class)
-        .single();
+  /** Returns the user's inbox as the database spells it. */
+  String authorize(String name) {
+    // Real authentication goes here: check that the caller may use this inbox, and register nobody.
+    if (name.getBytes(UTF_8).length > NAME_MAX_BYTES)
+      throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "the name is too long");
+    User user = users.find(name).orElseGet(() -> register(name));
+    if (!user.isActive) throw new ResponseStatusException(HttpStatus.FORBIDDEN);
+    return user.name;
   }
 
-  /** Readers get the message after this transaction has committed. */
-  public long send(String user, String id, String body) throws InterruptedException {
-    return client.transaction(template::executeWithoutResult, status -> store(user, id, body));
+  long send(String inbox, String id, String body) throws InterruptedException {
+    if (id.getBytes(UTF_8).length > ID_MAX_BYTES)
+      throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "the id is too long");
+    return write(
+        inbox,
+        seq -> {
+          messages.upsert(inbox, id, seq, body);
+          // This stands for any later step that rolls the transaction back.
+          if (body.contains("spam"))
+            throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "a message must not be spam");
+        });
   }
 
-  private long store(String user, String id, String body) throws InterruptedException {
-    long written =
-        client.write(inboxOf(user), seq -> jdbc.sql(UPSERT).params(user, id, seq, body).update());
-    // This stands for any later step that rolls the transaction back.
-    if (body.contains("spam"))
-      throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "a message must not be spam");
-    return written;
+  long edit(String inbox, String id, String body) throws InterruptedException {
+    return write(inbox, seq -> requireFound(messages.edit(inbox, id, seq, body)));
   }
 
-  public List<Message> read(String user, long after, int limit) {
-    return jdbc.sql(SELECT).params(user, after, limit).query(Message.class).list();
+  long delete(String inbox, String id) throws InterruptedException {
+    return write(inbox, seq -> requireFound(messages.markDeleted(inbox, id, seq)));
+  }
+
+  private User register(String name) {
+    users.register(name);
+    return users.find(name).orElseThrow();
+  }
+
+  /** Readers get the change after this transaction has committed. */
+  private long write(String inbox, LongConsumer store) throws InterruptedException {
+    return client.transaction(
+        template::executeWithoutResult, status -> client.write(counterOf(inbox), store::accept));
+  }
+
+  private static void requireFound(int rowCount) {
+    if (rowCount == 0) throw new ResponseStatusException(HttpStatus.NOT_FOUND);
   }
 }
