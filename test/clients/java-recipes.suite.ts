@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
+import { blocksOf } from '../harness/blocks.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
@@ -36,9 +37,8 @@ describe("the Java library's recipes on PostgreSQL", function () {
     writeFileSync(source, programOfReadme());
     const redis = `redis://${cluster.addressOf('alloc-1', 'redisListen')}`;
     const database = `jdbc:postgresql://127.0.0.1:${postgres.port}/postgres?user=${postgres.user}`;
-    lines = (
-      await run(javaCommand(source, redis, database, join(projectRoot, 'examples/fence/mark-postgresql.sql')))
-    ).split('\n');
+    const mark = join(projectRoot, 'examples/fence/mark-postgresql.sql');
+    lines = (await run(javaCommand(source, redis, database, mark, policyOfManual()))).split('\n');
   });
 
   after(async () => {
@@ -67,6 +67,17 @@ describe("the Java library's recipes on PostgreSQL", function () {
     expect(lines).to.include.members(['mark: 2', 'rejection: 40001']);
   });
 
+  it("deliver only the caller's rows under row-level security", () => {
+    for (const call of ['sync', 'syncAsync', 'follow'])
+      expect(lines).to.include.members([`${call} of acme: [a1, a2]`, `${call} of globex: [g1]`]);
+  });
+
+  it('fail a read without a tenant, and leave no tenant on a thread or a connection', () => {
+    for (const call of ['sync', 'syncAsync', 'follow'])
+      expect(lines).to.include(`${call} of null: a read needs a tenant`);
+    expect(lines).to.include.members(['tenant of the thread: null', 'rows of the connection: 0']);
+  });
+
   for (const name of RIGHT_WRITES) {
     it(`accept and deliver 200 correct writes: ${name}`, () => {
       expect(lines).to.include(`rejected of ${name}: 0`);
@@ -81,13 +92,18 @@ describe("the Java library's recipes on PostgreSQL", function () {
   }
 });
 
+function policyOfManual(): string {
+  const blocks = blocksOf(readFileSync(join(projectRoot, 'docs/endpoints.md'), 'utf8'));
+  return blocks.find(({ text }) => text.includes('CREATE POLICY'))?.text ?? expect.fail('the manual has no policy');
+}
+
 function programOfReadme(): string {
   const page = readFileSync(join(projectRoot, 'clients/java/README.md'), 'utf8');
   const blocks = [...page.matchAll(/```java\n(.*?)```/gs)].map((match) => match[1]!);
   const block = (text: string): string =>
     blocks.find((code) => code.includes(text)) ?? expect.fail(`the README has no block with ${text}`);
   return `import java.sql.*;
-    import java.time.Duration;
+    import java.util.List;
     import org.springframework.jdbc.core.DataClassRowMapper;
     import java.util.concurrent.Callable;
     import java.util.function.Consumer;
@@ -98,12 +114,10 @@ function programOfReadme(): string {
       protected void enableCheck() { ${block('withVisibilityCheck')} }
       ${block('T inTransaction(')}
       ${block('void begin(')}
-      ${block('inboxes.sync(')}
-      Feed<String, Message> inboxes;
-      protected Feed.Page<?> syncWithNewFeed(String inbox, String cursor) throws Exception {
-        inboxes = inboxes();
-        return sync(inbox, cursor);
-      }
+      ${block('void save(')}
+      ${block('tenantInboxes(')}
+      protected ThreadLocal<String> tenant() { return TENANT; }
+      protected String idOf(Object row) { return ((Message) row).id(); }
       public static void main(String[] args) {
         try { new Readme().run(args); System.exit(0); }
         catch (Throwable error) { error.printStackTrace(); System.exit(1); }

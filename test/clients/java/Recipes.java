@@ -5,13 +5,17 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.function.Consumer;
@@ -30,6 +34,7 @@ import seqsvr.SeqClient;
 /** Runs the recipes of the library's README on PostgreSQL. The suite puts them into a subclass. */
 public abstract class Recipes {
   private static final int WRITE_COUNT = 200;
+  private static final Duration WAIT = Duration.ofSeconds(20);
 
   private interface Step {
     void run(Counter inbox, String id) throws Exception;
@@ -53,7 +58,13 @@ public abstract class Recipes {
 
   protected abstract void save(Counter inbox, String id, long seq, String body);
 
-  protected abstract Feed.Page<?> syncWithNewFeed(String inbox, String cursor) throws Exception;
+  protected abstract Feed<String, ?> tenantInboxes();
+
+  protected abstract Runnable carryTenant(Runnable read);
+
+  protected abstract ThreadLocal<String> tenant();
+
+  protected abstract String idOf(Object row);
 
   protected void upsert(Connection connection, String id, long seq) throws Exception {
     try (var insert =
@@ -64,7 +75,7 @@ public abstract class Recipes {
     }
   }
 
-  /** Takes the URLs of the Redis port and of the database, and the file of the mark. */
+  /** Takes the URLs of the Redis port and of the database, the file of the mark, and a policy. */
   protected void run(String[] args) throws Exception {
     client = new SeqClient(RedisClient.create(args[0]));
     jdbc = connect(args[1]);
@@ -86,6 +97,7 @@ public abstract class Recipes {
     syncDuringAWrite(Path.of(args[2]));
     followRightWrites();
     makeWrongWrites();
+    readUnderPolicy(args[1], args[3]);
   }
 
   private void insertTwice() throws Exception {
@@ -150,13 +162,19 @@ public abstract class Recipes {
   private void syncDuringAWrite(Path markFile) throws Exception {
     jdbc.execute(Files.readString(markFile));
     jdbc.execute("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
+    String select = "SELECT * FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq LIMIT ?";
+    String raise = "CALL seqsvr_mark.try_raise_inboxes(?)";
+    Feed.Read<String, Map<String, Object>> read =
+        (id, after, limit) -> jdbc.queryForList(select, id, after, limit);
+    var feed = client.feed(read, row -> (long) row.get("seq"));
+    feed.raiseMarks(batch -> jdbc.queryForObject(raise, String.class, batch));
     Counter inbox = Counter.key("sync");
     var older = client.reserve(inbox);
     client.write(inbox, seq -> save(inbox, "id", seq, "first"));
-    String cursor = syncWithNewFeed("sync", null).cursor();
+    String cursor = feed.sync("sync", null, WAIT).cursor();
     save(inbox, "id", older.seq(), "edited");
     older.settle();
-    String rows = syncWithNewFeed("sync", cursor).rows().toString();
+    String rows = feed.sync("sync", cursor, WAIT).rows().toString();
     System.out.println("missed by sync: " + (rows.contains("edited") ? 0 : 1));
     System.out.println(
         "mark: " + jdbc.queryForObject("SELECT mark FROM seqsvr_mark.marks_inboxes", Long.class));
@@ -225,6 +243,55 @@ public abstract class Recipes {
         "queued task",
         (inbox, id) -> client.write(inbox, seq -> queue.add(() -> save(inbox, id, seq, ""))));
     countRejected("no query", (inbox, id) -> inTransaction(() -> client.write(inbox, seq -> {})));
+  }
+
+  private void readUnderPolicy(String url, String policy) throws Exception {
+    jdbc.execute(policy);
+    jdbc.execute("CREATE ROLE reader LOGIN; GRANT SELECT ON messages TO reader");
+    String insert = "INSERT INTO messages VALUES ('team', ?, ?, '', ?)";
+    for (String id : List.of("a1", "g1", "a2")) {
+      String owner = id.startsWith("a") ? "acme" : "globex";
+      client.write(Counter.key("team"), seq -> jdbc.update(insert, id, seq, owner));
+    }
+    // A superuser bypasses the policy. With one connection, each read would see a leftover tenant.
+    var pool = new HikariDataSource();
+    pool.setJdbcUrl(url.replaceFirst("user=.*", "user=reader"));
+    pool.setMaximumPoolSize(1);
+    jdbc = new JdbcTemplate(pool);
+    manager = new JdbcTransactionManager(pool);
+    for (String name : Arrays.asList("acme", "globex", null)) {
+      tenant().set(name);
+      readAsCaller();
+    }
+    int rowCount = jdbc.queryForList("SELECT 1 FROM messages").size();
+    System.out.println("rows of the connection: " + rowCount);
+    tenant().set("acme");
+    Runnable carried = carryTenant(() -> {});
+    tenant().remove();
+    carried.run();
+    System.out.println("tenant of the thread: " + tenant().get());
+  }
+
+  private void readAsCaller() throws Exception {
+    var pushed = new CompletableFuture<Feed.Page<?>>();
+    try (var feed = tenantInboxes().onError((id, error) -> pushed.completeExceptionally(error))) {
+      printPage("sync", () -> feed.sync("team", null));
+      printPage("syncAsync", () -> feed.syncAsync("team", null).get());
+      feed.follow("team", null, pushed::complete, pushed::completeExceptionally);
+      printPage("follow", pushed::get);
+    }
+  }
+
+  private void printPage(String call, Callable<Feed.Page<?>> page) throws Exception {
+    Object outcome;
+    try {
+      outcome = page.call().rows().stream().map(this::idOf).toList();
+    } catch (IllegalStateException error) {
+      outcome = error.getMessage();
+    } catch (ExecutionException error) {
+      outcome = error.getCause().getMessage();
+    }
+    System.out.println(call + " of " + tenant().get() + ": " + outcome);
   }
 
   /** Offers each write its own inbox, because a neighbour's higher number would hide a mistake. */
