@@ -6,7 +6,7 @@ import logging
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 import redis.exceptions
 
@@ -19,6 +19,7 @@ _UNSUPPORTED = re.compile("not supported|unsupported|not implemented|unknown com
 _UNKNOWN_TO_REDIS = re.compile("unknown command .INFO., with args")
 
 T = TypeVar("T")
+FeedArgument = Literal["id", "cursor"]
 
 
 class RolledBack(Exception):
@@ -29,6 +30,11 @@ class SeqError(Exception):
     """The base of this library's errors. `code` is one of seqsvr's, such as "UNAVAILABLE"."""
 
     code = "PROTOCOL"
+    argument: FeedArgument | None = None
+    """Is set if a feed has rejected this argument of `sync` or `follow`, which deserves a 4xx.
+
+    An INVALID_ARGUMENT without it is the application's own mistake, such as a wrong query.
+    """
 
     @property
     def retryable(self) -> bool:
@@ -168,6 +174,23 @@ def expecting_seqsvr(address: str) -> Iterator[None]:
         is_denied = isinstance(with_code(error), AuthenticationError | NoPermissionError)
         if (is_denied and not _CODE.match(str(error))) or _UNKNOWN_TO_REDIS.match(str(error)):
             raise WrongClusterError(NOT_SEQSVR.format(address)) from error
+        raise
+
+
+def name_argument(error: SeqError, argument: FeedArgument) -> None:
+    """Marks an error that came from checking a device's argument, or from asking its counter."""
+    if error.code == "OUT_OF_RANGE":
+        error.argument = "cursor"
+    elif error.code == "INVALID_ARGUMENT":
+        error.argument = argument
+
+
+@contextlib.contextmanager
+def checking(argument: FeedArgument) -> Iterator[None]:
+    try:
+        yield
+    except SeqError as error:
+        name_argument(error, argument)
         raise
 
 

@@ -23,7 +23,7 @@ class Feed:
     A cursor is that of the device's last page, and 0 or None for a new device. Both methods fail
     with CursorAheadError if it is above the counter. They fail with INVALID_ARGUMENT for an invalid
     id or cursor, inside a transaction or scope, if a callback's result breaks its rules, and if
-    more than 10,000 rows share a number.
+    more than 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
     """
 
     def __init__(self, table: Table) -> None:

@@ -10,7 +10,15 @@ from functools import partial
 from typing import Any
 
 from . import _django
-from ._errors import ArgumentError, ClosedError, DeadlineError, SeqError, UsageError
+from ._errors import (
+    ArgumentError,
+    ClosedError,
+    DeadlineError,
+    SeqError,
+    UsageError,
+    checking,
+    name_argument,
+)
 from ._feed_counters import CONFIRM_EVERY_S
 from ._feed_paging import Groups, Page, Paging, parse_seq
 from ._feed_reads import Read
@@ -34,14 +42,17 @@ class Device:
         self.runtime = table.get_runtime()
         self._table = table
         self._id = id
-        self._key = encode_id(id)
+        with checking("id"):
+            self._key = encode_id(id)
         self._context = context
         self._is_sync = is_sync
         self._is_inline = is_sync and not table.can_await  # It now runs on the caller's thread.
         self._is_shared = table.shared
         self._marks = table.marks_on(self.runtime)
         self._subscriber = Subscriber(table.counter_of(id), self._wake)
-        self._start = parse_seq("a cursor", 0 if cursor is None else cursor)
+        table.check_spelling(id, self._subscriber.counter)
+        with checking("cursor"):
+            self._start = parse_seq("a cursor", 0 if cursor is None else cursor)
         self._paging = Paging(self._start, page_size=table.page_size, early=table.early)
         self._latest = self._start  # The counter's highest number, as far as this device has heard.
         self._up_to = self._start  # The stable number, or the first cursor while that is higher.
@@ -52,6 +63,7 @@ class Device:
         self._news: Latch[None] = Latch()
         self._mark_changed: Latch[None] = Latch()
         self._ended: Latch[SeqError | None] = Latch()
+        self._own_error: SeqError | None = None  # It did not come from the subscription.
         self._backoff_s = BACKOFF_MIN_S
         self._retry_at = 0.0
 
@@ -74,8 +86,9 @@ class Device:
         check_seconds("wait_s", wait_s, least=0)
         await self.check_caller()
         self._table.check_open()
-        started_at = time.monotonic()
-        self._up_to, latest = await self._table.counters.ask(self._subscriber.counter, self._start)
+        started_at, counter = time.monotonic(), self._subscriber.counter
+        with checking("id"):
+            self._up_to, latest = await self._table.counters.ask(counter, self._start)
         self._latest = latest or self._up_to
         # A new device reads anyway, in case its rows are above the counter.
         self._is_idle = self._start > 0 and latest == self._start
@@ -143,6 +156,7 @@ class Device:
     async def fail(self, error: Exception) -> None:
         """Begins a backoff, or ends the follow if a retry cannot help."""
         if isinstance(error, SeqError) and error.code == "INVALID_ARGUMENT":
+            self._own_error = error
             self.end(error)
         if self._is_running():
             self._retry_at = time.monotonic() + self._backoff_s * random.uniform(0.5, 1)
@@ -175,9 +189,11 @@ class Device:
         if not self._subscriber.has_ended:
             self._news.set(None)
         elif not self._ended.is_set:
+            if (error := self._subscriber.error) and error is not self._own_error:
+                name_argument(error, "id")
             # The client may have been closed too, before this device has noticed its closed feed.
             closed = ClosedError("the feed is closed") if self._table.closed.is_set else None
-            self._ended.set(self._subscriber.error or closed)
+            self._ended.set(error or closed)
 
     @property
     def _expects_early_rows(self) -> bool:

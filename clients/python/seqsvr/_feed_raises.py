@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from ._errors import ArgumentError, ClosedError, DeadlineError, TryAgainError
-from ._feed_runtime import Outcome, Runtime, Wait, result_of
+from ._feed_runtime import Outcome, Runtime, Wait, result_of, timeout_text
 from ._feed_turns import REQUESTS_MAX, Abandoned
 from ._waiting import Latch
 
@@ -99,7 +99,7 @@ class Raises:
                 if (error := await self._attempt(batch, end)) and len(batch) > 1:
                     await self._isolate(batch.copy(), end, error)
             except DeadlineError:
-                late = DeadlineError(f"raise_marks did not return within {self._timeout_s} s")
+                late = DeadlineError(timeout_text("raise_marks", self._timeout_s))
                 for it in batch:
                     if not it.outcome.is_set:
                         it.outcome.fail(late)

@@ -1,17 +1,24 @@
 """Calls a feed's `read` in its turn: on the caller's thread, in its context, or for many."""
 
 import math
+import time
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import cast
 
+from . import _flask
 from ._errors import AbortedError, ArgumentError
 from ._feed_paging import Groups, group, seq_of
-from ._feed_runtime import Future, Outcome, Runtime, Wait, result_of
+from ._feed_runtime import Future, Outcome, Runtime, Wait, result_of, timeout_text
 from ._feed_table import Id, Table
 from ._waiting import Latch
+
+OPEN_SESSION = (
+    "a feed reads while Flask-SQLAlchemy's db.session has a transaction open, whose snapshot can "
+    "hide rows: give read a session of its own, and call db.session.close() before sync or follow"
+)
 
 
 @dataclass
@@ -24,13 +31,15 @@ class Read:
     limit: int
 
     async def run_inline(self, wait: Wait) -> Groups:
-        """It has no time limit, but loses its place at the timeout."""
+        """It has no time limit, but loses its place at the timeout, and warns when it ends."""
         turns, turn = self.table.turns.get(), Latch[float]()
         try:
             await turns.take(self.key, turn, wait)
             return await self.query()
         finally:
             turns.leave(self.key, turn)
+            if turn.is_set and time.monotonic() >= turn.value:
+                self.table.warn(timeout_text("read", self.table.timeout_s))
 
     async def run(self, start: Callable[[], Future], wait: Wait) -> Groups:
         """`start` must begin `query` in a task or thread."""
@@ -58,6 +67,8 @@ class Read:
     async def query(self) -> Groups:
         """A lazy result or row runs its query only when it is used, so that happens here too."""
         table = self.table
+        if _flask.is_in_transaction():  # A shared read has no application context.
+            table.warn_once("session", OPEN_SESSION)
         result = table.read(self.id, self.after, self.limit)
         rows = await self.runtime.io.resolve(result, table.timeout_s)
         if table.can_await and isinstance(rows, AsyncIterable):

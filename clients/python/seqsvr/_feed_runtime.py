@@ -21,6 +21,9 @@ from ._waiting import Latch
 THREADS_MAX = 1_000
 """Further calls wait. Only slow calls of `deliver` or `on_error` need this many threads."""
 COMMAND_THREADS_MAX = 8
+POOL_ADVICE = (
+    "give its query a timeout, and check that waiting requests hold no connections of its pool"
+)
 
 Wait = Callable[[Latch[Any], float], Awaitable[None]]
 Future = asyncio.Future[Any] | concurrent.futures.Future[Any]
@@ -145,7 +148,7 @@ async def result_of(name: str, future: Future, wait: Wait, limit_s: float = math
     try:
         await wait(end_of(future), limit_s)
         if not future.done():
-            raise DeadlineError(f"{name} did not return within {limit_s} s")
+            raise DeadlineError(timeout_text(name, limit_s))
     finally:
         if asyncio.isfuture(future):
             future.cancel()
@@ -154,6 +157,11 @@ async def result_of(name: str, future: Future, wait: Wait, limit_s: float = math
     if not isinstance(error, Exception | None):
         raise AbortedError(f"{name} was stopped by {error!r}") from error
     return future.result()
+
+
+def timeout_text(name: str, limit_s: float) -> str:
+    advice = f": {POOL_ADVICE}" if name in ("read", "raise_marks") else ""
+    return f"{name} did not return within {limit_s} s{advice}"
 
 
 def end_of(future: Future) -> Latch[object]:

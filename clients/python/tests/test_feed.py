@@ -4,6 +4,7 @@ import asyncio
 import gc
 import json
 import queue
+import re
 import signal
 import threading
 import weakref
@@ -57,8 +58,9 @@ def test_kinds_of_rows(client, row):
 
 @pytest.mark.parametrize("result", [None, "", {}, [(1,)], [{"seq": 1.0}], [{"seq": True}]])
 def test_invalid_result(client, result):
-    with pytest.raises(ValueError, match="must"):
+    with pytest.raises(ValueError, match="must") as caught:
         client.feed(lambda *_: result).sync("a")
+    assert caught.value.argument is None
 
 
 @pytest.mark.parametrize(
@@ -77,12 +79,37 @@ def test_kinds_of_ids(gateway, client, id, counter, words, encoded):
 
 
 @pytest.mark.parametrize(
-    "args", [[None], [True], [UUID(int=7)], ["a", ""], ["a", 1.0], ["a", 0, 601]]
+    ("args", "argument"),
+    [
+        ([None], "id"),
+        ([True], "id"),
+        ([UUID(int=7)], None),  # The feed lacks a counter function.
+        (["a", ""], "cursor"),
+        (["a", 1.0], "cursor"),
+        (["a", 0, 601], None),
+    ],
 )
-def test_invalid_sync_sends_nothing(gateway, client, args):
-    with pytest.raises(ValueError, match="must"):
+def test_invalid_sync_sends_nothing(gateway, client, args, argument):
+    with pytest.raises(ValueError, match="must") as caught:
         client.feed(read).sync(*args)
-    assert not gateway.got
+    assert (caught.value.argument, gateway.got) == (argument, {})
+
+
+def test_follow_names_no_argument_for_a_wrong_query(client):
+    errors = queue.Queue()
+    client.feed(lambda *_: None).follow("a", 0, len, on_error=errors.put)
+    error = errors.get(timeout=LIMIT_S)
+    assert (error.code, error.argument) == ("INVALID_ARGUMENT", None)
+
+
+@pytest.mark.parametrize(("counter", "warning_count"), [(None, 1), (str.lower, 0)])
+def test_uuid_in_upper_case_warns_unless_its_counter_has_lower_case(
+    client, caplog, counter, warning_count
+):
+    feed = client.feed(read, lambda _: "1", counter)
+    for number in 0xA, 0xB:
+        assert feed.sync(str(UUID(int=number)).upper()) == PAGE
+    assert caplog.text.count("is a UUID in upper case") == warning_count
 
 
 def test_invalid_options(client):
@@ -181,6 +208,7 @@ async def test_batch_that_has_timed_out_is_not_split(async_client):
         errors = await asyncio.gather(*syncs, return_exceptions=True)
         ids = [id for batch in batches for id, _ in json.loads(batch)]
         assert "TIMEOUT" in {error.code for error in errors}
+        assert re.search("raise_marks did not return.* pool", " ".join(map(str, errors)))
         assert len(ids) == len(set(ids))
 
 

@@ -31,7 +31,10 @@ def say_page(call_id: str, page: seqsvr.Page) -> None:
 
 
 def say_error(call_id: str, error: Exception) -> None:
-    say(call_id, "error", "database" if isinstance(error, OSError) else error.code)
+    if isinstance(error, seqsvr.SeqError):
+        say(call_id, "error", error.code, f"{error.argument or ''}:", *str(error).split())
+    else:
+        say(call_id, "error", "database")
 
 
 class Warnings(logging.Handler):
