@@ -1,27 +1,32 @@
-"""An inbox service: it stores messages, answers sync requests and pushes over websockets."""
+"""An inbox service: it stores messages, answers long polls and pushes over websockets."""
 
 import asyncio
+import logging
 import os
-from collections.abc import AsyncIterator
+import signal
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from types import FrameType
 from typing import Annotated
 
 import redis.asyncio
-from fastapi import Depends, FastAPI, HTTPException, Request, WebSocket, WebSocketDisconnect
+from database import Message, Session, User, check_engine, engine, migrate
+from fastapi import Depends, FastAPI, HTTPException, Query, Request, WebSocket, WebSocketDisconnect
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel
-from sqlalchemy import BigInteger, Index, exists, func, select
+from sqlalchemy import case, exc, exists, func, select, text, update
 from sqlalchemy.dialects.postgresql import insert
-from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+from sqlalchemy.ext.asyncio import AsyncSession
+from starlette import types as asgi
 
 import seqsvr.asyncio
 
-STATUSES = {"INVALID_ARGUMENT": 400, "OUT_OF_RANGE": 409}
-
-engine = create_async_engine("postgresql+psycopg://")  # It reads PGHOST and the like.
-Session = async_sessionmaker(engine)
-check_engine = create_async_engine(engine.url)  # Writers cannot exhaust this pool.
+NAME_MAX_BYTES = 506  # A key has at most 512, and begins with "inbox/".
+ID_MAX_BYTES = 2_000  # PostgreSQL limits an index entry to about 2,700.
+WAIT_MAX_S = 60
+RETRY = {"Retry-After": "1"}
+log = logging.getLogger(__name__)
 
 
 async def is_visible(counter: str, seq: int) -> bool:
@@ -40,42 +45,124 @@ client = seqsvr.asyncio.Client(
 )
 
 
-class Base(DeclarativeBase):
-    pass
-
-
-class Message(Base):
-    __tablename__ = "messages"
-    __table_args__ = (Index("messages_by_seq", "inbox", "seq"),)
-
-    inbox: Mapped[str] = mapped_column(primary_key=True)
-    id: Mapped[str] = mapped_column(primary_key=True)
-    seq: Mapped[int] = mapped_column(BigInteger)
-    body: Mapped[str]
-
-
-class NewMessage(BaseModel):
-    id: str
-    body: str
-
-
-async def read(user: str, after: int, limit: int) -> list[Message]:
-    newer = select(Message).where(Message.inbox == user, Message.seq > after)
+async def read(inbox: str, after: int, limit: int) -> list[Message]:
+    newer = select(Message).where(Message.inbox == inbox, Message.seq > after)
     async with Session() as session:
         return list(await session.scalars(newer.order_by(Message.seq).limit(limit)))
 
 
-feed = client.feed(read, counter=lambda user: f"inbox/{user}")
+async def raise_marks(batch: str) -> str:
+    async with engine.connect() as connection:
+        await connection.execution_options(isolation_level="AUTOCOMMIT")
+        return await connection.scalar(text("CALL seqsvr_mark.try_raise_inboxes(:b)"), {"b": batch})
+
+
+feed = client.feed(
+    read,
+    raise_marks if os.environ.get("MARK") else None,
+    counter=lambda inbox: f"inbox/{inbox}",
+    shared=True,
+)
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with engine.begin() as connection:
-        await connection.run_sync(Base.metadata.create_all)
+        await connection.run_sync(migrate)
+    if threading.current_thread() is threading.main_thread():  # TestClient uses another one.
+        close_feed_at(signal.SIGTERM)
+        close_feed_at(signal.SIGINT)
     yield
     await client.aclose()
     await engine.dispose()
     await check_engine.dispose()
+
+
+def close_feed_at(stop_signal: signal.Signals) -> None:
+    """uvicorn ends the lifespan only after its last request, so it would wait for every device."""
+    stop_server = signal.getsignal(stop_signal)
+
+    def stop(number: int, frame: FrameType | None) -> None:
+        stop_server(number, frame)
+        feed.close()
+
+    signal.signal(stop_signal, stop)
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+async def request_session() -> AsyncIterator[AsyncSession]:
+    async with Session() as session:
+        yield session
+
+
+async def authorize(user: str, session: Annotated[AsyncSession, Depends(request_session)]) -> str:
+    """Returns the user's name as the database stores it."""
+    if "\0" in user or len(user.encode()) > NAME_MAX_BYTES:
+        raise HTTPException(400, f"a name must have at most {NAME_MAX_BYTES} bytes, and no NUL")
+    # This example registers and trusts everyone. Check the request's token here.
+    named = select(User.name, User.is_active).where(func.lower(User.name) == func.lower(user))
+    if (stored := (await session.execute(named)).first()) is None:
+        await session.execute(insert(User).values(name=user).on_conflict_do_nothing())
+        stored = (await session.execute(named)).one()
+    await session.commit()  # Its connection returns to the pool BEFORE the request waits.
+    if not stored.is_active:
+        raise HTTPException(403)
+    return stored.name
+
+
+Inbox = Annotated[str, Depends(authorize)]
+WaitSeconds = Annotated[float, Query(ge=0, le=WAIT_MAX_S)]
+
+
+@app.get("/inboxes/{user}/messages")
+async def sync(
+    request: Request, inbox: Inbox, after: int = 0, wait: WaitSeconds = 0
+) -> dict[str, object]:
+    poll = asyncio.create_task(feed.sync(inbox, after, wait))
+    listener = asyncio.create_task(wait_for_disconnect(request))
+    try:
+        await asyncio.wait([poll, listener], return_when=asyncio.FIRST_COMPLETED)
+        if not poll.done():
+            raise HTTPException(408, "the device has gone")
+        return to_json(poll.result())
+    finally:
+        poll.cancel()
+        listener.cancel()
+
+
+@app.websocket("/inboxes/{user}/stream")
+async def stream(websocket: WebSocket, inbox: Inbox, after: int = 0) -> None:
+    await websocket.accept()  # uvicorn sends the heartbeat, a ping every 20 s.
+    pages = feed.follow(inbox, after)
+
+    async def end_at_disconnect() -> None:
+        await wait_for_disconnect(websocket)
+        await pages.aclose()
+
+    listener = asyncio.create_task(end_at_disconnect())
+    with suppress(WebSocketDisconnect):
+        try:
+            async for page in pages:
+                await websocket.send_json(to_json(page))
+        except seqsvr.SeqError as error:
+            await websocket.close(1012 if error.code == "CLOSED" else 1008, error.code)
+        finally:
+            listener.cancel()
+
+
+async def wait_for_disconnect(connection: Request | WebSocket) -> None:
+    while not (await connection.receive())["type"].endswith(".disconnect"):
+        pass
+
+
+def to_json(page: seqsvr.Page) -> dict[str, object]:
+    messages = [
+        {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
+        for row in page.rows
+    ]
+    return {"upTo": page.cursor, "more": page.more, "messages": messages}
 
 
 async def transaction() -> AsyncIterator[AsyncSession]:
@@ -86,18 +173,23 @@ async def transaction() -> AsyncIterator[AsyncSession]:
 
 # By default, FastAPI would commit only after it has sent the response.
 Transaction = Annotated[AsyncSession, Depends(transaction, scope="function")]
-app = FastAPI(lifespan=lifespan)
 
 
-@app.exception_handler(seqsvr.SeqError)
-async def handle_error(request: Request, error: seqsvr.SeqError) -> JSONResponse:
-    return JSONResponse({"code": error.code, "detail": str(error)}, STATUSES.get(error.code, 503))
+class NewMessage(BaseModel):
+    id: str
+    body: str
+
+
+class Edit(BaseModel):
+    body: str
 
 
 @app.post("/inboxes/{user}/messages", status_code=201)
-async def send(user: str, message: NewMessage, session: Transaction) -> dict[str, str]:
+async def send(inbox: Inbox, message: NewMessage, session: Transaction) -> dict[str, str]:
     async def store(seq: int) -> None:
-        row = insert(Message).values(inbox=user, id=message.id, seq=seq, body=message.body)
+        if len(message.id.encode()) > ID_MAX_BYTES:
+            raise HTTPException(422, f"an id may have at most {ID_MAX_BYTES} bytes")
+        row = insert(Message).values(inbox=inbox, id=message.id, seq=seq, body=message.body)
         # Keep the higher number, or a delayed attempt would move the message behind a cursor.
         upsert = row.on_conflict_do_update(
             index_elements=["inbox", "id"],
@@ -105,38 +197,74 @@ async def send(user: str, message: NewMessage, session: Transaction) -> dict[str
         )
         await session.execute(upsert)
 
-    seq = await client.write(f"inbox/{user}", store)
+    answer = await write(inbox, store)
     if "spam" in message.body:  # Stands for any check that needs the transaction.
         raise HTTPException(422, "the message is spam")
-    return {"seq": str(seq)}
+    return answer
 
 
-@app.get("/inboxes/{user}/messages")
-async def sync(user: str, after: int = 0) -> dict[str, object]:
-    return to_json(await feed.sync(user, after))
+@app.patch("/inboxes/{user}/messages/{id:path}")
+async def edit(inbox: Inbox, id: str, new: Edit, session: Transaction) -> dict[str, str]:
+    body = case((Message.is_deleted, ""), else_=new.body)  # A tombstone stays one.
+    return await change(session, inbox, id, body=body)
 
 
-@app.websocket("/inboxes/{user}/stream")
-async def stream(websocket: WebSocket, user: str, after: int = 0) -> None:
-    await websocket.accept()
-    pages = feed.follow(user, after)
+@app.delete("/inboxes/{user}/messages/{id:path}")
+async def delete(inbox: Inbox, id: str, session: Transaction) -> dict[str, str]:
+    return await change(session, inbox, id, body="", is_deleted=True)
 
-    async def end_at_disconnect() -> None:
-        while (await websocket.receive())["type"] != "websocket.disconnect":
-            pass
-        await pages.aclose()
 
-    listener = asyncio.create_task(end_at_disconnect())
+async def change(session: AsyncSession, inbox: str, id: str, **values: object) -> dict[str, str]:
+    async def store(seq: int) -> None:
+        row = update(Message).where(Message.inbox == inbox, Message.id == id)
+        result = await session.execute(row.values(seq=func.greatest(Message.seq, seq), **values))
+        if result.rowcount == 0:
+            raise HTTPException(404, "there is no such message")
+
+    return await write(inbox, store)
+
+
+async def write(inbox: str, store: Callable[[int], Awaitable[None]]) -> dict[str, str]:
     try:
-        with suppress(WebSocketDisconnect):
-            async for page in pages:
-                await websocket.send_json(to_json(page))
-    except seqsvr.SeqError as error:
-        await websocket.close(1008, error.code)
-    finally:
-        listener.cancel()
+        return {"seq": str(await client.write(f"inbox/{inbox}", store))}
+    except (exc.DataError, UnicodeEncodeError) as error:
+        raise HTTPException(422, "the database rejected the message") from error
 
 
-def to_json(page: seqsvr.Page) -> dict[str, object]:
-    messages = [{"id": row.id, "seq": str(row.seq), "body": row.body} for row in page.rows]
-    return {"upTo": page.cursor, "more": page.more, "messages": messages}
+def forbid_caching(inner: asgi.ASGIApp) -> asgi.ASGIApp:
+    async def serve(scope: asgi.Scope, receive: asgi.Receive, send: asgi.Send) -> None:
+        async def send_with_header(message: asgi.Message) -> None:
+            if message["type"].endswith("http.response.start"):
+                message["headers"] = [*message["headers"], (b"cache-control", b"no-store")]
+            await send(message)
+
+        await inner(scope, receive, send_with_header)
+
+    return serve
+
+
+app.add_middleware(forbid_caching)
+
+
+@app.exception_handler(seqsvr.SeqError)
+async def handle_seq_error(request: Request, error: seqsvr.SeqError) -> JSONResponse:
+    body = {"code": error.code, "detail": str(error)}
+    if error.argument:
+        return JSONResponse(body, 409 if error.code == "OUT_OF_RANGE" else 400)
+    if error.code == "INVALID_ARGUMENT":
+        log.error("the service has a bug", exc_info=error)
+        return JSONResponse(body, 500)
+    return JSONResponse(body, 503, RETRY)
+
+
+@app.exception_handler(exc.OperationalError)  # A timeout, an outage, or the mark's rejection.
+@app.exception_handler(exc.TimeoutError)  # The pool has no free connection.
+async def handle_database_error(request: Request, error: Exception) -> JSONResponse:
+    log.warning("the database failed: %s", error)
+    return JSONResponse({"detail": "the database failed"}, 503, RETRY)
+
+
+@app.exception_handler(Exception)
+async def handle_bug(request: Request, error: Exception) -> JSONResponse:
+    """This answer passes no middleware. uvicorn still logs the error."""
+    return JSONResponse({"detail": "the service failed"}, 500, {"Cache-Control": "no-store"})

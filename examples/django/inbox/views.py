@@ -3,92 +3,131 @@ import queue
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future
 
-from django.core.exceptions import BadRequest, ValidationError
-from django.db import DataError, IntegrityError, transaction
-from django.db.models.functions import Greatest
+from django.conf import settings
+from django.core.exceptions import BadRequest, PermissionDenied
+from django.db import connection
 from django.http import HttpRequest, JsonResponse, StreamingHttpResponse
 from django.views import View
 
 import seqsvr
 
+from . import writes
 from .apps import client
-from .models import Message
+from .models import Message, User
 
+NAME_MAX_BYTES = 506  # A key has at most 512, and begins with "inbox/".
+WAIT_MAX_S = 60
 HEARTBEAT_EVERY_S = 2
 
 
-def read(user: str, after: int, limit: int) -> Iterable[Message]:
-    return Message.objects.filter(inbox=user, seq__gt=after).order_by("seq")[:limit]
+def read(inbox: str, after: int, limit: int) -> Iterable[Message]:
+    return Message.objects.filter(inbox=inbox, seq__gt=after).order_by("seq")[:limit]
 
 
-feed = client.feed(read, counter=lambda user: f"inbox/{user}")
+def raise_marks(batch: str) -> str:
+    with connection.cursor() as cursor:
+        cursor.execute("CALL seqsvr_mark.try_raise_inboxes(%s)", [batch])
+        return cursor.fetchone()[0]
+
+
+feed = client.feed(
+    read,
+    raise_marks if settings.SEQSVR_HAS_MARK else None,
+    counter=lambda inbox: f"inbox/{inbox}",
+    shared=True,
+)
+
+
+def authorize(name: str) -> str:
+    """Returns the user's name as the database stores it."""
+    if "\0" in name or len(name.encode()) > NAME_MAX_BYTES:
+        raise BadRequest(f"a name must have at most {NAME_MAX_BYTES} bytes, and no NUL")
+    # This example registers and trusts everyone. Check request.user here.
+    user, _ = User.objects.get_or_create(name__iexact=name, defaults={"name": name})
+    if not connection.in_atomic_block:  # A TestCase must keep its connection.
+        connection.close()  # It returns to the pool BEFORE the request waits.
+    if not user.is_active:
+        raise PermissionDenied
+    return user.name
 
 
 class MessagesView(View):
-    def post(self, request: HttpRequest, user: str) -> JsonResponse:
-        try:
-            data = json.loads(request.body)
-            message_id, body = str(data["id"]), str(data["body"])
-        except (ValueError, KeyError, TypeError) as error:
-            raise BadRequest("the request must be JSON with an id and a body") from error
+    def get(self, request: HttpRequest, user: str) -> JsonResponse:
+        page = feed.sync(authorize(user), cursor_of(request), wait_s_of(request))
+        return JsonResponse(to_json(page))
 
-        try:
-            with client.transaction(transaction.atomic(durable=True)):
-                seq = client.write(f"inbox/{user}", lambda seq: upsert(user, message_id, seq, body))
-                if "spam" in body:  # Stands for any check that needs the transaction.
-                    raise ValidationError("the message is spam")
-        except ValidationError as error:
-            return JsonResponse({"detail": error.message}, status=422)
-        except (DataError, IntegrityError):
-            return JsonResponse({"detail": "the database rejected the message"}, status=422)
+    def post(self, request: HttpRequest, user: str) -> JsonResponse:
+        seq = writes.send(authorize(user), field_of(request, "id"), field_of(request, "body"))
         return JsonResponse({"seq": str(seq)}, status=201)
 
-    def get(self, request: HttpRequest, user: str) -> JsonResponse:
-        return JsonResponse(to_json(feed.sync(user, cursor_of(request))))
 
+class MessageView(View):
+    def patch(self, request: HttpRequest, user: str, message_id: str) -> JsonResponse:
+        seq = writes.edit(authorize(user), message_id, field_of(request, "body"))
+        return JsonResponse({"seq": str(seq)})
 
-def upsert(user: str, message_id: str, seq: int, body: str) -> None:
-    message, is_new = Message.objects.get_or_create(
-        inbox=user, message_id=message_id, defaults={"seq": seq, "body": body}
-    )
-    # Keep the higher number, or a delayed attempt would move the message behind a cursor.
-    if not is_new:
-        Message.objects.filter(pk=message.pk).update(seq=Greatest("seq", seq))
+    def delete(self, request: HttpRequest, user: str, message_id: str) -> JsonResponse:
+        return JsonResponse({"seq": str(writes.delete(authorize(user), message_id))})
 
 
 def stream(request: HttpRequest, user: str) -> StreamingHttpResponse:
-    return StreamingHttpResponse(events(user, cursor_of(request)), content_type="text/event-stream")
+    lines = events(authorize(user), cursor_of(request))
+    return StreamingHttpResponse(lines, content_type="text/event-stream")
 
 
-def events(user: str, after: int) -> Iterator[str]:
-    pages: queue.Queue[tuple[seqsvr.Page, Future[None]]] = queue.Queue(1)
-    errors: list[Exception] = []
+def events(inbox: str, after: int) -> Iterator[str]:
+    # It holds at most one page, and the error that ends the follow.
+    news: queue.Queue[tuple[seqsvr.Page, Future[None]] | Exception] = queue.Queue(2)
 
     def deliver(page: seqsvr.Page) -> Future[None]:
         sent: Future[None] = Future()  # The feed reads the next page once this is done.
-        pages.put((page, sent))
+        news.put((page, sent))
         return sent
 
-    with feed.follow(user, after, deliver, on_error=errors.append):
+    with feed.follow(inbox, after, deliver, on_error=news.put):
         yield ": connected\n\n"
-        while not errors:
+        while True:
             try:
-                page, sent = pages.get(timeout=HEARTBEAT_EVERY_S)
+                item = news.get(timeout=HEARTBEAT_EVERY_S)
             except queue.Empty:
                 yield ": heartbeat\n\n"  # Only a write reveals that the device has left.
                 continue
-            yield f"data: {json.dumps(to_json(page))}\n\n"
+            if isinstance(item, Exception):
+                yield f"event: error\ndata: {json.dumps(str(item))}\n\n"
+                return
+            page, sent = item
+            yield f"id: {page.cursor}\ndata: {json.dumps(to_json(page))}\n\n"
             sent.set_result(None)
-        yield f"event: error\ndata: {json.dumps(str(errors[0]))}\n\n"
 
 
 def cursor_of(request: HttpRequest) -> int:
+    """A browser reconnects to its first URL, and sends its cursor in a header."""
     try:
-        return int(request.GET.get("after", "0"))
+        return int(request.headers.get("Last-Event-ID") or request.GET.get("after", "0"))
     except ValueError as error:
         raise BadRequest("after must be an integer") from error
 
 
+def wait_s_of(request: HttpRequest) -> float:
+    try:
+        wait_s = float(request.GET.get("wait", "0"))
+    except ValueError as error:
+        raise BadRequest("wait must be a number") from error
+    if not 0 <= wait_s <= WAIT_MAX_S:
+        raise BadRequest(f"wait must be 0 to {WAIT_MAX_S} seconds")
+    return wait_s
+
+
+def field_of(request: HttpRequest, name: str) -> str:
+    try:
+        return str(json.loads(request.body)[name])
+    except (ValueError, KeyError, TypeError) as error:
+        raise BadRequest(f"the request must be JSON with the field {name}") from error
+
+
 def to_json(page: seqsvr.Page) -> dict[str, object]:
-    messages = [{"id": row.message_id, "seq": str(row.seq), "body": row.body} for row in page.rows]
+    messages = [
+        {"id": row.message_id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
+        for row in page.rows
+    ]
     return {"upTo": page.cursor, "more": page.more, "messages": messages}

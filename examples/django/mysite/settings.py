@@ -2,15 +2,21 @@ import os
 
 ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
 INSTALLED_APPS = ["inbox"]
-MIDDLEWARE = ["inbox.middleware.SeqErrorMiddleware"]
+MIDDLEWARE = ["inbox.middleware.NoStoreMiddleware", "inbox.middleware.SeqErrorMiddleware"]
 ROOT_URLCONF = "mysite.urls"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
+QUERY_TIMEOUT_S = 8
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.postgresql",
         "NAME": os.environ["PGDATABASE"],  # The driver reads PGHOST and the like.
-        "OPTIONS": {"pool": {"max_size": 20}},
+        "OPTIONS": {
+            "pool": {"max_size": 20, "timeout": QUERY_TIMEOUT_S},
+            "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
+            "connect_timeout": QUERY_TIMEOUT_S,
+            "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,  # psycopg has no timeout for a reply.
+        },
     }
 }
 
@@ -24,4 +30,5 @@ LOGGING = {
 SEQSVR_HOST = os.environ.get("SEQSVR_HOST", "127.0.0.1")
 SEQSVR_PORT = int(os.environ.get("SEQSVR_PORT", "7078"))
 SEQSVR_NODES = os.environ.get("SEQSVR_NODES")
+SEQSVR_HAS_MARK = bool(os.environ.get("MARK"))
 SEQSVR_CHECKS_VISIBILITY = bool(os.environ.get("DEVELOPMENT"))

@@ -1,5 +1,7 @@
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
+import { DJANGO_ROUTES, INBOX_ROUTES } from '../services/routes.js';
 import {
   type Application,
   type ConnectingLibrary,
@@ -17,7 +19,7 @@ const TOOLS = join(WORK, 'python');
 const LIBRARY = join(WORK, 'python-library');
 
 export function python(): Language {
-  const examples = ['python', 'fastapi', 'django'].map((name) => join(EXAMPLES, name));
+  const examples = ['python', 'fastapi', 'django', 'flask'].map((name) => join(EXAMPLES, name));
   const sources = [
     join(HERE, 'python'),
     ...examples,
@@ -26,6 +28,9 @@ export function python(): Language {
   ];
   const ruff = (...args: string[]) =>
     run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
+  const fastApi: Application = { name: 'FastAPI', stream: 'websocket', ...serverOf('fastapi') };
+  const django: Application = { name: 'Django', stream: 'events', ...serverOf('django', ['manage.py', 'migrate']) };
+  const flask = { name: 'Flask', ...serverOf('flask', ['-m', 'flask', 'create-tables']) };
   return {
     name: 'Python',
     fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
@@ -56,7 +61,12 @@ export function python(): Language {
     },
     feedCosts: { Python: () => buildFeedCost(), 'Python with asyncio': () => buildFeedCost('asyncio') },
     example: pythonCommand(join(EXAMPLES, 'python/inbox.py')),
-    applications: [fastApi(), django()],
+    applications: [fastApi, django],
+    services: [
+      { ...django, routes: DJANGO_ROUTES, products: ['PostgreSQL'] },
+      { ...flask, routes: INBOX_ROUTES, products: ['PostgreSQL', 'MariaDB'] },
+      { ...fastApi, routes: INBOX_ROUTES, products: ['PostgreSQL'] },
+    ],
   };
 }
 
@@ -89,26 +99,15 @@ function connectingLibraries(): ConnectingLibrary[] {
   ];
 }
 
-function fastApi(): Application {
-  const { build, command } = exampleIn('fastapi');
+/** Starts an example with the last command of its README, after `setUp` has created its tables. */
+function serverOf(name: string, setUp?: readonly string[]): Pick<Application, 'build' | 'launch'> {
+  const { build, command } = exampleIn(name);
   return {
-    name: 'FastAPI',
-    stream: 'websocket',
-    build,
-    launch: async (env) => command('-m', 'uvicorn', 'main:app', `--port=${env['PORT']}`, '--no-access-log'),
-  };
-}
-
-function django(): Application {
-  const { build, command } = exampleIn('django');
-  return {
-    name: 'Django',
-    stream: 'events',
     build,
     launch: async (env) => {
-      await run(command('manage.py', 'migrate'), { env });
-      const flags = ['--preload', '--workers=2', '--threads=40', `--bind=127.0.0.1:${env['PORT']}`];
-      return command('-m', 'gunicorn', ...flags, '--no-control-socket', 'mysite.wsgi');
+      if (setUp !== undefined) await run(command(...setUp), { env });
+      const [line] = /^.* \S*8000 .*(?=\n```)/m.exec(readFileSync(join(EXAMPLES, name, 'README.md'), 'utf8'))!;
+      return command('-m', ...line.replace('8000', env['PORT']!).split(' '));
     },
   };
 }

@@ -57,6 +57,12 @@ export const INBOX_ROUTES: Routes = {
   block: 'UPDATE users SET is_active = false WHERE name = ?',
 };
 
+/** Django's column `id` is its own primary key. */
+export const DJANGO_ROUTES: Routes = {
+  ...INBOX_ROUTES,
+  select: 'SELECT message_id AS id, body FROM messages WHERE inbox = ? AND NOT is_deleted',
+};
+
 /** The recipes of docs/readers.md, behind manual-server.ts. */
 export const MANUAL_ROUTES: Routes = {
   ...INBOX_ROUTES,

@@ -1,0 +1,55 @@
+"""The connections and the tables."""
+
+from sqlalchemy import BigInteger, Connection, Index, func, inspect, text
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+
+QUERY_TIMEOUT_S = 8
+TIMEOUTS = {
+    "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
+    "connect_timeout": QUERY_TIMEOUT_S,
+    "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,  # psycopg has no timeout for a reply.
+}
+URL = "postgresql+psycopg://"  # The driver reads PGHOST and the like.
+
+engine = create_async_engine(URL, connect_args=TIMEOUTS, pool_timeout=QUERY_TIMEOUT_S)
+Session = async_sessionmaker(engine)
+# Writers cannot exhaust this pool, which serves the visibility check.
+check_engine = create_async_engine(URL, connect_args=TIMEOUTS, pool_timeout=QUERY_TIMEOUT_S)
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class User(Base):
+    __tablename__ = "users"
+
+    name: Mapped[str] = mapped_column(primary_key=True)
+    is_active: Mapped[bool] = mapped_column(server_default=text("true"))
+
+
+Index("users_ignoring_case", func.lower(User.name), unique=True)
+
+
+class Message(Base):
+    __tablename__ = "messages"
+    __table_args__ = (Index("messages_by_seq", "inbox", "seq"),)
+
+    inbox: Mapped[str] = mapped_column(primary_key=True)
+    id: Mapped[str] = mapped_column(primary_key=True)
+    seq: Mapped[int] = mapped_column(BigInteger)
+    body: Mapped[str]
+    is_deleted: Mapped[bool] = mapped_column(server_default=text("false"))
+
+
+def migrate(connection: Connection) -> None:
+    """Creates the tables, or upgrades a database that has only `messages`."""
+    run = connection.exec_driver_sql
+    run("SELECT pg_advisory_xact_lock(0)")  # Several processes may start at once.
+    tables = inspect(connection).get_table_names()
+    Base.metadata.create_all(connection)
+    if "messages" in tables and "users" not in tables:
+        run("ALTER TABLE messages ADD is_deleted boolean NOT NULL DEFAULT false")
+        # Existing inboxes keep their spelling.
+        run("INSERT INTO users (name) SELECT DISTINCT inbox FROM messages ON CONFLICT DO NOTHING")

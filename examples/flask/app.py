@@ -1,0 +1,174 @@
+"""An inbox service: it stores messages, and answers long polls."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import redis
+from database import DRIVER, NAME_MAX_CHARS, RAISE_MARKS, URL, Message, User, db, upsert
+from flask import Flask, Response, abort, request
+from flask.typing import ResponseReturnValue
+from sqlalchemy import case, exc, func, select, update
+from sqlalchemy.orm import Session
+
+import seqsvr
+
+WAIT_MAX_S = 60
+RETRY = {"Retry-After": "1"}
+
+app = Flask(__name__)
+app.config["SQLALCHEMY_DATABASE_URI"] = URL.set(drivername=DRIVER)
+db.init_app(app)
+
+client = seqsvr.Client(
+    redis.Redis(
+        host=os.environ.get("SEQSVR_HOST", "127.0.0.1"),
+        port=int(os.environ.get("SEQSVR_PORT", "7078")),
+    ),
+    nodes=os.environ.get("SEQSVR_NODES"),
+)
+
+with app.app_context():
+    engine = db.engine  # The feed's callbacks run outside any application context.
+
+
+def read(inbox: str, after: int, limit: int) -> list[Message]:
+    newer = select(Message).where(Message.inbox == inbox, Message.seq > after)
+    with Session(engine) as session:  # NEVER db.session, whose snapshot can hide rows.
+        return list(session.scalars(newer.order_by(Message.seq).limit(limit)))
+
+
+def raise_marks(batch: str) -> str:
+    with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+        return connection.scalar(RAISE_MARKS, {"batch": batch})
+
+
+feed = client.feed(
+    read,
+    raise_marks if os.environ.get("MARK") else None,
+    counter=lambda inbox: f"inbox/{inbox}",
+    shared=True,
+)
+
+
+def authorize(name: str) -> str:
+    """Returns the user's name as the database stores it."""
+    if "\0" in name or len(name) > NAME_MAX_CHARS:
+        abort(400, f"a name must have at most {NAME_MAX_CHARS} characters, and no NUL")
+    # This example registers and trusts everyone. Check the request's login here.
+    named = select(User).where(User.lower_name == func.lower(name))
+    if (user := db.session.scalar(named)) is None:
+        register(name)
+        user = db.session.scalars(named).one()
+    db.session.close()  # Its connection returns to the pool BEFORE the request waits.
+    if not user.is_active:
+        abort(403)
+    return user.name
+
+
+def register(name: str) -> None:
+    try:
+        db.session.add(User(name=name))
+        db.session.commit()
+    except exc.IntegrityError:  # Another request has just registered this user.
+        db.session.rollback()
+
+
+@app.get("/inboxes/<user>/messages")
+def sync(user: str) -> ResponseReturnValue:
+    page = feed.sync(authorize(user), request.args.get("after"), parse_wait_s())
+    messages = [
+        {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
+        for row in page.rows
+    ]
+    return {"upTo": page.cursor, "more": page.more, "messages": messages}
+
+
+def parse_wait_s() -> float:
+    try:
+        wait_s = float(request.args.get("wait", "0"))
+    except ValueError:
+        abort(400, "wait must be a number")
+    if not 0 <= wait_s <= WAIT_MAX_S:
+        abort(400, f"wait must be 0 to {WAIT_MAX_S} seconds")
+    return wait_s
+
+
+@app.post("/inboxes/<user>/messages")
+def send(user: str) -> ResponseReturnValue:
+    inbox = authorize(user)
+    fields = {"inbox": inbox, "id": parse_field("id"), "body": parse_field("body")}
+    with storing():
+        seq = client.write(f"inbox/{inbox}", lambda seq: db.session.execute(upsert(seq, **fields)))
+        if "spam" in fields["body"]:  # Stands for any check that needs the transaction.
+            abort(422, "the message is spam")
+    return {"seq": str(seq)}, 201
+
+
+@app.patch("/inboxes/<user>/messages/<path:message_id>")
+def edit(user: str, message_id: str) -> ResponseReturnValue:
+    inbox = authorize(user)
+    body = case((Message.is_deleted, ""), else_=parse_field("body"))  # A tombstone stays one.
+    return change(inbox, message_id, body=body)
+
+
+@app.delete("/inboxes/<user>/messages/<path:message_id>")
+def delete(user: str, message_id: str) -> ResponseReturnValue:
+    return change(authorize(user), message_id, body="", is_deleted=True)
+
+
+def change(inbox: str, message_id: str, **values: object) -> dict[str, str]:
+    def store(seq: int) -> None:
+        row = update(Message).where(Message.inbox == inbox, Message.id == message_id)
+        result = db.session.execute(row.values(seq=func.greatest(Message.seq, seq), **values))
+        if result.rowcount == 0:
+            abort(404, "there is no such message")
+
+    with storing():
+        return {"seq": str(client.write(f"inbox/{inbox}", store))}
+
+
+@contextmanager
+def storing() -> Iterator[None]:
+    """Settles the writes after the commit, and frees their readers after a rollback."""
+    try:
+        with client.transaction(db.session.begin()):  # The access check has ended its own.
+            yield
+    except (exc.DataError, UnicodeEncodeError):
+        abort(422, "the database rejected the message")
+
+
+def parse_field(name: str) -> str:
+    data = request.get_json()
+    if not isinstance(data, dict) or not isinstance(data.get(name), str):
+        abort(400, f"the request must be JSON with the text {name}")
+    return data[name]
+
+
+@app.after_request
+def forbid_caching(response: Response) -> Response:
+    response.cache_control.no_store = True
+    return response
+
+
+@app.errorhandler(seqsvr.SeqError)
+def handle_seq_error(error: seqsvr.SeqError) -> ResponseReturnValue:
+    body = {"code": error.code, "detail": str(error)}
+    if error.argument:
+        return body, 409 if error.code == "OUT_OF_RANGE" else 400
+    if error.code == "INVALID_ARGUMENT":
+        app.logger.error("the service has a bug", exc_info=error)
+        return body, 500
+    return body, 503, RETRY
+
+
+@app.errorhandler(exc.OperationalError)  # A timeout, an outage, or the mark's rejection.
+@app.errorhandler(exc.TimeoutError)  # The pool has no free connection.
+def handle_database_error(error: Exception) -> ResponseReturnValue:
+    app.logger.warning("the database failed: %s", error)
+    return {"detail": "the database failed"}, 503, RETRY
+
+
+@app.cli.command("create-tables")
+def create_tables() -> None:
+    db.create_all()
