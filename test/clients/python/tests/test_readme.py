@@ -1,33 +1,43 @@
-"""Runs the code blocks of the library's README on a real cluster and PostgreSQL."""
+"""Runs the code blocks of the library's README on a real cluster and PostgreSQL.
 
+services.suite.ts and test_examples.py run the services from which its excerpts come.
+"""
+
+import asyncio
 import itertools
-import json
 import os
 import queue
 import re
 import threading
-import unittest
 import uuid
+from collections.abc import AsyncIterator, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Annotated
 
 import django
+import fastapi
 import psycopg
 import pytest
-from django import test
+import redis.asyncio
 from django.conf import settings
 from django.db import connection as django_connection
 from django.db import models
 from django.db.transaction import atomic
+from django.http import HttpRequest, JsonResponse
+from django.views import View
 from fastapi.testclient import TestClient
-from sqlalchemy import text
+from sqlalchemy import create_engine, orm, text
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 
-import seqsvr
+import seqsvr.asyncio
 
 README = Path(__file__).parents[4] / "clients/python/README.md"
+ENDPOINTS = Path(__file__).parents[4] / "docs/endpoints.md"
 MARK = Path(__file__).parents[4] / "examples/fence/mark-postgresql.sql"
+SEQSVR_PORT = int(os.environ["SEQSVR_PORT"])
 LIMIT_S = 30
 MISSED = os.environ["MISSED_MESSAGE"]
 WRITE_COUNT = 100
@@ -60,12 +70,17 @@ class DjangoMessage(models.Model):
 
 
 def run_sections(*headings, **names):
-    sections = dict(it.split("\n", 1) for it in re.split(r"(?m)^#+ ", README.read_text())[1:])
+    parts = re.split(r"(?m)^#+ (?=.+\n\n)", README.read_text())  # No blank line follows a comment.
+    sections = dict(it.split("\n", 1) for it in parts[1:])
     names["__name__"] = __name__
     for heading in headings:
         for block in re.findall(r"```python\n(.*?)```", sections[heading], re.DOTALL):
-            exec(block.replace("7078", os.environ["SEQSVR_PORT"]), names)
+            exec(block.replace("7078", str(SEQSVR_PORT)), names)
     return SimpleNamespace(**names)
+
+
+def new_async_client(**options):
+    return seqsvr.asyncio.Client(redis.asyncio.Redis(host="127.0.0.1", port=SEQSVR_PORT), **options)
 
 
 def new_id():
@@ -74,31 +89,60 @@ def new_id():
 
 @pytest.fixture(scope="module")
 def page():
-    page = run_sections("SQLAlchemy", "Flask", "Edits and deletes", "A late commit")
+    page = run_sections("SQLAlchemy", "Edits and deletes", "A late commit")
     page.Base.metadata.create_all(page.engine)
     with page.engine.begin() as connection:
         connection.execute(text(SLOW_COMMITS))
+
+    def read(inbox, after, limit):
+        newer = page.select(page.Message).filter_by(inbox=inbox).where(page.Message.seq > after)
+        with page.Session() as session:
+            return session.scalars(newer.order_by("seq").limit(limit)).all()
+
+    page.read, page.feed = read, page.client.feed(read)
     return page
 
 
-@pytest.fixture(scope="module", params=["Flask", "Flask-SQLAlchemy", "FastAPI", "Django"])
+@pytest.fixture(scope="module", params=["SQLAlchemy", "Flask-SQLAlchemy", "FastAPI", "Django"])
 def send(request, page):
     """Yields a function that stores a message, and raises the application's error."""
-    if request.param == "Django":
-        recipe = run_sections("Django", Message=DjangoMessage)
+    if request.param in ("SQLAlchemy", "Django"):
+        recipe = run_sections(request.param, Message=DjangoMessage)
         yield lambda inbox, key: recipe.send(inbox, key, "hello")
-    elif request.param.startswith("Flask"):
+    elif request.param == "Flask-SQLAlchemy":
         recipe = run_sections("SQLAlchemy", request.param)
-        recipe.app.testing = True
-        if request.param == "Flask-SQLAlchemy":
-            # Every other request has already made a query, as for a login.
-            has_login = itertools.cycle([True, None])
-            session = recipe.db.session
-            recipe.app.before_request(lambda: next(has_login) and session.get(recipe.Message, "-"))
-        yield lambda inbox, key: int(recipe.app.test_client().post(f"/{inbox}/{key}").json["seq"])
+        has_login = itertools.cycle([True, False])
+
+        def send_in_request(inbox, key):
+            with recipe.app.test_request_context():
+                if next(has_login):  # Every other request has already made a query.
+                    recipe.db.session.get(recipe.Message, "-")
+                return recipe.send(inbox, key, "hello")
+
+        yield send_in_request
     else:
-        with TestClient(run_sections("SQLAlchemy", "FastAPI").app) as web:
-            yield lambda inbox, key: int(web.post(f"/{inbox}/{key}", json="hello").json()["seq"])
+        with TestClient(new_fastapi_app(page)) as web:
+            yield lambda inbox, key: web.post(f"/{inbox}/{key}").json()
+
+
+def new_fastapi_app(page):
+    app, client = fastapi.FastAPI(), new_async_client(is_visible=page.is_visible)
+    recipe = run_sections(
+        "FastAPI",
+        client=client,
+        Session=async_sessionmaker(create_async_engine(page.URL)),
+        Annotated=Annotated,
+        AsyncIterator=AsyncIterator,
+        AsyncSession=AsyncSession,
+        Depends=fastapi.Depends,
+    )
+
+    @app.post("/{inbox}/{key}")
+    async def send(inbox: str, key: str, session: recipe.Transaction):
+        row = page.insert(page.Message).values(id=key, inbox=inbox)
+        return await client.write(inbox, lambda seq: session.execute(row.values(seq=seq)))
+
+    return app
 
 
 def transaction(page):
@@ -106,8 +150,8 @@ def transaction(page):
 
 
 def sync(page, inbox, after):
-    reply = page.app.test_client().get(f"/{inbox}?cursor={after}").json
-    return int(reply["cursor"]), {row["id"]: row["body"] for row in reply["rows"]}
+    reply = page.feed.sync(inbox, after)
+    return int(reply.cursor), {row.id: row.body for row in reply.rows}
 
 
 def test_first_examples(capsys):
@@ -164,7 +208,7 @@ def test_messages_that_wait_for_an_index_build_roll_back_and_arrive_after_a_retr
 
 def test_savepoint_is_flushed_and_frees_its_numbers_after_the_commit(page):
     inbox, key, client = new_id(), new_id(), page.client
-    page.app.test_client().post(f"/{inbox}/{key}")
+    page.send(inbox, key, "")
     with page.Session() as session, client.transaction(session.begin()):
         with (
             pytest.raises(Exception, match="duplicate"),
@@ -180,9 +224,9 @@ def test_nested_flask_sqlalchemy_transaction_does_not_commit_the_outer_one(page)
     recipe, inbox = run_sections("SQLAlchemy", "Flask-SQLAlchemy"), new_id()
     with recipe.app.test_request_context():
         with pytest.raises(KeyError), recipe.client.transaction(recipe.begin()):
-            recipe.send(inbox, new_id())
+            recipe.send(inbox, new_id(), "")
             raise KeyError
-        recipe.send(inbox, inbox)
+        recipe.send(inbox, inbox, "")
     assert sync(page, inbox, 0) == (2, {inbox: ""})
 
 
@@ -239,7 +283,7 @@ def test_django_check_does_not_use_the_connection_of_the_writer(page):
 
 def test_overtaken_edit_and_delete_reach_a_device(page):
     inbox, key = new_id(), new_id()
-    page.app.test_client().post(f"/{inbox}/{key}")
+    page.send(inbox, key, "")
 
     def edit(body):
         with transaction(page) as session:
@@ -295,62 +339,21 @@ def marked(page):
 
 @pytest.fixture
 def site(marked, monkeypatch):
+    """Runs the excerpt of the Django service on this table."""
     monkeypatch.setattr(settings, "DEBUG", False)  # As under Django's test runner.
-    site = run_sections("Django", "A sync view", Message=DjangoMessage)
-    site.get = lambda inbox, **query: json.loads(
-        site.sync(test.RequestFactory().get("/", query), inbox).content
+    monkeypatch.setattr(settings, "SEQSVR_HAS_MARK", True, raising=False)
+    site = run_sections(
+        "Django",
+        "A sync view",
+        Message=DjangoMessage,
+        connection=django_connection,
+        Iterable=Iterable,
+        HttpRequest=HttpRequest,
+        JsonResponse=JsonResponse,
+        View=View,
     )
     with site.client:
         yield site
-
-
-@pytest.fixture(params=["Django", "asyncio"])
-def get_page(request, site):
-    if request.param == "Django":
-        yield site.get
-    else:
-        with TestClient(run_sections("SQLAlchemy", "FastAPI", "asyncio").app) as web:
-            yield lambda inbox, **query: web.get(f"/{inbox}", params=query).json()
-
-
-def test_sync_endpoint_returns_pages_and_raises_the_mark(marked, site, get_page):
-    inbox, ids = new_id(), [new_id() for _ in range(501)]
-    for key in ids:
-        site.send(inbox, key, "hello")
-    first = get_page(inbox)
-    second = get_page(inbox, cursor=first["cursor"])
-    assert [(it["cursor"], it["more"]) for it in (first, second)] == [("500", True), ("501", False)]
-    assert [row["id"] for row in first["rows"] + second["rows"]] == ids, MISSED
-    with pytest.raises(psycopg.errors.SerializationFailure):
-        marked.execute("INSERT INTO messages (id, inbox, seq) VALUES ('late', %s, 501)", [inbox])
-
-
-@pytest.mark.parametrize("cursor,status", [("abc", 400), ("-1", 400), ("1.5", 400), (10**15, 410)])
-def test_sync_endpoints_blame_the_device_for_a_wrong_cursor(page, site, cursor, status):
-    path = f"/inbox?cursor={cursor}"
-    assert page.app.test_client().get(path).status_code == status
-    assert site.sync(test.RequestFactory().get(path), "inbox").status_code == status
-    with TestClient(run_sections("SQLAlchemy", "FastAPI", "asyncio").app) as web:
-        assert web.get(path).status_code == status
-
-
-def test_sync_view_works_in_a_test_case_without_another_connection(marked, site):
-    inbox, result = new_id(), unittest.TestResult()
-
-    class Case(test.TestCase):
-        def runTest(self):
-            sessions = sessions_of(marked)
-            site.send(inbox, inbox, "hello")
-            row = {"id": inbox, "inbox": inbox, "seq": 1, "body": "hello"}
-            assert site.get(inbox) == {"rows": [row], "cursor": "1", "more": False}
-            assert sessions_of(marked) <= sessions
-
-    unittest.TestSuite([Case()]).run(result)
-    assert (result.testsRun, result.errors, result.failures) == (1, [], [])
-
-
-def sessions_of(admin):
-    return set(admin.execute("SELECT pid FROM pg_stat_activity WHERE client_port IS NOT NULL"))
 
 
 def test_follow_replaces_a_broken_connection_and_closes_an_idle_one(site, monkeypatch):
@@ -371,3 +374,102 @@ def test_follow_replaces_a_broken_connection_and_closes_an_idle_one(site, monkey
         for thread, connection in used:
             thread.join(LIMIT_S)
             assert connection.closed
+
+
+def test_feed_warns_once_of_a_read_beside_an_open_session_of_flask_sqlalchemy(page, caplog):
+    recipe, inbox = run_sections("SQLAlchemy", "Flask-SQLAlchemy"), new_id()
+    session, feed = recipe.db.session, page.client.feed(page.read)
+    page.send(inbox, inbox, "hello")
+    feed.sync(inbox)
+    with recipe.app.app_context():
+        feed.sync(inbox)
+        assert not session.registry.has()
+        session.get(recipe.Message, "-")
+        page.client.feed(page.read, shared=True).sync(inbox)
+        session.close()
+        feed.sync(inbox)
+        assert caplog.messages == []
+        session.get(recipe.Message, "-")
+        assert [len(feed.sync(inbox).rows) for _ in range(2)] == [1, 1]
+    (warning,) = caplog.messages
+    assert "call db.session.close()" in warning
+
+
+def test_shared_read_cannot_use_the_session_of_a_flask_request(page):
+    recipe = run_sections("SQLAlchemy", "Flask-SQLAlchemy")
+    feed = page.client.feed(lambda *_: recipe.db.session.query(recipe.Message), shared=True)
+    with recipe.app.app_context(), pytest.raises(RuntimeError, match="outside of application con"):
+        feed.sync(new_id())
+
+
+@pytest.fixture(scope="module")
+def tenant_options(page):
+    """Adds the manual's policy. Returns the engine's options for a role to which it applies."""
+    (policy,) = re.findall(r"```sql\n([^`]*CREATE POLICY[^`]*)```", ENDPOINTS.read_text())
+    with psycopg.connect() as admin:
+        admin.execute(f"{policy} CREATE ROLE reader; GRANT SELECT ON messages TO reader")
+    return {"connect_args": {"options": "-c role=reader"}, "pool_size": 1, "max_overflow": 0}
+
+
+@pytest.fixture
+def tenant_inbox(page, tenant_options):
+    """Has one row of each tenant, whose body is the tenant's name."""
+    inbox = new_id()
+    for name in "ada", "bob":
+        page.send(inbox, new_id(), name)
+    with psycopg.connect() as admin:
+        admin.execute("UPDATE messages SET tenant = body WHERE inbox = %s", [inbox])
+    return inbox
+
+
+def run_tenant_recipe(page, session_maker):
+    names = {"select": page.select, "func": page.func, "Message": page.Message}
+    return run_sections("Row-level security", Session=session_maker, **names)
+
+
+def bodies_of(reply):
+    return [row.body for row in reply.rows]
+
+
+def test_blocking_feed_reads_as_its_tenant_and_fails_without_one(
+    page, tenant_options, tenant_inbox
+):
+    engine, pages, errors = create_engine(page.URL, **tenant_options), queue.Queue(), queue.Queue()
+    recipe = run_tenant_recipe(page, orm.sessionmaker(engine))
+    feed = page.client.feed(recipe.read, on_error=lambda error, id: errors.put(error))
+    for name in "ada", "bob":
+        with recipe.as_tenant(name):
+            assert bodies_of(feed.sync(tenant_inbox)) == [name]
+            follow = feed.follow(tenant_inbox, 0, pages.put)
+        with follow:
+            assert bodies_of(pages.get(timeout=LIMIT_S)) == [name], MISSED
+    with engine.connect() as connection:
+        assert connection.scalar(text("SELECT current_setting('app.tenant')")) == ""
+    with pytest.raises(LookupError, match="needs a tenant"):
+        feed.sync(tenant_inbox)
+    with feed.follow(tenant_inbox, 0, pages.put):
+        assert isinstance(errors.get(timeout=LIMIT_S), LookupError)
+    assert pages.empty(), MISSED
+
+
+def test_asyncio_feed_reads_as_its_tenant_and_fails_without_one(page, tenant_options, tenant_inbox):
+    engine = create_async_engine(page.URL, **tenant_options)
+    recipe = run_tenant_recipe(page, async_sessionmaker(engine))
+
+    async def check():
+        async with new_async_client() as client:
+            errors = asyncio.Queue()
+            feed = client.feed(recipe.read_async, on_error=lambda error, id: errors.put(error))
+            for name in "ada", "bob":
+                with recipe.as_tenant(name):
+                    assert bodies_of(await feed.sync(tenant_inbox)) == [name]
+                    follow = feed.follow(tenant_inbox)
+                assert bodies_of(await anext(follow)) == [name], MISSED
+            with pytest.raises(LookupError, match="needs a tenant"):
+                await feed.sync(tenant_inbox)
+            first = asyncio.create_task(anext(feed.follow(tenant_inbox), None))
+            assert isinstance(await errors.get(), LookupError)
+        assert await first is None, MISSED
+        await engine.dispose()
+
+    asyncio.run(asyncio.wait_for(check(), LIMIT_S))
