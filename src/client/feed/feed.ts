@@ -184,7 +184,7 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
       return only.context?.runInAsyncScope(query) ?? query();
     }
     const answers = await readMany?.(reads.map(({ id, after, limit }) => ({ id, after, limit })));
-    if (Array.isArray(answers) && answers.length === reads.length) return answers;
+    if (Array.isArray(answers) && answers.length === reads.length) return Promise.all(answers);
     const got = Array.isArray(answers) ? answers.length : show(answers);
     throw invalid(`readMany must return an array for each of its ${reads.length} requests, got ${got}`);
   }

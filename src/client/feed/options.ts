@@ -26,7 +26,7 @@ export interface FeedOptions<Row, Id = string> {
    * Replaces `read`, and answers 1 to 100 requests with an array for each. Ids may repeat, and each request has its
    * own limit. It runs in no caller's context, so the result must not depend on who asks.
    */
-  readonly readMany?: ((requests: RowsRequest<Id>[]) => Awaitable<readonly (readonly Row[])[]>) | undefined;
+  readonly readMany?: ((requests: RowsRequest<Id>[]) => Awaitable<readonly Awaitable<readonly Row[]>[]>) | undefined;
   /**
    * Declares that a read does not depend on who asks, so NEVER set it under row-level security. Devices that wait for
    * the same rows then share one read and its row objects, and `read` runs in no caller's context. Default false.
@@ -36,7 +36,7 @@ export interface FeedOptions<Row, Id = string> {
   readonly raiseMarks?: ((batch: string) => Awaitable<string>) | undefined;
   /** Returns the counter that numbers the rows of `id`. Default: `client.key(id)`, which needs a string. */
   readonly counter?: ((id: Id) => Counter) | undefined;
-  /** Returns the number of a row. Default: `row.seq`. */
+  /** Returns the number of a row. Default: `row.seq`, which may also be a driver's Long or NumberValue. */
   readonly seq?: ((row: Row) => SeqLike) | undefined;
   /** The rows in a page, in [1, 10000]. A page has more only if they all share one number. Default 500. */
   readonly pageSize?: number | undefined;

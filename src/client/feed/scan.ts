@@ -1,6 +1,8 @@
 import { invalid, show } from '../../base/errors.js';
 import { cursorOf } from '../options.js';
 
+const SEQ_RULE = "a row's seq must be a bigint, a safe integer or a decimal string";
+
 /** The rows that share a number. */
 export interface RowGroup<Row> {
   readonly seq: bigint;
@@ -66,11 +68,24 @@ export class Scan<Row> {
     const seqs: bigint[] = [];
     for (const row of result) {
       const given = seqOf(row);
-      const seq = cursorOf(given);
+      const seq = cursorOf(isExactInteger(given) ? String(given) : given);
       if (seq === undefined)
-        throw invalid(`a row's seq must be a bigint, a safe integer or a decimal string, got ${show(given)}`);
+        throw invalid(`${SEQ_RULE}, got ${describe(given)}: convert it with the feed's option seq`);
       seqs.push(seq);
     }
     return seqs;
   }
+}
+
+/** Recognises the Long of the drivers for Cassandra and MongoDB, and DynamoDB's NumberValue. Others may have rounded. */
+function isExactInteger(value: unknown): boolean {
+  return typeof value === 'object' && value !== null && ('__isLong__' in value || classOf(value) === 'NumberValue');
+}
+
+function describe(value: unknown): string {
+  return typeof value === 'object' && value !== null ? `${show(value)} of the class ${classOf(value)}` : show(value);
+}
+
+function classOf(value: object): string | undefined {
+  return (value.constructor as { readonly name?: string } | undefined)?.name;
 }

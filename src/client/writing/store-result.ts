@@ -1,8 +1,11 @@
-import { isGeneratorObject } from 'node:util/types';
+import { isGeneratorObject, isPromise } from 'node:util/types';
 import { SeqError } from '../../base/errors.js';
 import { RolledBack } from '../errors.js';
 
 const RULE = 'store must commit the record before it returns or resolves';
+
+/** How many levels of returned arrays, sets and maps are searched for promises. */
+const NESTING_MAX = 3;
 
 type Warn = (message: string) => void;
 
@@ -11,18 +14,32 @@ type Warn = (message: string) => void;
  * `seqs.map(async ...)` does. Throws INVALID_ARGUMENT for a generator, whose body runs only when it is iterated.
  */
 export function pendingWorkOf(result: unknown, warn: Warn): Promise<void> | undefined {
-  if (!Array.isArray(result)) checkHasRun(result, warn);
-  else if (result.some((item) => hasMethod(item, 'then'))) return awaitAll(result, warn);
-  else for (const item of result) checkHasRun(item, warn);
+  const items: readonly unknown[] = Array.isArray(result) ? result : [result];
+  if (items.some((item) => hasMethod(item, 'then') || itemsOf(item).length > 0)) return awaitAll(items, warn);
+  for (const item of items) checkHasRun(item, warn);
   return undefined;
 }
 
 async function awaitAll(items: readonly unknown[], warn: Warn): Promise<void> {
-  for (const item of await Promise.allSettled(items)) {
+  for (const item of await Promise.allSettled(items.map((each) => finish(each, 1)))) {
     // The rollback of one item says nothing about the others, so it must not cancel their numbers.
     if (item.status === 'rejected') throw RolledBack.is(item.reason) ? item.reason.cause : item.reason;
     checkHasRun(item.value, warn);
   }
+}
+
+/** Awaits an item, and the promises in its lists. Another `then` in there may belong to a query that has already run. */
+async function finish(item: unknown, depth: number): Promise<unknown> {
+  const value = await item;
+  const inner = depth < NESTING_MAX ? itemsOf(value).filter((each) => isPromise(each) || itemsOf(each).length > 0) : [];
+  for (const outcome of await Promise.allSettled(inner.map((each) => finish(each, depth + 1))))
+    if (outcome.status === 'rejected') throw outcome.reason;
+  return value;
+}
+
+function itemsOf(value: unknown): readonly unknown[] {
+  if (Array.isArray(value)) return value;
+  return value instanceof Set || value instanceof Map ? [...value.values()] : [];
 }
 
 function checkHasRun(value: unknown, warn: Warn): void {

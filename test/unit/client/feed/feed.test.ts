@@ -56,6 +56,22 @@ describe('client/feed', () => {
       expect(await outcomeOf(feedOf({ read: () => [row] }).sync(a))).to.include("a row's seq must be");
   });
 
+  scenario("accepts the drivers' exact 64-bit classes as a row's number, and names any other", async ({ a, write }) => {
+    await write(a);
+    const text = { toString: () => '1' };
+    const instanceOf = (name: string) => Object.assign(new { [name]: class {} }[name]!(), text);
+    for (const seq of [{ ...text, __isLong__: true }, instanceOf('NumberValue')])
+      expect((await feedOf({ read: () => [{ seq }] }).sync(a)).rows).to.have.length(1);
+    const rounded = feedOf({ read: () => [{ seq: instanceOf('Double') }] });
+    expect(await outcomeOf(rounded.sync(a))).to.match(/of the class Double: convert it with the feed's option seq/);
+  });
+
+  scenario('awaits the promises in the answer of readMany', async ({ a, write, pause }) => {
+    const seq = await write(a);
+    const feed = feedOf({ readMany: (asked) => asked.map(() => pause(50).then(() => [{ seq }])) });
+    expect((await feed.sync(a)).rows).to.deep.equal([{ seq }]);
+  });
+
   scenario('passes integers and bytes to the procedure', async ({ a, write }) => {
     await write(a);
     const batches: string[] = [];

@@ -91,6 +91,32 @@ describe('client/writing/scope', () => {
     expect([await cluster.after(call, 99), await cluster.after(call, 1)]).to.deep.equal(['pending', 1n]);
   });
 
+  for (const [kind, wrap] of Object.entries<(work: Promise<void>) => unknown>({
+    'nested arrays': (work) => [[1, [work]]],
+    'a set': (work) => new Set([work]),
+    'a map of arrays': (work) => new Map([['ada', [work]]]),
+    'an array that a promise resolves with': (work) => [Promise.resolve([work])],
+  }))
+    it(`awaits a promise in ${kind} from store, and fails with it`, async () => {
+      const call = client.scope(() => cluster.write(() => wrap(cluster.sleep(100))));
+      expect([await cluster.after(call, 99), await cluster.after(call, 1)]).to.deep.equal(['pending', 1n]);
+      const failing = cluster.write(() => wrap(cluster.sleep(100).then(() => Promise.reject(new Error('refused')))));
+      expect(await cluster.after(caught(failing), 100)).to.include({ message: 'refused' });
+    });
+
+  it('does not run a query again that store returns in a nested array', async () => {
+    let runCount = 0;
+    // oxlint-disable-next-line unicorn/no-thenable
+    const query = { then: (resolve: () => void) => ((runCount += 1), resolve()) };
+    expect([
+      await cluster.after(
+        cluster.write(() => [[query]]),
+        1,
+      ),
+      runCount,
+    ]).to.deep.equal([1n, 0]);
+  });
+
   it('rejects invalid arguments before it reserves', async () => {
     const other = new ScriptedWrites().client;
     const [own, foreign] = await Promise.all([client, other].map((each) => each.scope((scope) => scope)));
