@@ -1,7 +1,7 @@
 /** Conflicts after which a call gives up. */
 const ATTEMPTS_MAX = 100;
 
-/** Names a record. Its body is stored under its id beforehand, and counts only once the entry is in the feed. */
+/** Names a record. Store its body under its id BEFORE each append, also for an edit or a tombstone. */
 export interface Entry {
   readonly seq: bigint;
   readonly id: string;
@@ -21,14 +21,17 @@ export interface FeedItem<Version> {
   putIf(feed: Feed, version: Version): Promise<boolean>;
 }
 
-/** Adds an entry, once for each id. Returns false if a reader has passed its number: take a new one and try again. */
+/**
+ * Adds an entry, or moves that of its id to the higher number, so that readers get an edited record again. Returns false
+ * if a reader has passed both numbers: take a new one and try again.
+ */
 export async function append<Version>(item: FeedItem<Version>, entry: Entry): Promise<boolean> {
-  const isIn = ({ entries }: Feed): boolean => entries.some(({ id }) => id === entry.id);
-  return isIn(
-    await update(item, (feed) =>
-      feed.mark < entry.seq && !isIn(feed) ? { ...feed, entries: [...feed.entries, entry] } : feed,
-    ),
-  );
+  const storedSeqIn = ({ entries }: Feed): bigint => entries.find(({ id }) => id === entry.id)?.seq ?? 0n;
+  const stored = await update(item, (feed) => {
+    if (entry.seq <= feed.mark || entry.seq <= storedSeqIn(feed)) return feed;
+    return { ...feed, entries: [...feed.entries.filter(({ id }) => id !== entry.id), entry] };
+  });
+  return storedSeqIn(stored) === entry.seq || storedSeqIn(stored) > stored.mark;
 }
 
 /** Raises the mark and returns the entries in (after, upTo] in order. No entry can join that range afterwards. */

@@ -31,8 +31,26 @@ describe('examples/fence as a conditional write', () => {
     ];
     expect([outcomes, await read(item, { after: 0n, upTo: 200n })]).to.deep.equal([
       [false, true, true],
-      [{ seq: 102n, id: 'a' }],
+      [{ seq: 103n, id: 'a' }],
     ]);
+  });
+
+  it('sends an edited record again, and rejects an edit whose number a reader has passed', async () => {
+    const item = memoryItem();
+    await append(item, ENTRY);
+    await read(item, { after: 100n, upTo: 102n });
+    expect([await append(item, ENTRY), await append(item, { seq: 102n, id: 'a' })]).to.deep.equal([true, false]);
+    expect(await append(item, { seq: 103n, id: 'a' })).to.equal(true);
+    expect(await read(item, { after: 102n, upTo: 103n })).to.deep.equal([{ seq: 103n, id: 'a' }]);
+  });
+
+  it('keeps the higher number of two edits, and accepts the lower one until a reader has passed that', async () => {
+    const item = memoryItem();
+    await append(item, { seq: 102n, id: 'a' });
+    await read(item, RANGE);
+    expect(await append(item, ENTRY)).to.equal(true);
+    expect(await read(item, { after: 101n, upTo: 102n })).to.deep.equal([{ seq: 102n, id: 'a' }]);
+    expect(await append(item, ENTRY)).to.equal(false);
   });
 
   it('rejects after 100 conflicting attempts', async () => {
