@@ -265,6 +265,13 @@ const RELEASE: readonly Stage[] = [
   COMPAT,
   CLIENTS,
   {
+    name: 'stores',
+    program: 'test/clients/main.ts',
+    reads: ['test/clients/', 'clients/'],
+    // They compile recipes against the client's typings.
+    serial: ['stores', 'store-sends'].map((name) => ({ ...clientsJob(name), readsSource: true })),
+  },
+  {
     name: 'procedures',
     reads: ['test/deploy/', 'deploy/'],
     serial: [

@@ -51,15 +51,15 @@ async function build(): Promise<void> {
     for (const { text } of ['Setup', 'A late commit', stack].flatMap(blocksUnder))
       writeFileSync(join(RECIPES, stack, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
   }
-  linkClient();
+  linkClient(RECIPES);
   await generatePrismaClient();
   writeFileSync(join(RECIPES, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
   await run([join(projectRoot, 'node_modules/.bin/tsc'), '--project', RECIPES]);
 }
 
 /** Makes `seqsvr/client` resolve to this build. A symbolic link to the project would put a cycle into `dist`. */
-function linkClient(): void {
-  const folder = join(RECIPES, 'node_modules/seqsvr');
+export function linkClient(recipes: string): void {
+  const folder = join(recipes, 'node_modules/seqsvr');
   mkdirSync(folder, { recursive: true });
   writeFileSync(
     join(folder, 'package.json'),

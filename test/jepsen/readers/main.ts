@@ -27,6 +27,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
 drains and pauses; the same with plain next
       sends (or mark)     whole sends with feeds and the mark beside a counter row, on PostgreSQL and MySQL
       feeds               statements, delays and memory of idle polls and a channel in each language, on PostgreSQL
+      stores              whole sends in Cassandra and MongoDB beside their own counters; it needs Maven and mongod
       chat                examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
@@ -83,7 +84,8 @@ const PARTS: Readonly<Record<string, Part>> = {
     return checkNoneMissed(missedCount);
   }),
   sends: compareSends,
-  feeds: measureFeeds,
+  feeds: () => runClientSuite('feed-cost'),
+  stores: () => runClientSuite('store-sends'),
   chat: compareChats,
   cost: measureCost,
 };
@@ -101,10 +103,10 @@ function onCluster(run: (cluster: TestCluster, settings: Settings) => Promise<bo
   };
 }
 
-/** The suite of real clients has the toolchains of all languages. */
-async function measureFeeds(): Promise<boolean> {
+/** The suites of real clients have the toolchains of all languages, and the other stores. */
+async function runClientSuite(name: string): Promise<boolean> {
   const suites = join(projectRoot, 'dist/test/clients/main.js');
-  return spawnSync(process.execPath, [suites, '--suite', 'feed-cost'], { stdio: 'inherit' }).status === 0;
+  return spawnSync(process.execPath, [suites, '--suite', name], { stdio: 'inherit' }).status === 0;
 }
 
 async function measureCost({ measureMs }: Settings): Promise<boolean> {

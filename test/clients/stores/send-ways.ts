@@ -1,0 +1,202 @@
+import { randomUUID } from 'node:crypto';
+import type { RowsRequest } from '../../../src/client/client.js';
+import { pause } from '../../harness/until.js';
+import type { Inboxes } from './traffic.js';
+
+const BODY = 'x'.repeat(100);
+const PAGE_SIZE = 500;
+/** Cassandra warns of larger batches. */
+const MESSAGES_PER_BATCH_MAX = 25;
+/** The rivals' readers batch and pause like a feed. */
+const READ_EVERY_MS = 10;
+
+export interface Run {
+  /** Each has one follower. */
+  readonly inboxes: readonly string[];
+  readonly deliver: (inbox: string, rows: readonly { readonly id: string }[]) => void;
+  readonly signal: AbortSignal;
+}
+
+/** Starts the followers, and returns a function that stores a message for inboxes in ascending order. */
+export type Way = (run: Run) => Promise<(inboxes: string[], id: string) => Promise<unknown>>;
+
+/** A file of docs/stores.md. The drivers are not installed when this is compiled, so it has no types. */
+type Recipe = Awaited<ReturnType<typeof import('./recipes.js').importRecipe>>;
+type Numbered = { readonly id: string; readonly seq: unknown };
+
+export function cassandraWays(recipe: Recipe): Record<string, Way> {
+  return {
+    seqsvr: async (run) => withSeqsvr(recipe.inboxes, run),
+    'lightweight transaction': (run) => withLightweightTransactions(recipe, run, { hasOwner: false }),
+    'one owner that batches': (run) => withLightweightTransactions(recipe, run, { hasOwner: true }),
+  };
+}
+
+export function mongoDbWays(recipe: Recipe): Record<string, Way> {
+  return {
+    seqsvr: (run) => recipe.createIndexes().then(() => withSeqsvr(recipe.inboxes, run)),
+    'counter in a transaction': (run) => withTransactions(recipe, run),
+    'change stream': (run) => withChangeStream(recipe, run),
+  };
+}
+
+function withSeqsvr(inboxes: Inboxes, { inboxes: names, deliver, signal }: Run): Awaited<ReturnType<Way>> {
+  const follow = async (name: string) => {
+    for await (const { rows } of inboxes.feed.follow(name, 0, { signal })) deliver(name, rows);
+  };
+  for (const name of names) void follow(name);
+  return (to, id) => inboxes.send(to, id, BODY);
+}
+
+/** One conditional batch moves the counter and inserts. Writers remember the counter, so they need not read it. */
+async function withLightweightTransactions(
+  { db }: Recipe,
+  run: Run,
+  { hasOwner }: { hasOwner: boolean },
+): ReturnType<Way> {
+  await db.execute(`CREATE TABLE IF NOT EXISTS counted (inbox text, last bigint static, seq bigint, id text, body text,
+    PRIMARY KEY (inbox, seq))`);
+  const select = 'SELECT seq, id, body FROM counted WHERE inbox = ? AND seq > ? LIMIT ?';
+  const read = (requests: RowsRequest[]) =>
+    Promise.all(
+      requests.map(async ({ id, after, limit }) => (await db.execute(select, [id, String(after), limit])).rows),
+    );
+  const notify = startReaders(run, { read, batchMax: 1, concurrency: 32 });
+  const lasts = new Map<string, number>();
+  async function append(inbox: string, ids: readonly string[]): Promise<void> {
+    for (let isApplied = false; !isApplied; ) {
+      const last = lasts.get(inbox) ?? 0;
+      const inserts = ids.map((id, at) => ({
+        query: 'INSERT INTO counted (inbox, seq, id, body) VALUES (?, ?, ?, ?)',
+        params: [inbox, last + at + 1, id, BODY],
+      }));
+      const update = {
+        query: 'UPDATE counted SET last = ? WHERE inbox = ? IF last = ?',
+        params: [last + ids.length, inbox, last || null],
+      };
+      // Under contention, a transaction can time out. Its repeat then learns the counter.
+      const [outcome] = await Promise.allSettled([db.batch([update, ...inserts])]);
+      if (outcome.status === 'rejected') continue;
+      isApplied = outcome.value.wasApplied();
+      const known = isApplied ? last + ids.length : Number(outcome.value.first().last);
+      lasts.set(inbox, Math.max(known, lasts.get(inbox) ?? 0));
+    }
+    notify(inbox);
+  }
+  const queues = new Map<string, { readonly id: string; readonly done: () => void }[]>();
+  async function drain(inbox: string): Promise<void> {
+    for (const queue = queues.get(inbox)!; queue.length > 0; ) {
+      const batch = queue.splice(0, MESSAGES_PER_BATCH_MAX);
+      await append(
+        inbox,
+        batch.map(({ id }) => id),
+      );
+      for (const { done } of batch) done();
+    }
+    queues.delete(inbox);
+  }
+  const enqueue = (inbox: string, id: string) =>
+    new Promise<void>((done) => {
+      if (queues.get(inbox)?.push({ id, done }) !== undefined) return;
+      queues.set(inbox, [{ id, done }]);
+      void drain(inbox);
+    });
+  return (to, id) => Promise.all(to.map((inbox) => (hasOwner ? enqueue(inbox, id) : append(inbox, [id]))));
+}
+
+/** The number commits with its row, so even a former primary would hide nothing, and the reads need no confirmation. */
+async function withTransactions({ mongo }: Recipe, run: Run): ReturnType<Way> {
+  const [messages, counters] = await Promise.all([createMessages(mongo), createCollection(mongo)]);
+  await counters.insertMany(run.inboxes.map((_id) => ({ _id, seq: 0 })));
+  const read = async (requests: RowsRequest[]) => {
+    const filter = { $or: requests.map(({ id, after }) => ({ inbox: id, seq: { $gt: after } })) };
+    const rows: (Numbered & { inbox: string })[] = await messages
+      .find(filter, { sort: { seq: 1 }, batchSize: 5_000 })
+      .toArray();
+    return requests.map(({ id }) => rows.filter(({ inbox }) => inbox === id));
+  };
+  const notify = startReaders(run, { read, batchMax: 100, concurrency: 8 });
+  async function take(to: string[], session: unknown): Promise<{ _id: string; seq: number }[]> {
+    const increment = { $inc: { seq: 1 } };
+    if (to.length === 1)
+      return [await counters.findOneAndUpdate({ _id: to[0] }, increment, { session, returnDocument: 'after' })];
+    await counters.updateMany({ _id: { $in: to } }, increment, { session });
+    return counters.find({ _id: { $in: to } }, { session }).toArray();
+  }
+  return async (to, id) => {
+    await using session = mongo.startSession();
+    const store = async () =>
+      messages.insertMany(
+        (await take(to, session)).map(({ _id, seq }) => ({ inbox: _id, id, seq, body: BODY })),
+        { session },
+      );
+    await session.withTransaction(store, { readConcern: { level: 'local' } });
+    to.forEach(notify);
+  };
+}
+
+/** One stream serves all followers. A device that was offline has no cursor in its own inbox. */
+async function withChangeStream({ mongo }: Recipe, { deliver, signal }: Run): ReturnType<Way> {
+  const messages = await createMessages(mongo);
+  const { operationTime } = await mongo.db().command({ ping: 1 });
+  const stream = messages.watch([], { startAtOperationTime: operationTime, readConcern: { level: 'majority' } });
+  stream.on('change', ({ fullDocument }: { fullDocument: Numbered & { inbox: string } }) =>
+    deliver(fullDocument.inbox, [fullDocument]),
+  );
+  stream.on('error', (error: Error) => signal.aborted || console.error(error));
+  signal.addEventListener('abort', () => void stream.close());
+  return (to, id) => messages.insertMany(to.map((inbox) => ({ inbox, id, body: BODY })));
+}
+
+async function createCollection(mongo: Recipe): Promise<Recipe> {
+  const { collectionName } = await mongo.db().createCollection(randomUUID());
+  return mongo.db().collection(collectionName, { readConcern: { level: 'local' } });
+}
+
+async function createMessages(mongo: Recipe): Promise<Recipe> {
+  const messages = await createCollection(mongo);
+  await messages.createIndexes([{ key: { inbox: 1, id: 1 }, unique: true }, { key: { inbox: 1, seq: 1 } }]);
+  return messages;
+}
+
+interface ReaderOptions {
+  readonly read: (requests: RowsRequest[]) => Promise<readonly Numbered[][]>;
+  readonly batchMax: number;
+  readonly concurrency: number;
+}
+
+/** Returns a free notification, which a real service would lack. Its inbox is then read above its highest number. */
+function startReaders(
+  { deliver, signal }: Run,
+  { read, batchMax, concurrency }: ReaderOptions,
+): (inbox: string) => void {
+  const [cursors, changed, reading] = [new Map<string, bigint>(), new Set<string>(), new Set<string>()];
+  let runningCount = 0;
+  function take(): string[] {
+    const batch: string[] = [];
+    for (const inbox of changed) if (!reading.has(inbox) && batch.push(inbox) === batchMax) break;
+    for (const inbox of batch) changed.delete(inbox);
+    for (const inbox of batch) reading.add(inbox);
+    return batch;
+  }
+  async function work(): Promise<void> {
+    runningCount += 1;
+    for (let batch = take(); batch.length > 0 && !signal.aborted; batch = take()) {
+      const answers = await read(batch.map((id) => ({ id, after: cursors.get(id) ?? 0n, limit: PAGE_SIZE })));
+      for (const [at, rows] of answers.entries()) {
+        const inbox = batch[at]!;
+        if (rows.length > 0) cursors.set(inbox, BigInt(String(rows.at(-1)!.seq)));
+        if (rows.length === PAGE_SIZE) changed.add(inbox);
+        deliver(inbox, rows);
+        void pause(READ_EVERY_MS).then(() => reading.delete(inbox));
+      }
+    }
+    runningCount -= 1;
+  }
+  const timer = setInterval(() => {
+    for (let count = Math.min(concurrency - runningCount, Math.ceil(changed.size / batchMax)); count > 0; count--)
+      void work();
+  }, READ_EVERY_MS);
+  signal.addEventListener('abort', () => clearInterval(timer));
+  return (inbox) => void changed.add(inbox);
+}
