@@ -2,15 +2,21 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import functools
 import inspect
+import multiprocessing
+from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from multiprocessing.pool import AsyncResult
+from typing import Any, TypeGuard
 
-from ._errors import DeadlineError, UsageError, log
+from ._errors import DeadlineError, RolledBack, UsageError, log
 
 NESTING_MAX = 3
 """How many levels of returned lists, tuples, sets and dicts are searched for unfinished work."""
+_OTHER_COLLECTIONS = (dict, deque, frozenset, type({0: 0}.values()))
+"""These, and a dict's keys, are searched only for work that has started."""
 
 Resolve = Callable[[object, float], Awaitable[object]]
 """Returns the value of a future or the like, and any other object unchanged."""
@@ -28,10 +34,21 @@ def check_callback(name: str, callback: object, *, can_await: bool = False) -> N
 
 async def finish(resolve: Resolve, result: object, limit_s: float) -> None:
     """Waits for all the work that a callback returned, or raises UsageError if it cannot."""
+    errors: list[Exception] = []
     try:
         for part in _parts_of(result):
-            if (value := await value_of(resolve, part, limit_s)) is not part:
-                await finish(resolve, value, limit_s)
+            if errors and not _has_started(part):
+                continue
+            try:
+                if (value := await value_of(resolve, part, limit_s)) is not part:
+                    await finish(resolve, value, limit_s)
+            except (DeadlineError, multiprocessing.TimeoutError):
+                raise  # Each further future could take as long again.
+            except Exception as error:
+                errors.append(error)
+        if errors:
+            # RolledBack would cancel the number, although another failed write may still land.
+            raise next((it for it in errors if not isinstance(it, RolledBack)), errors[0])
     except BaseException:
         _abandon(result)
         raise
@@ -54,6 +71,9 @@ async def resolve_blocking(part: object, limit_s: float) -> object:
         return part.result()
     if isinstance(part, AsyncResult):
         return part.get(limit_s)
+    if is_cassandra_future(part):
+        await resolve_blocking(_end_of(part), limit_s)
+        part.result()
     if asyncio.isfuture(part) and part.done():
         return part.result()
     if asyncio.isfuture(part) or (inspect.iscoroutine(part) and part.cr_frame):
@@ -68,10 +88,42 @@ async def resolve_async(part: object, limit_s: float) -> object:
         return await asyncio.wrap_future(part)
     if isinstance(part, AsyncResult):
         return await asyncio.to_thread(part.get, limit_s)
+    if is_cassandra_future(part):
+        if not (await asyncio.wait([asyncio.wrap_future(_end_of(part))], timeout=limit_s))[0]:
+            raise DeadlineError(f"a callback's future must finish within {limit_s} s")
+        part.result()
     return await part if inspect.isawaitable(part) else part
 
 
+def is_cassandra_future(part: object) -> TypeGuard[Any]:
+    """ScyllaDB's driver has the same class. `Resolve` waits for it, and returns it unchanged."""
+    return any(
+        it.__name__ == "ResponseFuture" and it.__module__ == "cassandra.cluster"
+        for it in type(part).__mro__
+    )
+
+
+def _end_of(response: Any) -> concurrent.futures.Future[None]:  # noqa: ANN401
+    ended: concurrent.futures.Future[None] = concurrent.futures.Future()
+
+    def end(_: object) -> None:
+        # The driver calls back again for each further page.
+        with contextlib.suppress(concurrent.futures.InvalidStateError):
+            ended.set_result(None)
+
+    response.add_callbacks(end, end)
+    return ended
+
+
+def _has_started(part: object) -> bool:
+    if isinstance(part, concurrent.futures.Future) or asyncio.isfuture(part):
+        return not part.cancelled()
+    return isinstance(part, AsyncResult) or is_cassandra_future(part)
+
+
 def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
+    if depth < NESTING_MAX and isinstance(result, _OTHER_COLLECTIONS):
+        yield from filter(_has_started, list(result))
     if depth < NESTING_MAX and isinstance(result, list | tuple | set | dict):
         for item in list(result.values() if isinstance(result, dict) else result):
             yield from _parts_of(item, depth + 1)

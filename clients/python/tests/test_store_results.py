@@ -1,0 +1,136 @@
+"""What a write does with the futures that its store returns."""
+
+import asyncio
+import inspect
+from collections import deque
+from concurrent.futures import Future
+
+import pytest
+import redis.asyncio
+from support import LIMIT_S
+
+import seqsvr
+import seqsvr.asyncio
+
+
+class ResponseFuture:
+    """Imitates cassandra-driver. It ends as soon as something waits for it."""
+
+    __module__ = "cassandra.cluster"
+
+    def __init__(self, error=None, rows=()):
+        self.error, self.rows, self.has_ended = error, rows, False
+
+    def add_callbacks(self, callback, errback):
+        self.has_ended = True
+        for _ in range(2):  # The driver calls back for each page.
+            errback(self.error) if self.error else callback(self.rows)
+
+    def result(self):
+        assert self.has_ended, "result() would block"
+        if self.error:
+            raise self.error
+        return iter(self.rows)
+
+
+class Endless(ResponseFuture):
+    def add_callbacks(self, callback, errback):
+        self.end = callback
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def write(request, gateway, client):
+    async def write_async(store, **options):
+        async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
+            return await asyncio.wait_for(client.write("a", store, **options), LIMIT_S)
+
+    if request.param == "blocking":
+        return lambda store, **options: client.write("a", store, **options)
+    return lambda store, **options: asyncio.run(write_async(store, **options))
+
+
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        lambda it: it,
+        lambda it: [None, it],
+        lambda it: {"inbox": [(it,)]},
+        lambda it: {it},
+        lambda it: {it: "inbox"},
+        lambda it: {"inbox": it}.values(),
+        lambda it: deque([it]),
+    ],
+)
+def test_write_waits_for_a_future_of_cassandra(gateway, write, wrap):
+    future = ResponseFuture()
+    assert write(lambda seq: wrap(future)) == 1
+    assert future.has_ended
+    assert gateway.ended() == {1: "settled"}
+
+
+def test_write_waits_for_all_futures_and_then_raises_the_first_failure(gateway, write):
+    futures = [ResponseFuture(OSError("refused")), ResponseFuture(KeyError()), ResponseFuture()]
+    with pytest.raises(OSError, match="refused"):
+        write(lambda seq: futures)
+    assert all(it.has_ended for it in futures)
+    assert gateway.ended() == {}
+
+
+def test_a_rollback_does_not_cancel_the_number_of_a_future_that_may_still_land(gateway, write):
+    rolled_back = Future()
+    rolled_back.set_exception(seqsvr.RolledBack())
+    with pytest.raises(OSError, match="timed out"):
+        write(lambda seq: [rolled_back, ResponseFuture(OSError("timed out"))])
+    assert gateway.ended() == {}
+
+
+def test_write_gives_up_all_futures_at_its_timeout(gateway, write):
+    first, second = Endless(), Endless()
+    with pytest.raises(redis.TimeoutError, match="future must finish"):
+        write(lambda seq: [first, second], timeout_s=1)
+    first.end([])  # A late answer must not raise in the driver's thread.
+    assert not hasattr(second, "end")
+    assert gateway.ended() == {}
+
+
+def test_write_ignores_another_class_with_the_same_name_and_methods(write):
+    future = type("ResponseFuture", (), {"add_callbacks": None, "result": None})()
+    assert write(lambda seq: future) == 1
+
+
+def test_a_scope_returns_the_finished_future_itself(client):
+    future = ResponseFuture()
+    assert client.scope(lambda scope: future) is future
+    assert future.has_ended
+
+
+async def test_the_loop_runs_while_a_write_waits_for_cassandra(gateway):
+    loop = asyncio.get_running_loop()
+
+    class EndedByTheLoop(ResponseFuture):
+        def add_callbacks(self, callback, errback):
+            loop.call_soon(super().add_callbacks, callback, errback)
+
+    async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
+        assert await client.write("a", lambda seq: EndedByTheLoop()) == 1
+
+
+async def test_a_failure_lets_running_tasks_finish_but_starts_no_coroutine(gateway):
+    stored, coroutines = [], []
+
+    async def insert(name):
+        await asyncio.sleep(0)
+        stored.append(name)
+
+    def store(seq):
+        failed, cancelled = asyncio.Future(), asyncio.Future()
+        failed.set_exception(OSError("refused"))
+        cancelled.cancel()
+        coroutines.append(insert("coroutine"))
+        return [failed, cancelled, *coroutines, asyncio.create_task(insert("task"))]
+
+    async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
+        with pytest.raises(OSError, match="refused"):
+            await client.write("a", store)
+    assert stored == ["task"]
+    assert inspect.getcoroutinestate(coroutines[0]) == inspect.CORO_CLOSED
