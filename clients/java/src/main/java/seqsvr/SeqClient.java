@@ -11,7 +11,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Function;
@@ -344,23 +343,25 @@ public final class SeqClient implements AutoCloseable {
   }
 
   /** Does {@link #writeManyAndAwait} for one counter. */
-  public long writeAndAwait(Counter counter, Function<Long, ? extends Future<?>> store)
+  public long writeAndAwait(Counter counter, Function<Long, ?> store)
       throws ExecutionException, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
     return writeManyAndAwait(List.of(counter), seqs -> store.apply(seqs.get(0))).get(0);
   }
 
   /**
-   * Does {@link #writeMany} for a store that returns a future. It blocks until the future is done,
-   * or fails with TIMEOUT after the client's timeout.
+   * Does {@link #writeMany} for a store that returns a Future, a CompletionStage or a Publisher, or
+   * up to three levels of collections, maps and arrays of them. It subscribes to each Publisher,
+   * and blocks until all have ended, or fails with TIMEOUT after the client's timeout.
    *
-   * @throws ExecutionException if the future fails. RolledBack is thrown unwrapped.
+   * @throws ExecutionException if one fails. RolledBack is thrown unwrapped if all fail with it.
+   * @throws IllegalArgumentException if the store returns anything else
    */
-  public List<Long> writeManyAndAwait(
-      List<Counter> counters, Function<List<Long>, ? extends Future<?>> store)
+  public List<Long> writeManyAndAwait(List<Counter> counters, Function<List<Long>, ?> store)
       throws ExecutionException, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
-    Write.Store<ExecutionException> blocking = seqs -> Write.await(store.apply(seqs), timeoutMs);
+    Write.Store<ExecutionException> blocking =
+        seqs -> StoreResult.await(store.apply(seqs), timeoutMs);
     return new Write<>(this, groupOf(counters), blocking).run();
   }
 

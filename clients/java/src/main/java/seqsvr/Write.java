@@ -3,10 +3,6 @@ package seqsvr;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Future;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 import seqsvr.Pending.Outcome;
 import seqsvr.SeqClient.LateException;
 import seqsvr.SeqClient.RolledBack;
@@ -124,19 +120,5 @@ final class Write<Failure extends Exception> {
 
   private List<Long> seqsInOrder() {
     return counters.stream().map(seqs::get).toList();
-  }
-
-  /** Waits for the future of a store. A timeout or an interrupt leaves it running. */
-  static void await(Future<?> future, long limitMs)
-      throws ExecutionException, InterruptedException {
-    if (future == null) throw Errors.invalid("the store must return a future, got null");
-    try {
-      future.get(limitMs, TimeUnit.MILLISECONDS);
-    } catch (TimeoutException error) {
-      throw new Errors.Failed("TIMEOUT", "the store's future exceeded " + limitMs + " ms", error);
-    } catch (ExecutionException error) {
-      if (error.getCause() instanceof RolledBack rolledBack) throw rolledBack;
-      throw error;
-    }
   }
 }

@@ -1,17 +1,29 @@
 package seqsvr;
 
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static seqsvr.FakeGateway.array;
 
 import io.lettuce.core.RedisException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.AbstractList;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import reactor.adapter.JdkFlowAdapter;
 import reactor.core.publisher.Mono;
 import seqsvr.SeqClient.RolledBack;
 
@@ -73,6 +85,91 @@ class CallbacksTest extends ClientFixture {
         "TIMEOUT",
         () -> brief.writeAndAwait(A, seq -> new CompletableFuture<>()));
     assertEquals(0, count("SEQ.SETTLE"));
+  }
+
+  @Test
+  void writeAndAwaitWaitsForStagesAndFuturesInCollections() throws Exception {
+    List<Function<CompletableFuture<?>, Object>> wrappers =
+        List.of(
+            it -> it.minimalCompletionStage(),
+            it -> List.of(it.minimalCompletionStage()),
+            it -> new Future<?>[] {it},
+            it -> Map.of("inbox", List.of(Set.of(it))),
+            it -> completedFuture(List.of("text", it)),
+            it -> List.of(Mono.fromFuture(it)),
+            it -> JdkFlowAdapter.publisherToFlowPublisher(Mono.fromFuture(it)));
+    int settled = 0;
+    for (var wrap : wrappers) {
+      var saved = new CompletableFuture<Void>();
+      var write = inThread(() -> client.writeAndAwait(A, seq -> wrap.apply(saved)));
+      until(() -> saved.getNumberOfDependents() > 0);
+      assertEnded(settled, 0);
+      saved.complete(null);
+      assertEquals(++settled, write.get());
+    }
+  }
+
+  @Test
+  void failureIsThrownOnlyAfterAllFuturesHaveEnded() {
+    var refusal = new IOException();
+    var slow = new EndsWhenAwaited();
+    var cancelled = new CompletableFuture<Void>();
+    cancelled.cancel(false);
+    var futures = List.of(failedFuture(refusal), cancelled, slow);
+    var error =
+        assertThrows(ExecutionException.class, () -> client.writeAndAwait(A, seq -> futures));
+    assertEquals(refusal, error.getCause());
+    assertTrue(slow.isDone());
+    assertEnded(0, 0);
+  }
+
+  @Test
+  void rollbackOfOneFutureAmongSeveralCancelsNothing() {
+    var futures = List.of(CompletableFuture.runAsync(() -> rollBack()), completedFuture(1));
+    assertThrows(ExecutionException.class, () -> client.writeAndAwait(A, seq -> futures));
+    assertEnded(0, 0);
+  }
+
+  @Test
+  void resultThatCannotBeAwaitedIsNeverSettled() {
+    for (Object result : List.of(1, Stream.of(completedFuture(1)), List.of(completedFuture(1), 2)))
+      assertFails(
+          IllegalArgumentException.class,
+          "INVALID_ARGUMENT",
+          () -> client.writeAndAwait(A, seq -> result));
+    assertEnded(0, 0);
+  }
+
+  @Test
+  void futureMayYieldAPublisherOrALazyCollectionThatIsLeftAlone() throws Exception {
+    var lazy =
+        new AbstractList<Object>() {
+          @Override
+          public Object get(int index) {
+            throw new IllegalStateException("the session is closed");
+          }
+
+          @Override
+          public int size() {
+            return 1;
+          }
+        };
+    for (Object value : List.of(lazy, Mono.error(new IOException())))
+      client.writeAndAwait(A, seq -> completedFuture(value));
+    assertEnded(2, 0);
+  }
+
+  /** Like Guava's futures, it is no CompletionStage. */
+  private static final class EndsWhenAwaited extends FutureTask<Integer> {
+    EndsWhenAwaited() {
+      super(() -> 1);
+    }
+
+    @Override
+    public Integer get(long limit, TimeUnit unit) throws InterruptedException, ExecutionException {
+      run();
+      return get();
+    }
   }
 
   private record Row(List<Long> table, long seq) {

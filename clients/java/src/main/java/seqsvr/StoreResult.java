@@ -1,0 +1,88 @@
+package seqsvr;
+
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Flow;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeoutException;
+import org.reactivestreams.FlowAdapters;
+import org.reactivestreams.Publisher;
+import reactor.core.publisher.Flux;
+import seqsvr.SeqClient.RolledBack;
+
+/** Waits for the work that a store has returned. A timeout or an interrupt leaves it running. */
+final class StoreResult {
+  private static final int NESTING_MAX = 3;
+
+  private record Running(Future<?> future, int depth) {}
+
+  private final List<Running> running = new ArrayList<>();
+  private final List<Exception> failures = new ArrayList<>();
+
+  static void await(Object result, long limitMs) throws ExecutionException, InterruptedException {
+    var work = new StoreResult();
+    work.collect(result, 0, false);
+    try {
+      work.awaitAll(Deadline.inMs(limitMs));
+    } catch (TimeoutException error) {
+      throw new Errors.Failed("TIMEOUT", "the store's future exceeded " + limitMs + " ms", error);
+    }
+  }
+
+  /** A future's value may be anything, so only the futures in it count. */
+  private void collect(Object part, int depth, boolean isValue) {
+    Future<?> future = depth > NESTING_MAX ? null : futureOf(part, isValue);
+    Object[] items = depth >= NESTING_MAX ? null : itemsOf(part, isValue);
+    if (future != null) running.add(new Running(future, depth));
+    else if (items != null) for (Object item : items) collect(item, depth + 1, isValue);
+    else if (!isValue) {
+      String got = part == null ? null : part.getClass().getName();
+      failures.add(Errors.invalid("the store must return futures or publishers, got " + got));
+    }
+  }
+
+  private static Future<?> futureOf(Object part, boolean isValue) {
+    // A minimal stage is a CompletableFuture whose get() throws.
+    if (part instanceof Future<?> it && !(it instanceof CompletableFuture)) return it;
+    if (part instanceof CompletionStage<?> it) return it.toCompletableFuture();
+    if (isValue) return null; // A publisher there may have run, and would write again.
+    if (part instanceof Flow.Publisher<?> it) part = FlowAdapters.toPublisher(it);
+    return part instanceof Publisher<?> it ? Flux.from(it).then().toFuture() : null;
+  }
+
+  private static Object[] itemsOf(Object part, boolean isValue) {
+    if (part instanceof Object[] items) return items;
+    // Reading a lazy collection of an ORM would run a query, or throw.
+    if (part == null || (isValue && !part.getClass().getName().startsWith("java."))) return null;
+    if (part instanceof Map<?, ?> it) return it.values().toArray();
+    return part instanceof Collection<?> it ? it.toArray() : null;
+  }
+
+  private void awaitAll(Deadline deadline)
+      throws ExecutionException, InterruptedException, TimeoutException {
+    // The list grows if a future yields further futures.
+    for (int at = 0; at < running.size(); at++) {
+      Running next = running.get(at);
+      try {
+        collect(next.future.get(deadline.leftNs(), NANOSECONDS), next.depth + 1, true);
+      } catch (ExecutionException | CancellationException error) {
+        failures.add(error);
+      }
+    }
+    if (failures.isEmpty()) return;
+    // The rollback of one future says nothing about the others, so it must not cancel the numbers.
+    if (failures.size() == running.size()
+        && failures.stream().allMatch(it -> it.getCause() instanceof RolledBack))
+      throw (RolledBack) failures.get(0).getCause();
+    if (failures.get(0) instanceof ExecutionException error) throw error;
+    throw (RuntimeException) failures.get(0);
+  }
+}
