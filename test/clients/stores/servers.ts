@@ -79,21 +79,28 @@ export class StoreServers {
       ]);
     }
     for (const host of hosts) await this.#until(`${host} listens`, () => listens(host, CASSANDRA_PORT));
-    const { Client } = loadDriver('cassandra-driver');
-    const admin = new Client({
-      contactPoints: hosts,
-      localDataCenter: 'datacenter1',
-      socketOptions: { readTimeout: 0 },
-    });
+    const { Client, policies } = loadDriver('cassandra-driver');
+    const { AllowListPolicy, RoundRobinPolicy } = policies.loadBalancing;
+    // Each client asks one node, because the nodes learn of each other and of the schema at different times.
+    const admins = hosts.map(
+      (host) =>
+        new Client({
+          contactPoints: [host],
+          policies: { loadBalancing: new AllowListPolicy(new RoundRobinPolicy(), [`${host}:${CASSANDRA_PORT}`]) },
+          socketOptions: { readTimeout: 0 },
+        }),
+    );
     try {
-      const knowsAll = async () =>
-        (await admin.execute('SELECT tokens FROM system.peers')).rows.filter((peer: { tokens: unknown }) => peer.tokens)
-          .length ===
-        count - 1;
-      await this.#until('the nodes know each other', knowsAll);
-      for (const statement of cassandraSchema()) await admin.execute(statement.replace(': 3}', `: ${count}}`));
+      for (const admin of admins)
+        await this.#until('the nodes know each other', async () => {
+          const { rows } = await admin.execute('SELECT tokens FROM system.peers');
+          return rows.filter((peer: { tokens: unknown }) => peer.tokens).length === count - 1;
+        });
+      for (const statement of cassandraSchema()) await admins[0].execute(statement.replace(': 3}', `: ${count}}`));
+      for (const admin of admins)
+        await this.#until('every node has the table', () => admin.execute('SELECT seq FROM chat.changes LIMIT 1'));
     } finally {
-      await admin.shutdown();
+      await Promise.all(admins.map((admin) => admin.shutdown()));
     }
     this.env = { CASSANDRA_HOSTS: hosts.join() };
   }
