@@ -101,7 +101,7 @@ def group(rows: list[Row], get_seq: Callable[[Row], object]) -> Groups:
     groups: Groups = {}
     last = 0
     for row in rows:
-        seq = parse_seq("a row's seq", get_seq(row))
+        seq = parse_seq("a row's seq", get_seq(row), ": convert it with the feed's option seq")
         if seq < last:
             raise ArgumentError(f"read must order its rows by number, got {seq} after {last}")
         groups.setdefault(seq, []).append(row)
@@ -117,8 +117,13 @@ def seq_of(row: Row) -> object:
         raise ArgumentError(f"{rule}, got {type(row)}") from error
 
 
-def parse_seq(name: str, value: object) -> int:
-    text = str(value) if isinstance(value, str | numbers.Integral | Decimal) else ""
+def parse_seq(name: str, value: object, advice: str = "") -> int:
+    text = str(value) if isinstance(value, str) else ""
+    if isinstance(value, Decimal) and value.is_finite() and 0 <= value <= SEQ_MAX:
+        text = str(int(value)) if value == int(value) else ""
+    elif isinstance(value, numbers.Integral) and not isinstance(value, bool):
+        text = str(int(value))
     if not _DIGITS.fullmatch(text) or int(text) > SEQ_MAX:
-        raise ArgumentError(f"{name} must be a whole number in [0, {SEQ_MAX}], got {value!r:.80}")
+        got = f"{value!r:.80}" + (advice and f" of type {type(value).__name__}{advice}")
+        raise ArgumentError(f"{name} must be a whole number in [0, {SEQ_MAX}], got {got}")
     return int(text)

@@ -1,5 +1,6 @@
 """Calls a feed's `read` in its turn: on the caller's thread, in its context, or for many."""
 
+import asyncio
 import math
 import time
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping
@@ -9,6 +10,7 @@ from itertools import islice
 from typing import cast
 
 from . import _flask
+from ._callbacks import is_cassandra_future
 from ._errors import AbortedError, ArgumentError
 from ._feed_paging import Groups, group, seq_of
 from ._feed_runtime import Future, Outcome, Runtime, Wait, result_of, timeout_text
@@ -71,6 +73,9 @@ class Read:
             table.warn_once("session", OPEN_SESSION)
         result = table.read(self.id, self.after, self.limit)
         rows = await self.runtime.io.resolve(result, table.timeout_s)
+        if is_cassandra_future(rows):  # Iterating blocks while it fetches further pages.
+            rows = islice(rows.result(), self.limit + 1)
+            rows = await asyncio.to_thread(list, rows) if table.can_await else rows
         if table.can_await and isinstance(rows, AsyncIterable):
             rows = [row async for row in rows]
         if not isinstance(rows, Iterable) or isinstance(rows, str | bytes | Mapping):
