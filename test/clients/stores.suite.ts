@@ -5,11 +5,16 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import type { RowsRequest, SeqClient } from '../../src/client/client.js';
-import { freeServePort, ServedNode } from '../harness/cluster/served-node.js';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { times } from '../harness/feed/scene.js';
+import { type Command, run } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
 import { pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { buildMongoDbInboxes, go } from './languages/go.js';
+import { java, javaCommand } from './languages/java.js';
+import { prepare } from './languages/language.js';
+import { buildCassandraInboxes, python } from './languages/python.js';
 import { findMongod } from './stacks/mongod.js';
 import { buildStoreRecipes, importRecipe, loadDriver } from './stores/recipes.js';
 import { fetchCassandra, StoreServers } from './stores/servers.js';
@@ -20,6 +25,7 @@ const START_LIMIT_MS = 60_000;
 /** Longer than the recipes' timeouts for one node, and than MongoDB's election. */
 const PAUSE_MS = 7_000;
 const CALM_MS = 6_000;
+const PROGRAM_LIMIT_MS = 120_000;
 
 describe('the recipes of docs/stores.md (long)', function () {
   this.timeout(LIMIT_MS);
@@ -70,6 +76,17 @@ describe('the recipes of docs/stores.md (long)', function () {
         const sql = 'SELECT seq FROM changes WHERE inbox = ? AND seq > ?';
         return (await recipe.db.execute(sql, [inbox, String(after)])).rows;
       }));
+
+    for (const mode of ['blocking', 'asyncio'] as const)
+      it(`let Python write and sync with the driver's futures, and raise a refused insert (${mode})`, async function () {
+        await prepare(this, python());
+        await expectCopiesOf(await buildCassandraInboxes(mode));
+      });
+
+    it("let Java write and sync with the driver's stages and publishers, and throw for a refused insert", async function () {
+      await prepare(this, java());
+      await expectCopiesOf(javaCommand('CassandraInboxes'));
+    });
 
     it('keep every device equal to the table through faults', () =>
       runFaults(
@@ -144,6 +161,11 @@ describe('the recipes of docs/stores.md (long)', function () {
       expectOwnNumbers((inbox, after) =>
         recipe.messages.find({ inbox, seq: { $gt: after } }, { promoteLongs: false }).toArray(),
       ));
+
+    it('let Go write and sync', async function () {
+      await prepare(this, { name: 'Go', fetch: go().fetch, drivers: {} });
+      await expectCopiesOf(await buildMongoDbInboxes());
+    });
 
     it('give each request of a batch its own rows, also if the batch has too many', async () => {
       const [large, small] = [randomUUID(), randomUUID()];
@@ -235,6 +257,25 @@ describe('the recipes of docs/stores.md (long)', function () {
     await store.inboxes.send([inbox], 'one', 'hello');
     const { rows } = await client!.feed({ read }).sync(inbox, 0, { waitMs: 20_000 });
     expect(rows.map(({ seq }) => typeof seq)).to.deep.equal(['object']);
+  }
+
+  /**
+   * Runs a program with the arguments WRITERS SENDS INBOX... Its writers send to all inboxes at once, and then it sends
+   * the message "last". Meanwhile a device of each inbox syncs up to that one, and prints "INBOX ID SEQ" for each row.
+   */
+  async function expectCopiesOf(program: Command): Promise<void> {
+    const [writerCount, sendCount, inboxes] = [8, 20, times(5, () => randomUUID())];
+    const output = await run([...program, String(writerCount), String(sendCount), ...inboxes], {
+      env: { ...servers.env, SEQSVR_URL: `redis://127.0.0.1:${port + SERVE_OFFSETS.redis}` },
+      limitMs: PROGRAM_LIMIT_MS,
+    });
+    const lines = output.split('\n').map((line) => line.split(' '));
+    for (const inbox of inboxes) {
+      const copy = new Map(lines.filter(([owner]) => owner === inbox).map(([, id, seq]) => [id, seq]));
+      const table = new Map((await store.read(inbox, 0n, 1_000)).map(({ id, seq }) => [id, seq]));
+      expect(table.size).to.equal(writerCount * sendCount + 1);
+      expect(copy, violation('a device differs from the table')).to.deep.equal(table);
+    }
   }
 
   /** Pauses one node of the store, and later kills seqsvr. */

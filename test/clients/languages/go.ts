@@ -89,3 +89,10 @@ export async function buildOptimized(driver: 'burst' | 'feed-cost'): Promise<Com
   });
   return [binary];
 }
+
+/** Returns the program of stores.suite.ts. Only that suite pays for compiling MongoDB's driver. */
+export async function buildMongoDbInboxes(): Promise<Command> {
+  const binary = join(WORK, 'go-mongodb');
+  await run(['go', 'build', '-o', binary, './mongodb'], { cwd: join(HERE, 'go'), env: QUICK_GO });
+  return [binary];
+}

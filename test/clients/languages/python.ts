@@ -139,6 +139,14 @@ export async function buildMigrations(): Promise<Command> {
   return ['env', `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`, 'python3', '-B'];
 }
 
+/** Installs Cassandra's driver, and returns the program of stores.suite.ts. */
+export async function buildCassandraInboxes(mode: 'blocking' | 'asyncio'): Promise<Command> {
+  const packages = join(WORK, 'python-stores');
+  await installRequirements(packages, join(HERE, 'python/stores.txt'));
+  const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
+  return ['env', path, 'python3', '-B', join(HERE, 'python/cassandra_inboxes.py'), mode];
+}
+
 function installRequirements(target: string, file: string): Promise<void> {
   return installOnce(target, [file], () => pip(target, ['-r', file]));
 }

@@ -1,0 +1,116 @@
+"""Writes and syncs on Cassandra. stores.suite.ts describes its arguments and output."""
+
+import asyncio
+import os
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import redis.asyncio
+from cassandra import ConsistencyLevel, InvalidRequest
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, ResponseFuture
+
+import seqsvr
+import seqsvr.asyncio
+
+MODE, WRITER_COUNT, SEND_COUNT, *INBOXES = sys.argv[1:]
+WRITERS = range(int(WRITER_COUNT))
+WAIT_S = 20
+
+profile = ExecutionProfile(consistency_level=ConsistencyLevel.LOCAL_QUORUM)
+hosts = os.environ["CASSANDRA_HOSTS"].split(",")
+cluster = Cluster(hosts, execution_profiles={EXEC_PROFILE_DEFAULT: profile})
+session = cluster.connect("chat")
+insert = session.prepare(
+    "INSERT INTO changes (inbox, seq, id, kind, body) VALUES (?, ?, ?, 'send', 'hello')"
+)
+select = session.prepare("SELECT seq, id FROM changes WHERE inbox = ? AND seq > ? LIMIT ?")
+select.fetch_size = 3  # Most reads then need several of the driver's pages.
+
+
+def store(id: str, seqs: list[int]) -> list[ResponseFuture]:
+    return [session.execute_async(insert, (*key, id)) for key in zip(INBOXES, seqs, strict=True)]
+
+
+def store_refused(seq: int) -> list[ResponseFuture]:
+    invalid = "INSERT INTO changes (inbox, seq, missing) VALUES ('refused', %s, 1)"
+    return [session.execute_async(invalid, (seq,))]
+
+
+def read(inbox: str, after: int, limit: int) -> ResponseFuture:
+    return session.execute_async(select, (inbox, after, limit))
+
+
+def ids_of(writer: int) -> list[str]:
+    return [f"m{writer}.{at}" for at in range(int(SEND_COUNT))]
+
+
+class Device:
+    def __init__(self, inbox: str) -> None:
+        self.inbox, self.cursor, self.last = inbox, "0", float("inf")
+
+    def is_behind(self) -> bool:
+        return int(self.cursor) < self.last
+
+    def apply(self, page: seqsvr.Page) -> None:
+        for row in page.rows:
+            sys.stdout.write(f"{self.inbox} {row.id} {row.seq}\n")
+            if row.id == "last":
+                self.last = row.seq
+        self.cursor = page.cursor
+
+
+def run_blocking(client: seqsvr.Client) -> None:
+    feed = client.feed(read)
+
+    def sync(device: Device) -> None:
+        while device.is_behind():
+            device.apply(feed.sync(device.inbox, device.cursor, WAIT_S))
+
+    def send(ids: list[str]) -> None:
+        for id in ids:
+            client.write_many(INBOXES, partial(store, id))
+
+    threads = ThreadPoolExecutor(len(INBOXES) + len(WRITERS))
+    devices = threads.map(sync, map(Device, INBOXES))
+    list(threads.map(send, map(ids_of, WRITERS)))
+    send(["last"])
+    list(devices)
+    try:
+        client.write("refused", store_refused)
+    except InvalidRequest:
+        return
+    sys.exit("a refused insert was acknowledged")
+
+
+async def run_async(client: seqsvr.asyncio.Client) -> None:
+    feed = client.feed(read)
+
+    async def sync(device: Device) -> None:
+        while device.is_behind():
+            device.apply(await feed.sync(device.inbox, device.cursor, WAIT_S))
+
+    async def send(ids: list[str]) -> None:
+        for id in ids:
+            await client.write_many(INBOXES, partial(store, id))
+
+    async with client:
+        devices = asyncio.gather(*map(sync, map(Device, INBOXES)))
+        await asyncio.gather(*map(send, map(ids_of, WRITERS)))
+        await send(["last"])
+        await devices
+        try:
+            await client.write("refused", store_refused)
+        except InvalidRequest:
+            return
+    sys.exit("a refused insert was acknowledged")
+
+
+with cluster:
+    if MODE == "asyncio":
+        asyncio.run(
+            run_async(seqsvr.asyncio.Client(redis.asyncio.from_url(os.environ["SEQSVR_URL"])))
+        )
+    else:
+        with seqsvr.Client(redis.from_url(os.environ["SEQSVR_URL"])) as client:
+            run_blocking(client)
