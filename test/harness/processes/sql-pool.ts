@@ -79,13 +79,16 @@ function openPostgres({ port, user, database }: SqlAddress, size: number): Drive
   return {
     async connect() {
       const client = await pool.connect();
+      // PostgreSQL reports an error BEFORE it releases the transaction's locks. Its next answer comes afterwards.
+      const failLater = (error: unknown) => Promise.allSettled([client.query('')]).then(() => Promise.reject(error));
       return {
         async query(sql, ...values) {
-          if (values.length === 0) return (await client.query(sql)).rows;
+          if (values.length === 0) return (await client.query(sql).catch(failLater)).rows;
           const name = names.get(sql) ?? `statement ${names.size}`;
           names.set(sql, name);
           let count = 0;
-          return (await client.query({ name, text: sql.replaceAll('?', () => `$${++count}`), values })).rows;
+          return (await client.query({ name, text: sql.replaceAll('?', () => `$${++count}`), values }).catch(failLater))
+            .rows;
         },
         release: () => client.release(),
       };
