@@ -49,7 +49,8 @@ func (p *paging[Row]) page(safe int64, scan func(limit int) ([]Row, error)) (Pag
 		isRestDue := leftOut > 0 && (leftOut <= safe || p.acceptsEarlyRows())
 		if len(rows) == 0 && isRestDue && (leftOut <= safe || limit <= earlyRowsMax) {
 			if limit > rowsPerNumberMax {
-				return Page[Row]{}, invalid("at most %d rows may share a number, but more have %d", rowsPerNumberMax, leftOut)
+				return Page[Row]{}, invalid("at most %d rows may share a number, but more have the number %d: "+
+					"give them new numbers, 500 rows at a time", rowsPerNumberMax, leftOut)
 			}
 			continue
 		}

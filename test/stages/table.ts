@@ -128,6 +128,7 @@ const LIVE: Stage = {
     'faulty-disk': 1,
     fence: 0.9,
     adoption: 1.2,
+    'mark-bulk': 1.2,
     'mark-rules': 1,
     'mark-versions': 1,
     'mark-primaries': 1,

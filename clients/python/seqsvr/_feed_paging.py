@@ -90,7 +90,8 @@ class Paging:
             return False
         if self.limit > ROWS_PER_NUMBER_MAX:
             raise ArgumentError(
-                f"at most {ROWS_PER_NUMBER_MAX} rows may share a number, but more have {seq}"
+                f"at most {ROWS_PER_NUMBER_MAX} rows may share a number, but more have the number "
+                f"{seq}: give them new numbers, 500 rows at a time"
             )
         self.limit = min(self.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1)
         return True

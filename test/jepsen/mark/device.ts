@@ -23,9 +23,12 @@ export class Device {
   }
 
   /** Reads with a loop of its own and the raise of one counter, until the signal aborts. */
-  async follow(counter: Counter, { hasMark, signal }: { hasMark: boolean; signal: AbortSignal }): Promise<void> {
+  async follow(
+    counter: Counter,
+    { hasMark, signal, alsoRetries = [] }: { hasMark: boolean; signal: AbortSignal; alsoRetries?: readonly string[] },
+  ): Promise<void> {
     for await (const { upTo } of counter.follow(this.cursor, { signal })) {
-      if (hasMark && !(await this.#raise(upTo, signal))) return;
+      if (hasMark && !(await this.#raise(upTo, [...WRITER_IS_OPEN, ...alsoRetries], signal))) return;
       await this.#read();
       this.cursor = upTo;
     }
@@ -45,8 +48,17 @@ export class Device {
     }
   }
 
+  /** Syncs until there is nothing more. */
+  async catchUp(feed: Feed<Message>): Promise<void> {
+    for (let more = true; more; ) {
+      const page = await feed.sync(this.inbox, this.cursor);
+      this.#receive(page);
+      more = page.more;
+    }
+  }
+
   #receive({ rows, cursor }: Page<Message>): void {
-    for (const { id, body } of rows) this.messages.set(id, body);
+    for (const { id, body } of rows) this.messages.set(String(id), body);
     this.cursor = BigInt(cursor);
   }
 
@@ -55,11 +67,11 @@ export class Device {
     for (const { id, body } of await this.#pool.query(sql, this.inbox, this.cursor)) this.messages.set(id, body);
   }
 
-  async #raise(upTo: bigint, signal: AbortSignal): Promise<boolean> {
+  async #raise(upTo: bigint, retried: readonly string[], signal: AbortSignal): Promise<boolean> {
     for (; !signal.aborted; await pause(RETRY_AFTER_MS)) {
       const outcome = await outcomeOf(raise(this.#pool, upTo, { inbox: this.inbox }));
       if (outcome === 'ok') return true;
-      if (!WRITER_IS_OPEN.includes(outcome)) throw new Error(`a raise failed with ${outcome}`);
+      if (!retried.includes(outcome)) throw new Error(`a raise failed with ${outcome}`);
     }
     return false;
   }

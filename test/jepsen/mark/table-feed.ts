@@ -1,4 +1,4 @@
-import type { Feed, RowsRequest, SeqClient } from '../../../src/client/client.js';
+import type { Counter, Feed, RowsRequest, SeqClient } from '../../../src/client/client.js';
 import { tryRaise } from '../../harness/processes/mark-database.js';
 import type { SqlPool } from '../../harness/processes/sql-pool.js';
 
@@ -10,23 +10,34 @@ const SELECT_MANY = `SELECT place - 1 AS place, found.*
   LATERAL (SELECT id, seq, body FROM messages WHERE inbox = wanted.inbox AND seq > after ORDER BY seq LIMIT most) found
   ORDER BY seq`;
 
+interface Options {
+  readonly hasMark?: boolean;
+  readonly isBatched?: boolean;
+  readonly pageSize?: number;
+  /** Only unbatched reads can use another table. */
+  readonly table?: string;
+  readonly counter?: (id: string) => Counter;
+  readonly onError?: (error: unknown) => void;
+}
+
 /** Opens the feed of the table `messages`, with default settings. A failed callback fails the process. */
 export function openFeed(
   client: SeqClient,
   pool: SqlPool,
-  { hasMark = true, isBatched = false, pageSize }: { hasMark?: boolean; isBatched?: boolean; pageSize?: number } = {},
+  { hasMark = true, isBatched = false, pageSize, table, counter, onError }: Options = {},
 ): Feed<Message> {
   return client.feed({
-    read: isBatched ? undefined : (id, after, limit) => read(pool, { id, after, limit }),
+    read: isBatched ? undefined : (id, after, limit) => read(pool, { id, after, limit }, table),
     readMany: isBatched ? (requests) => readMany(pool, requests) : undefined,
     raiseMarks: hasMark ? (batch) => tryRaise(pool, batch) : undefined,
     pageSize,
-    onError: (error) => void Promise.reject(error),
+    counter,
+    onError: onError ?? ((error) => void Promise.reject(error)),
   });
 }
 
-export function read(pool: SqlPool, { id, after, limit }: RowsRequest): Promise<Message[]> {
-  return pool.query(`SELECT ${SELECT}`, id, after, String(limit));
+export function read(pool: SqlPool, { id, after, limit }: RowsRequest, table = 'messages'): Promise<Message[]> {
+  return pool.query(`SELECT ${SELECT.replace('messages', table)}`, id, after, String(limit));
 }
 
 export async function readMany(pool: SqlPool, requests: readonly RowsRequest[]): Promise<Message[][]> {

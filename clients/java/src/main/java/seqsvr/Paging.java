@@ -53,7 +53,8 @@ final class Paging<Row> {
     boolean isRestDue = leftOut > 0 && (leftOut <= safe || acceptsEarlyRows());
     if (rows.isEmpty() && isRestDue && (leftOut <= safe || scan.limit <= EARLY_ROWS_MAX)) {
       if (scan.limit > ROWS_PER_NUMBER_MAX)
-        throw Errors.invalid("over " + ROWS_PER_NUMBER_MAX + " rows share the number " + leftOut);
+        String problem = "over " + ROWS_PER_NUMBER_MAX + " rows share the number " + leftOut;
+        throw Errors.invalid(problem + ": give them new numbers, 500 rows at a time");
       grownLimit = Math.min(scan.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
       return null;
     }
