@@ -11,7 +11,7 @@ CREATE TABLE IF NOT EXISTS seqsvr_mark_tables (feed varchar(40), name varchar(64
 
 DELIMITER //
 
--- Adds a table to a feed, or replaces its triggers. Devices must not depend on the ignored columns.
+-- Adds a table to a feed, or repairs its triggers and procedures. Devices must not depend on the ignored columns.
 DROP PROCEDURE IF EXISTS seqsvr_mark_protect//
 CREATE PROCEDURE seqsvr_mark_protect(
   feed text CHARSET utf8mb4, target text CHARSET utf8mb4, counter_column text CHARSET utf8mb4,
@@ -40,11 +40,11 @@ CREATE PROCEDURE _seqsvr_mark_protect(
   seq_column text CHARSET utf8mb4, ignored_columns text CHARSET utf8mb4, is_for_driver bool
 ) SQL SECURITY INVOKER
 BEGIN
-  DECLARE counter_type, seq_type, marked_type, same, script longtext CHARSET utf8mb4;
+  DECLARE counter_type, seq_type, marked_type, same, clearing, procedures, script longtext CHARSET utf8mb4;
   DECLARE marked_column text CHARSET utf8mb4 DEFAULT 'counter';
   DECLARE table_engine text;
   DECLARE has_snapshot_setting, has_several_primaries bool;
-  DECLARE warning text CHARSET utf8mb4;
+  DECLARE warning, upgrade_warning text CHARSET utf8mb4;
   SET target = _seqsvr_mark_table(target);
   SET table_engine = (SELECT COALESCE(engine, 'a view') FROM information_schema.tables
     WHERE table_schema = DATABASE() AND table_name = target);
@@ -63,15 +63,17 @@ BEGIN
   IF EXISTS (SELECT 1 FROM information_schema.tables
       WHERE table_schema = DATABASE() AND table_name = CONCAT('seqsvr_marks_', feed)) THEN
     CALL _seqsvr_mark_column(CONCAT('seqsvr_marks_', feed), marked_column, marked_type);
-    CALL _seqsvr_mark_require(marked_type = counter_type,
-      CONCAT('the counter columns of feed ', feed, ' must have one type and collation: ', marked_type));
+    CALL _seqsvr_mark_require(marked_type = counter_type, _seqsvr_mark_conversion(feed, counter_type));
   END IF;
+  CALL _seqsvr_mark_clearing(feed, target, clearing);
+  CALL _seqsvr_mark_procedures(feed, counter_type, marked_type IS NULL, procedures, upgrade_warning);
 
   -- The marks have the column's type and collation, so two spellings share a mark exactly if they select the same rows.
   -- LOCK TABLES keeps writers out while a trigger is replaced.
   SET script = CONCAT("
-    CREATE TABLE IF NOT EXISTS seqsvr_marks_{feed} (counter {type} PRIMARY KEY, mark bigint NOT NULL) ENGINE = InnoDB//
-    LOCK TABLES {table} WRITE//
+    CREATE TABLE IF NOT EXISTS seqsvr_marks_{feed} (counter {type} PRIMARY KEY, mark bigint NOT NULL)
+      ENGINE = InnoDB//",
+      clearing, "
     DROP TRIGGER IF EXISTS {trigger}_insert//
     CREATE TRIGGER {trigger}_insert AFTER INSERT ON {table} FOR EACH ROW",
       REPLACE(_seqsvr_mark_check_template(), '{is_unchanged}', 'FALSE'), "//
@@ -83,11 +85,14 @@ BEGIN
     ELSEIF NOT ({same}) THEN", REPLACE(_seqsvr_mark_check_template(), '{is_unchanged}', 'NEW.{seq} = OLD.{seq}'), ";
     END IF//
     UNLOCK TABLES//
-    INSERT IGNORE INTO seqsvr_mark_tables VALUES ('{feed}', {name})//", _seqsvr_mark_raise_template(),
-    -- The unprotect of release 0.7.0 leaves this procedure behind, and the new feed may have another type.
-    IF(marked_type IS NULL, "\n    DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//", ""),
-    _seqsvr_mark_try_raise_template());
+    INSERT IGNORE INTO seqsvr_mark_tables VALUES ('{feed}', {name})//", procedures);
   SET script = REPLACE(script, '{fetch_entry}', _seqsvr_mark_entry_template());
+  -- In older MariaDB, JSON_UNQUOTE turns an emoji into ? (MDEV-35614). In MySQL, JSON_VALUE has a length limit.
+  SET script = REPLACE(script, '{id}',
+    IF(VERSION() LIKE '%MariaDB%', "JSON_VALUE(entry, '$[0]')", "JSON_UNQUOTE(JSON_EXTRACT(entry, '$[0]'))"));
+  -- MySQL limits a message to 128 characters.
+  SET script = REPLACE(script, '{advice}', IF(CHAR_LENGTH(feed) <= 10,
+    'retry with a new number, or see "A mark above its counter" in mark.md', 'write with a new number, or see mark.md'));
   SET script = REPLACE(script, '{argument_type}', IF(counter_type LIKE '%binary(%', 'blob', 'text CHARSET utf8mb4'));
   SET script = REPLACE(REPLACE(script, '{type}', counter_type), '{same}', same);
   SET script = REPLACE(REPLACE(script, '{counter}', counter_column), '{seq}', seq_column);
@@ -106,9 +111,114 @@ BEGIN
         AND CONCAT(delete_rule, update_rule) REGEXP 'CASCADE|SET';
   END IF;
   -- The command-line client hides a warning of this call, so the script prints it too.
+  SET warning = NULLIF(CONCAT_WS('. Also, ', upgrade_warning, warning), '');
   IF warning IS NOT NULL THEN SET script = CONCAT(script, "\n    SELECT ", QUOTE(warning), " AS warning//"); END IF;
   CALL _seqsvr_mark_output(feed, target, script, is_for_driver);
+  SET warning = LEFT(warning, 128);
   IF warning IS NOT NULL THEN SIGNAL SQLSTATE '01000' SET MESSAGE_TEXT = warning; END IF;
+END//
+
+-- Returns the error for a counter whose type differs from that of the marks. It must fit into 128 characters.
+DROP FUNCTION IF EXISTS _seqsvr_mark_conversion//
+CREATE FUNCTION _seqsvr_mark_conversion(feed text CHARSET utf8mb4, counter_type text CHARSET utf8mb4)
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC
+BEGIN
+  DECLARE reason text CHARSET utf8mb4 DEFAULT 'another counter type; if intended: ';
+  DECLARE command text CHARSET utf8mb4 DEFAULT
+    CONCAT('ALTER TABLE seqsvr_marks_', feed, ' MODIFY counter ', REGEXP_REPLACE(counter_type, ' CHARSET [^ ]+', ''));
+  RETURN IF(CHAR_LENGTH(reason) + CHAR_LENGTH(command) <= 128, CONCAT(reason, command), command);
+END//
+
+-- Returns the statements that lock a table, and undo the effects of renames, through which a trigger follows its table.
+-- They drop the table's triggers from former names. A table that holds this one's names gets new ones for its triggers.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_clearing//
+CREATE PROCEDURE _seqsvr_mark_clearing(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, OUT script longtext CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE name, holder, operation, body, holders longtext CHARSET utf8mb4;
+  DECLARE wanted text CHARSET utf8mb4 DEFAULT _seqsvr_mark_trigger(feed, target);
+  DECLARE found_triggers CURSOR FOR
+    SELECT trigger_name, event_object_table, event_manipulation, action_statement FROM information_schema.triggers
+    WHERE trigger_schema = DATABASE() AND _seqsvr_mark_is_of_feed(feed, trigger_name, action_statement);
+  SET script = '', holders = '';
+  OPEN found_triggers;
+  BEGIN
+    DECLARE EXIT HANDLER FOR NOT FOUND CLOSE found_triggers;
+    LOOP
+      FETCH found_triggers INTO name, holder, operation, body;
+      IF _seqsvr_mark_is_same_table(holder, target) THEN
+        SET script = CONCAT(script, IF(LOCATE(wanted, name) = 1, "", CONCAT("\n    DROP TRIGGER ", name, "//")));
+      ELSEIF LOCATE(wanted, name) = 1 THEN
+        SET holder = _seqsvr_mark_quote(holder);
+        IF NOT LOCATE(holder, holders) THEN SET holders = CONCAT(holders, ", ", holder, " WRITE"); END IF;
+        SET script = CONCAT(script, "
+    CREATE TRIGGER ", _seqsvr_mark_trigger(feed, UUID()), "_", LOWER(operation), " AFTER ", operation, " ON ", holder, "
+    FOR EACH ROW ", body, "//
+    DROP TRIGGER ", name, "//");
+      END IF;
+    END LOOP;
+  END;
+  SET script = CONCAT("\n    LOCK TABLES {table} WRITE", holders, "//", script);
+END//
+
+-- Returns the statements that create the readers' procedures, or replace those of an older revision, of another type or
+-- of another account, which a restore may have left without its user. Increase the revision with each change of them.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_procedures//
+CREATE PROCEDURE _seqsvr_mark_procedures(
+  feed text CHARSET utf8mb4, counter_type text CHARSET utf8mb4, is_new_feed bool,
+  OUT script longtext CHARSET utf8mb4, OUT warning text CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE revision int DEFAULT 1;
+  DECLARE place int DEFAULT 0;
+  DECLARE name, verb, creation, grants longtext CHARSET utf8mb4;
+  DECLARE is_current bool;
+  SET script = '';
+  REPEAT
+    SET place = place + 1;
+    SET name = CONCAT('seqsvr_mark_', ELT(place, 'raise_', 'try_raise_'), feed);
+    SET creation = ELT(place, _seqsvr_mark_raise_template(), _seqsvr_mark_try_raise_template());
+    SET creation = REPLACE(creation, '{comment}', CONCAT('{type}, revision ', revision));
+    SELECT MAX(definer = CURRENT_USER() AND LOCATE(CONCAT(counter_type, ', revision '), routine_comment) = 1
+        AND CAST(CONCAT('0', SUBSTRING_INDEX(routine_comment, ' ', -1)) AS UNSIGNED) >= revision)
+      INTO is_current FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name = name;
+    SET verb = 'CREATE PROCEDURE IF NOT EXISTS ', grants = '';
+    IF NOT is_current AND VERSION() LIKE '%MariaDB%' THEN
+      SET verb = 'CREATE OR REPLACE PROCEDURE '; -- This is atomic, and keeps the grants.
+    ELSEIF NOT is_current THEN
+      CALL _seqsvr_mark_grants(name, grants);
+      -- The unprotect of release 0.7.0 leaves a procedure behind, whose grants a new feed does not need.
+      IF grants IS NULL AND NOT is_new_feed THEN
+        SET warning = 'the old procedures stay: to replace them, this account needs SELECT on mysql.procs_priv';
+      ELSE
+        -- An account that may not grant fails at these grants, before it has dropped anything.
+        SET script = CONCAT_WS('', script, grants, "\n    DROP PROCEDURE IF EXISTS ", name, "//");
+      END IF;
+    END IF;
+    SET script = CONCAT_WS('', script, "\n    ", verb, name, creation, grants);
+  UNTIL place = 2 END REPEAT;
+END//
+
+-- Returns the statements that repeat a procedure's grants, which MySQL drops with it, or NULL if they may not be read.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_grants//
+CREATE PROCEDURE _seqsvr_mark_grants(name text CHARSET utf8mb4, OUT script longtext CHARSET utf8mb4)
+  SQL SECURITY INVOKER
+BEGIN
+  DECLARE statement text CHARSET utf8mb4;
+  DECLARE found_grants CURSOR FOR
+    SELECT CONCAT('GRANT ', REPLACE(proc_priv, 'Grant', 'Grant Option'), ' ON PROCEDURE ', name,
+        ' TO ', QUOTE(user), '@', QUOTE(CONVERT(host USING utf8mb4)))
+      FROM mysql.procs_priv
+      WHERE db = DATABASE() AND routine_name = name AND routine_type = 'PROCEDURE' AND proc_priv <> '';
+  DECLARE EXIT HANDLER FOR NOT FOUND CLOSE found_grants;
+  DECLARE EXIT HANDLER FOR 1142, 1143 SET script = NULL;
+  SET script = '';
+  OPEN found_grants;
+  LOOP
+    FETCH found_grants INTO statement;
+    SET script = CONCAT(script, "\n    ", statement, "//");
+  END LOOP;
 END//
 
 -- Reads variables that only some servers have. MariaDB skips comments that begin with a version of MySQL 8.
@@ -124,13 +234,27 @@ DROP PROCEDURE IF EXISTS _seqsvr_mark_unprotect//
 CREATE PROCEDURE _seqsvr_mark_unprotect(feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4, is_for_driver bool)
   SQL SECURITY INVOKER
 BEGIN
-  DECLARE table_count, is_protected int;
+  DECLARE drops text CHARSET utf8mb4;
+  DECLARE has_other_tables bool;
   SET target = _seqsvr_mark_table(target);
-  SELECT COUNT(*), MAX(name = target) INTO table_count, is_protected FROM seqsvr_mark_tables WHERE feed = feed_name;
-  CALL _seqsvr_mark_require(is_protected, CONCAT('feed ', feed_name, ' has no table ', target));
-  CALL _seqsvr_mark_output(feed_name, target, CONCAT("
-    DROP TRIGGER IF EXISTS {trigger}_insert//
-    DROP TRIGGER IF EXISTS {trigger}_update//", IF(table_count > 1, "", "
+  -- A table that was renamed, and not protected again, can also be named as it was before.
+  SELECT GROUP_CONCAT(IF(is_own, CONCAT("\n    DROP TRIGGER ", name, "//"), NULL) SEPARATOR ''), MAX(NOT is_own)
+    INTO drops, has_other_tables
+    FROM (
+      SELECT trigger_name AS name, _seqsvr_mark_is_same_table(event_object_table, target)
+          OR (LOCATE(_seqsvr_mark_trigger(feed_name, target), trigger_name) = 1
+            AND NOT EXISTS (SELECT 1 FROM seqsvr_mark_tables
+              WHERE feed = feed_name AND _seqsvr_mark_is_same_table(name, event_object_table))) AS is_own
+        FROM information_schema.triggers
+        WHERE trigger_schema = DATABASE() AND _seqsvr_mark_is_of_feed(feed_name, trigger_name, action_statement)
+    ) AS found_triggers;
+  CALL _seqsvr_mark_require(
+    drops IS NOT NULL OR EXISTS (SELECT 1 FROM seqsvr_mark_tables WHERE feed = feed_name AND name = target),
+    CONCAT('feed ', feed_name, ' has no table ', target));
+  SET has_other_tables = has_other_tables OR EXISTS (
+    SELECT 1 FROM seqsvr_mark_tables JOIN information_schema.tables ON _seqsvr_mark_is_same_table(name, table_name)
+      WHERE feed = feed_name AND name <> target AND table_schema = DATABASE());
+  CALL _seqsvr_mark_output(feed_name, target, CONCAT_WS('', drops, IF(has_other_tables, "", "
     DROP PROCEDURE IF EXISTS seqsvr_mark_raise_{feed}//
     DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//
     DROP TABLE IF EXISTS seqsvr_marks_{feed}//"), "
@@ -138,7 +262,7 @@ BEGIN
 END//
 
 -- Returns the writers' side. A trigger runs as the account that created it, so writers need no grant.
--- With the longest feed name, its messages just fit MySQL's limit of 128 characters.
+-- With their longest feed names, its messages just fit MySQL's limit of 128 characters.
 DROP FUNCTION IF EXISTS _seqsvr_mark_check_template//
 CREATE FUNCTION _seqsvr_mark_check_template()
   RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
@@ -155,17 +279,17 @@ CREATE FUNCTION _seqsvr_mark_check_template()
       {latest} SELECT mark INTO passed FROM seqsvr_marks_{feed} AS shared WHERE counter = wanted LOCK IN SHARE MODE;
       IF (NEW.{seq} > passed) IS NOT TRUE THEN
         SET problem = CONCAT('a reader has passed this number: ',
-          IF({is_unchanged}, 'retry a late edit, renumber a backfill', 'roll back, and write with a new number'),
+          IF({is_unchanged}, 'retry a late edit, renumber a backfill', '{advice}'),
           ' (seqsvr_marks_{feed})');
         SIGNAL SQLSTATE '40001' SET MESSAGE_TEXT = problem;
       END IF;
     END"//
 
--- Returns the raise of one counter. An existing procedure is kept, because dropping it would revoke its grants.
+-- Returns the raise of one counter, from its parameters on.
 DROP FUNCTION IF EXISTS _seqsvr_mark_raise_template//
 CREATE FUNCTION _seqsvr_mark_raise_template()
-  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
-    CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_raise_{feed}(given {argument_type}, up_to bigint)
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "(given {argument_type}, up_to bigint)
+    COMMENT '{comment}'
     BEGIN
       /* A parameter of this type would be converted in the caller's sql_mode, which may cut it silently. */
       DECLARE wanted {type} DEFAULT given;
@@ -198,8 +322,8 @@ CREATE FUNCTION _seqsvr_mark_raise_template()
 -- A single entry can wait for writers, for 1 to 60,000 ms, which are rounded up to seconds: [["ada","12",500]].
 DROP FUNCTION IF EXISTS _seqsvr_mark_try_raise_template//
 CREATE FUNCTION _seqsvr_mark_try_raise_template()
-  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "
-    CREATE PROCEDURE IF NOT EXISTS seqsvr_mark_try_raise_{feed}(batch longtext CHARSET utf8mb4)
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "(batch longtext CHARSET utf8mb4)
+    COMMENT '{comment}'
     BEGIN
       DECLARE entry_count int DEFAULT IF(JSON_VALID(batch) AND JSON_TYPE(batch) = 'ARRAY', JSON_LENGTH(batch), 0);
       DECLARE wait_ms text CHARSET utf8mb4 DEFAULT JSON_EXTRACT(batch, '$[0][2]');
@@ -284,7 +408,7 @@ CREATE FUNCTION _seqsvr_mark_entry_template()
       DECLARE given {argument_type};
       FETCH entries INTO entry;
       IF JSON_TYPE(JSON_EXTRACT(entry, '$[0]')) = 'STRING' THEN
-        SET given = JSON_UNQUOTE(JSON_EXTRACT(entry, '$[0]'));
+        SET given = {id};
       ELSEIF '{argument_type}' = 'blob' AND JSON_TYPE(JSON_EXTRACT(entry, '$[0].hex')) = 'STRING' THEN
         SET digits = JSON_UNQUOTE(JSON_EXTRACT(entry, '$[0].hex'));
         SET given = IF(LENGTH(digits) MOD 2 = 0, UNHEX(digits), NULL);
@@ -357,8 +481,7 @@ CREATE PROCEDURE _seqsvr_mark_output(
 BEGIN
   DECLARE opening text CHARSET utf8mb4 DEFAULT "SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES'";
   DECLARE closing text CHARSET utf8mb4 DEFAULT "SET sql_mode = @seqsvr_mark_mode";
-  -- A hash keeps the names of the triggers within 64 characters.
-  SET script = REPLACE(script, '{trigger}', CONCAT('seqsvr_mark_', LEFT(SHA2(CONCAT(feed, '.', target), 256), 16)));
+  SET script = REPLACE(script, '{trigger}', _seqsvr_mark_trigger(feed, target));
   SET script = REPLACE(REPLACE(script, '{feed}', feed), '{name}', QUOTE(target));
   SET script = REPLACE(script, '{table}', _seqsvr_mark_quote(target));
   IF is_for_driver THEN
@@ -372,6 +495,25 @@ BEGIN
       AS `-- Run this script to apply the change.`;
   END IF;
 END//
+
+-- Returns how the names of a table's triggers begin. A hash keeps them within 64 characters.
+DROP FUNCTION IF EXISTS _seqsvr_mark_trigger//
+CREATE FUNCTION _seqsvr_mark_trigger(feed text CHARSET utf8mb4, target text CHARSET utf8mb4)
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC
+  RETURN CONCAT('seqsvr_mark_', LEFT(SHA2(CONCAT(feed, '.', target), 256), 16))//
+
+DROP FUNCTION IF EXISTS _seqsvr_mark_is_of_feed//
+CREATE FUNCTION _seqsvr_mark_is_of_feed(
+  feed text CHARSET utf8mb4, name text CHARSET utf8mb4, body longtext CHARSET utf8mb4
+) RETURNS bool DETERMINISTIC
+  RETURN name REGEXP '^seqsvr_mark_[0-9a-f]{16}_(insert|update)$'
+    AND LOCATE(CONCAT(' seqsvr_marks_', feed, ' '), body) > 0//
+
+DROP FUNCTION IF EXISTS _seqsvr_mark_is_same_table//
+CREATE FUNCTION _seqsvr_mark_is_same_table(name text CHARSET utf8mb4, other text CHARSET utf8mb4)
+  RETURNS bool DETERMINISTIC
+  RETURN IF(@@lower_case_table_names = 0,
+    name COLLATE utf8mb4_bin = other, LOWER(name) COLLATE utf8mb4_bin = LOWER(other))//
 
 -- Removes quotes and the name of this database from the name of a table.
 DROP FUNCTION IF EXISTS _seqsvr_mark_table//

@@ -5,7 +5,7 @@ CREATE SCHEMA IF NOT EXISTS seqsvr_mark;
 
 CREATE TABLE IF NOT EXISTS seqsvr_mark.tables (feed text, table_name text, PRIMARY KEY (feed, table_name));
 
--- Adds a table to a feed, or replaces its trigger. Devices must not depend on the ignored columns.
+-- Adds a table to a feed, or repairs its trigger and procedures. Devices must not depend on the ignored columns.
 CREATE OR REPLACE PROCEDURE seqsvr_mark.protect(
   feed text, target regclass, counter_column text, seq_column text, ignored_columns text DEFAULT ''
 ) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
@@ -46,14 +46,57 @@ BEGIN
     'CREATE TABLE IF NOT EXISTS seqsvr_mark.marks_{feed} (counter {type}{collate} PRIMARY KEY, mark bigint NOT NULL)');
   marked := seqsvr_mark._column(('seqsvr_mark.marks_' || feed)::regclass, 'counter');
   IF marked.type <> counter.type OR marked.collate_clause <> counter.collate_clause THEN
-    RAISE 'the counter columns of feed % must have one type and collation, got % and %',
-      feed, concat(marked.type, marked.collate_clause), concat(counter.type, counter.collate_clause);
+    RAISE 'the counter columns of feed % must have one type and collation, got % and %; if intended: %',
+      feed, concat(marked.type, marked.collate_clause), concat(counter.type, counter.collate_clause),
+      format('ALTER TABLE seqsvr_mark.marks_%1$s ALTER counter TYPE %2$s%3$s USING counter::text::%2$s',
+        feed, names->>'type', counter.collate_clause);
   END IF;
+  CALL seqsvr_mark._clear(feed, target);
   CALL seqsvr_mark._create_trigger(names);
   CALL seqsvr_mark._create_raise(names);
   CALL seqsvr_mark._create_try_raise(names);
   INSERT INTO seqsvr_mark.tables VALUES (feed, target::text) ON CONFLICT DO NOTHING;
+  CALL seqsvr_mark._drop_leftovers(feed, counter.type);
   CALL seqsvr_mark._warn(target, ignored);
+END $$;
+
+-- Drops the feed's triggers from a table and its partitions, and removes them from the feed.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._clear(feed text, target regclass) LANGUAGE plpgsql AS $$
+DECLARE
+  family regclass[] := target || ARRAY(SELECT relid FROM pg_partition_tree(target));
+  parent regclass;
+  found_trigger record;
+BEGIN
+  SELECT above.tgrelid INTO parent FROM pg_trigger AS own JOIN pg_trigger AS above ON above.oid = own.tgparentid
+    WHERE own.tgrelid = target AND own.tgname = 'seqsvr_mark_' || feed;
+  IF FOUND THEN RAISE 'table % is a partition of the protected table %: name that one instead', target, parent; END IF;
+  FOR found_trigger IN
+    SELECT tgname, tgrelid::regclass FROM pg_trigger
+    WHERE tgrelid = ANY (family) AND tgname IN ('seqsvr_mark_' || feed, 'seqsvr_move_' || feed) AND tgparentid = 0
+    ORDER BY tgrelid <> target -- Writers lock the parent first too.
+  LOOP
+    EXECUTE format('DROP TRIGGER %I ON %s', found_trigger.tgname, found_trigger.tgrelid);
+  END LOOP;
+  DELETE FROM seqsvr_mark.tables WHERE tables.feed = _clear.feed AND to_regclass(table_name) = ANY (family);
+END $$;
+
+-- Forgets the feed's tables that were renamed or dropped. Drops their unused functions, and raises of a former type.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._drop_leftovers(feed text, counter_type regtype) LANGUAGE plpgsql AS $$
+DECLARE
+  leftover regprocedure;
+BEGIN
+  DELETE FROM seqsvr_mark.tables WHERE tables.feed = _drop_leftovers.feed AND to_regclass(table_name) IS NULL;
+  FOR leftover IN
+    SELECT oid FROM pg_proc WHERE pronamespace = 'seqsvr_mark'::regnamespace AND CASE
+      WHEN proname IN ('raise_' || feed, '_raise_' || feed) THEN proargtypes[0] <> counter_type
+      ELSE proname ~ format('^_check_%s_[0-9a-f]{12}$', feed)
+        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgfoid = pg_proc.oid)
+        AND 'seqsvr_mark.' || proname NOT IN (
+          SELECT seqsvr_mark._check_name(tables.feed, table_name) FROM seqsvr_mark.tables)
+    END
+  LOOP
+    EXECUTE format('DROP ROUTINE %s', leftover);
+  END LOOP;
 END $$;
 
 -- Warns of changes that get no number, or that commit without this server's locks.
@@ -79,13 +122,28 @@ CREATE OR REPLACE PROCEDURE seqsvr_mark.unprotect(feed text, target text)
 LANGUAGE plpgsql SET client_min_messages = warning AS $$
 DECLARE
   removed text;
+  leftover regprocedure;
 BEGIN
   DELETE FROM seqsvr_mark.tables
     WHERE tables.feed = unprotect.feed AND (table_name = target OR to_regclass(table_name) = to_regclass(target))
     RETURNING table_name INTO removed;
-  IF NOT FOUND THEN RAISE 'feed % has no table %', feed, target; END IF;
-  EXECUTE format('DROP FUNCTION %s CASCADE', seqsvr_mark._check_name(feed, removed));
+  IF FOUND THEN
+    EXECUTE format('DROP FUNCTION IF EXISTS %s CASCADE', seqsvr_mark._check_name(feed, removed));
+  ELSIF to_regclass(target) IS NULL THEN
+    RAISE WARNING 'feed % has no table %; protect forgets tables that no longer exist', feed, target;
+    RETURN;
+  ELSIF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass(target) AND tgname = 'seqsvr_mark_' || feed) THEN
+    RAISE 'feed % has no table %', feed, target;
+  END IF;
+  -- After a rename, the table's trigger calls the function for its former name.
+  IF to_regclass(target) IS NOT NULL THEN CALL seqsvr_mark._clear(feed, to_regclass(target)); END IF;
   IF NOT EXISTS (SELECT FROM seqsvr_mark.tables WHERE tables.feed = unprotect.feed) THEN
+    FOR leftover IN
+      SELECT oid FROM pg_proc
+      WHERE pronamespace = 'seqsvr_mark'::regnamespace AND proname ~ format('^_check_%s_[0-9a-f]{12}$', feed)
+    LOOP
+      EXECUTE format('DROP FUNCTION %s CASCADE', leftover);
+    END LOOP;
     CALL seqsvr_mark._run(jsonb_build_object('feed', feed), $template$
       DROP ROUTINE seqsvr_mark.raise_{feed}, seqsvr_mark._raise_{feed};
       -- A feed that release 0.7.0 protected lacks these.
@@ -132,21 +190,18 @@ BEGIN
               THEN 'retry a late edit, but give the rows of a backfill or a foreign key action new numbers'
               ELSE 'roll back, and write with a new number'
             END),
-          HINT = 'If new numbers fail too, seqsvr was reset without this database, or the feed uses another counter.';
+          HINT = 'If new numbers fail too, advance the counter: see "A mark above its counter" in mark.md.';
       END IF;
       RETURN NULL;
     END $body$;
     REVOKE ALL ON FUNCTION {check} FROM PUBLIC;
 
-    DROP TRIGGER IF EXISTS seqsvr_mark_{feed} ON {table};
     CREATE TRIGGER seqsvr_mark_{feed} AFTER INSERT OR UPDATE ON {table} FOR EACH ROW EXECUTE FUNCTION {check}();
   $template$);
   -- An update that moves a row to another partition fires no AFTER UPDATE trigger.
   IF (SELECT relkind = 'p' FROM pg_class WHERE oid = (names->>'table')::regclass) THEN
-    CALL seqsvr_mark._run(names, $template$
-      DROP TRIGGER IF EXISTS seqsvr_move_{feed} ON {table};
-      CREATE TRIGGER seqsvr_move_{feed} BEFORE UPDATE ON {table} FOR EACH ROW EXECUTE FUNCTION {check}();
-    $template$);
+    CALL seqsvr_mark._run(names,
+      'CREATE TRIGGER seqsvr_move_{feed} BEFORE UPDATE ON {table} FOR EACH ROW EXECUTE FUNCTION {check}()');
   END IF;
 END $$;
 

@@ -3,3 +3,4 @@ import { describeAllRules } from './mark/all-rules.js';
 describeAllRules('PostgreSQL', '18');
 describeAllRules('MySQL', '8.4');
 describeAllRules('MariaDB', '11.8');
+describeAllRules('MariaDB', '11.4.5');

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { run } from './run.js';
 import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from './sql-pool.js';
 import type { SqlServer } from './sql-server.js';
@@ -73,8 +73,11 @@ export class Database {
   /** Runs commands as the manual spells them, with this database in place of `chat`. */
   async shell(commands: string, { sql = '', user = this.address.user } = {}): Promise<string> {
     const login = this.isPostgres ? `--username=${user}` : `--user=${user}`;
-    const client = [...this.server.client, login, this.address.database].map((word) => `'${word}'`).join(' ');
-    const alias = `${this.isPostgres ? 'psql' : 'mysql'}() { shift; ${client} "$@"; }`;
+    const quoted = (words: readonly string[]) =>
+      [...words, login, this.address.database].map((word) => `'${word}'`).join(' ');
+    const [client, dump] = this.isPostgres ? ['psql', 'pg_dump'] : ['mysql', 'mysqldump'];
+    const alias = `${client}() { shift; ${quoted(this.server.client)} "$@"; }
+      ${dump}() { shift; ${quoted(this.#dumpCommand())} "$@"; }`;
     return run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: FENCE_FOLDER, env: { SQL: sql } });
   }
 
@@ -82,6 +85,16 @@ export class Database {
     await Promise.all(this.#pools.map((opened) => opened[Symbol.asyncDispose]()));
     await using pool = new SqlPool(this.server.address);
     await pool.query(`DROP DATABASE ${this.address.database}`);
+  }
+
+  /** The installed dump program of MariaDB serves all its versions. */
+  #dumpCommand(): string[] {
+    const [client, ...flags] = this.server.client;
+    if (this.isPostgres) return [join(dirname(client), 'pg_dump'), ...flags.filter((flag) => flag.startsWith('--'))];
+    // A dump with GTIDs cannot be restored on the server that made it.
+    return this.address.product === 'MySQL'
+      ? [`${client}dump`, ...flags, '--set-gtid-purged=OFF']
+      : ['mariadb-dump', ...flags];
   }
 
   #call(procedure: string, args: readonly string[]): Promise<string> {

@@ -1,5 +1,6 @@
 import type { Database } from '../../harness/processes/mark-database.js';
 import type { Product } from '../../harness/processes/sql-pool.js';
+import { describeMaintenance } from './maintenance.js';
 import { describeMigrations } from './migrations.js';
 import { describeRules } from './rules.js';
 import { describeSetup } from './setup.js';
@@ -14,7 +15,8 @@ export function describeAllRules(product: Product, version?: string): void {
     describeRules(product, current);
     describeTryRaise(product, current);
     describeMigrations(product, current);
-    describeUnderLoad(current);
+    describeMaintenance(product, current);
+    describeUnderLoad(product, current);
   };
   describeOn(product, describeTests, version);
 }

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import {
   Database,
@@ -10,7 +10,6 @@ import {
   raise,
   tryRaise,
 } from '../../harness/processes/mark-database.js';
-import { type Command, run } from '../../harness/processes/run.js';
 import type { Product, SqlValue } from '../../harness/processes/sql-pool.js';
 
 const UUID = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11';
@@ -198,7 +197,7 @@ export function describeSetup(product: Product, current: () => Database): void {
         [{ counter: 'seq' }, /must differ/],
         [{ seq: 'body' }, /number column must be an integer/],
         [{ table: 'days' }, /counter column must be .* got date/],
-        [{ counter: 'views' }, /feed inboxes must have one type and collation/],
+        [{ counter: 'views' }, /type.*; if intended: ALTER TABLE \S+marks_inboxes/],
       ] as const;
       for (const [names, message] of mistakes) expect(await database.protect(names).catch(String)).to.match(message);
       expect(await database.unprotect('days').catch(String)).to.include('feed inboxes has no table days');
@@ -214,25 +213,18 @@ export function describeSetup(product: Product, current: () => Database): void {
       expect(await database.admin.query('SELECT * FROM marks')).to.deep.equal([]);
     });
 
-    // Debian ships MariaDB's dump program in a package that the tests do not install.
-    if (product !== 'MariaDB') {
-      it('keeps the triggers and the marks through a dump and a restore', async () => {
-        await database.protect();
-        await insert(database.admin, 1);
-        await raise(database.admin, 100);
-        const [client, ...flags] = database.server.client;
-        const dump: Command = isPostgres
-          ? [join(dirname(client), 'pg_dump'), ...flags.filter((flag) => flag.startsWith('--'))]
-          : [`${client}dump`, ...flags, '--routines', '--set-gtid-purged=OFF'];
-        const sql = await run([...dump, database.address.database]);
-        await using restored = await Database.create(database.server);
-        await restored.runScript(sql);
-        await raise(restored.admin, 50);
-        expect(await tryRaise(restored.admin, '[["bob","7"]]')).to.equal('7');
-        expect(await outcomeOf(insert(restored.admin, 100))).to.equal('40001');
-        expect(await outcomeOf(restored.admin.query("UPDATE messages SET body = 'late'"))).to.equal('40001');
-      });
-    }
+    it("keeps the triggers, the procedures and the marks through the manual's backup", async () => {
+      await database.protect();
+      await insert(database.admin, 1);
+      await raise(database.admin, 100);
+      const sql = await database.shell(markBlock(isPostgres ? 'pg_dump' : 'mysqldump').replace('> chat.sql', ''));
+      await using restored = await Database.create(database.server);
+      await restored.runScript(sql);
+      await raise(restored.admin, 50);
+      expect(await tryRaise(restored.admin, '[["bob","7"]]')).to.equal('7');
+      expect(await outcomeOf(insert(restored.admin, 100))).to.equal('40001');
+      expect(await outcomeOf(restored.admin.query("UPDATE messages SET body = 'late'"))).to.equal('40001');
+    });
 
     if (isPostgres) return;
 

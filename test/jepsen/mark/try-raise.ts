@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Database, insert, outcomeOf, tryRaise } from '../../harness/processes/mark-database.js';
+import { Database, insert, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
 import { type Product, SqlPool, type SqlValue } from '../../harness/processes/sql-pool.js';
 import { startSqlServer } from '../../harness/processes/sql-server.js';
 import { pause, until } from '../../harness/until.js';
@@ -12,6 +12,32 @@ const SEQ_MAX = 2n ** 63n - 1n;
 const CONDITION_LIMIT_MS = 30_000;
 /** Longer than the lock timeout of a call without a wait. */
 const SLOW_WRITER_MS = 2_200;
+
+const UNUSUAL_IDS = [
+  'team/🎉',
+  '𠀀𝒜',
+  'é',
+  'a"b',
+  "a'b",
+  'a\\b',
+  'a\\',
+  '\\u0041',
+  'a  ',
+  ' a',
+  'a\nb',
+  '<&>',
+  'null',
+  '{}',
+];
+const INNODB_TYPES = [
+  'varbinary(64)',
+  ...['utf8mb4_bin', 'utf8mb3_bin', 'latin1_bin'].map((name) => `varchar(64) COLLATE ${name}`),
+];
+const EXACT_TYPES = {
+  PostgreSQL: ['text'],
+  MySQL: [...INNODB_TYPES, 'varchar(64) COLLATE utf8mb4_0900_bin'],
+  MariaDB: [...INNODB_TYPES, 'varchar(64) COLLATE utf8mb4_nopad_bin'],
+};
 
 const INVALID_BATCHES = [
   '',
@@ -66,6 +92,32 @@ export function describeTryRaise(product: Product, current: () => Database): voi
       await tryRaise(reader, String.raw`[ ["\"\\'\u00e9\ud83c\udf89", "1"], ["null", "2"], ["", "3"] ]`);
       expect(await storedMarks()).to.equal(` 3, "\\'é🎉 1, ada 100, bob 100, null 2`);
     });
+
+    for (const type of EXACT_TYPES[product])
+      it(`protects exactly the id that it is given in a column of type ${type}, or fails`, async () => {
+        const [table, feed] = ['exact', 'exact'];
+        await database.createTable(table, type);
+        await database.protect({ table, feed });
+        const isNarrow = /latin1|utf8mb3/.test(type);
+        for (const [at, inbox] of UNUSUAL_IDS.entries()) {
+          const json = JSON.stringify([[inbox, `${3 * at + 2}`]]);
+          const raises = [
+            () => raise(reader, 3 * at + 1, { inbox, feed }),
+            () => tryRaise(reader, json, { feed }),
+            () => tryRaise(reader, asAscii(JSON.stringify([[inbox, `${3 * at + 3}`]])), { feed }),
+          ];
+          for (const [step, call] of raises.entries()) {
+            const outcome = await outcomeOf(call());
+            if (isNarrow && /[\u{10000}-\u{10ffff}]/u.test(inbox)) expect(outcome, json).not.to.equal('ok');
+            else
+              expect(
+                [outcome, await outcomeOf(insert(writer, 3 * at + step + 1, { table, inbox }))],
+                json,
+              ).to.deep.equal(['ok', '40001']);
+          }
+        }
+        for (const inbox of ['team/?', 'team/????', 'team/', 'ab']) await insert(writer, 1, { table, inbox });
+      });
 
     it('rejects an invalid batch as a whole', async () => {
       for (const batch of INVALID_BATCHES) expect(await outcomeOf(tryRaise(reader, batch)), batch).not.to.equal('ok');
@@ -283,6 +335,11 @@ export function describeTryRaise(product: Product, current: () => Database): voi
     const [row] = await database.admin.query("SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'");
     return Number(row!['Value']);
   }
+}
+
+/** Escapes JSON as Python does. */
+function asAscii(json: string): string {
+  return json.replaceAll(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }
 
 function jsonOf(id: SqlValue): unknown {

@@ -1,10 +1,12 @@
 import { randomInt, randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { type Database, insert, outcomeOf } from '../../harness/processes/mark-database.js';
+import { type Database, FENCE_FOLDER, insert, outcomeOf, tryRaise } from '../../harness/processes/mark-database.js';
 import { run } from '../../harness/processes/run.js';
-import type { Sql } from '../../harness/processes/sql-pool.js';
+import { type Product, type Sql, sqlStateOf } from '../../harness/processes/sql-pool.js';
 import { hasCommit, RELEASES } from '../../harness/releases/released.js';
 import { skip } from '../../harness/skip.js';
 import { pause, untilTrue } from '../../harness/until.js';
@@ -17,7 +19,7 @@ const WRITER_COUNT = 8;
 const ROWS_PER_STEP = 60;
 
 /** Tests the mark while writers and readers run. */
-export function describeUnderLoad(current: () => Database): void {
+export function describeUnderLoad(product: Product, current: () => Database): void {
   describe('under load', () => {
     let server: MemorySeqServer;
     let client: SeqClient;
@@ -57,55 +59,101 @@ export function describeUnderLoad(current: () => Database): void {
       expect(device.messages.size, violation('rows were missed')).to.equal(401);
     });
 
-    it("upgrades from 0.7.0 with all rows and grants, also if that release's file runs again", async function () {
-      const database = current();
-      const { admin, isPostgres } = database;
-      const { commit } = RELEASES.find(({ version }) => version === '0.7.0')!;
-      if (!(await hasCommit('.', commit))) skip(this, 'this clone lacks the history of 0.7.0');
-      const released = await run([
-        'git',
-        'show',
-        `${commit}:examples/fence/mark-${isPostgres ? 'postgresql' : 'mysql'}.sql`,
-      ]);
-      const migrate = (sql?: string) => database.install((own) => sql ?? own).then(() => database.protect());
-      const user = `reader_${randomUUID().slice(0, 8)}`;
-      const grant = (procedure: string) =>
-        admin.query(
-          `GRANT ${isPostgres ? 'USAGE ON SCHEMA seqsvr_mark' : `EXECUTE ON PROCEDURE ${procedure}`} TO ${user}`,
-        );
-      await migrate(released);
-      await admin.query(`CREATE USER ${user}; GRANT SELECT ON messages TO ${user}`);
-      await grant('seqsvr_mark_raise_inboxes');
+    for (const version of ['0.7.0', '0.8.0'])
+      it(`upgrades from ${version} with all rows and grants, also if that release's file runs again`, async function () {
+        const database = current();
+        const { admin, isPostgres } = database;
+        const released = await releasedFile(this, database, version);
+        const migrate = (sql?: string) => database.install((own) => sql ?? own).then(() => database.protect());
+        const user = `reader_${randomUUID().slice(0, 8)}`;
+        const grant = (procedure: string) =>
+          admin.query(
+            `GRANT ${isPostgres ? 'USAGE ON SCHEMA seqsvr_mark' : `EXECUTE ON PROCEDURE ${procedure}`} TO ${user}`,
+          );
+        await migrate(released);
+        await admin.query(`CREATE USER ${user}; GRANT SELECT ON messages TO ${user}`);
+        await grant('seqsvr_mark_raise_inboxes');
+        if (version !== '0.7.0') await grant('seqsvr_mark_try_raise_inboxes');
 
-      const [writes, reads] = [database.connect({ size: WRITER_COUNT }), database.connect({ size: 6, user })];
-      const [looping, following] = [new Device(reads, 'ada'), new Device(reads, 'bob')];
-      const readers = [looping.follow(client.key('ada'), { hasMark: true, signal: stop.signal })];
-      const load = { isRunning: true, storedCount: 0 };
-      // These writers settle before they insert, so only the trigger keeps readers from missing their rows.
-      const writers = Array.from({ length: WRITER_COUNT }, async (_, at) => {
-        for (const inbox = at % 2 === 0 ? 'ada' : 'bob'; load.isRunning; ) {
-          const seq = await client.key(inbox).write(() => undefined);
-          await pause(randomInt(40));
-          const outcome = await outcomeOf(writes.transaction((db) => insert(db, seq, { inbox })));
-          // The trigger of 0.7.0 fails with 1020 under MariaDB's snapshot isolation.
-          expect(outcome).to.be.oneOf(['ok', '40001', '1020']);
-          load.storedCount += Number(outcome === 'ok');
+        const [writes, reads] = [database.connect({ size: WRITER_COUNT }), database.connect({ size: 6, user })];
+        // Only MySQL lacks a procedure for a moment.
+        const alsoRetries = product === 'MySQL' ? ['42000'] : [];
+        const onError = (error: unknown) => void (alsoRetries.includes(sqlStateOf(error)!) || Promise.reject(error));
+        const [looping, following] = [new Device(reads, 'ada'), new Device(reads, 'bob')];
+        const readers = [looping.follow(client.key('ada'), { hasMark: true, signal: stop.signal, alsoRetries })];
+        const follow = () => readers.push(following.followFeed(openFeed(client, reads, { onError }), stop.signal));
+        if (version !== '0.7.0') follow();
+        const load = { isRunning: true, storedCount: 0 };
+        // These writers settle before they insert, so only the trigger keeps readers from missing their rows.
+        const writers = Array.from({ length: WRITER_COUNT }, async (_, at) => {
+          for (const inbox = at % 2 === 0 ? 'ada' : 'bob'; load.isRunning; ) {
+            const seq = await client.key(inbox).write(() => undefined);
+            await pause(randomInt(40));
+            const outcome = await outcomeOf(writes.transaction((db) => insert(db, seq, { inbox })));
+            // The trigger of 0.7.0 fails with 1020 under MariaDB's snapshot isolation.
+            expect(outcome).to.be.oneOf(['ok', '40001', '1020']);
+            load.storedCount += Number(outcome === 'ok');
+          }
+        });
+        const moreRows = (goal = load.storedCount + ROWS_PER_STEP) => untilTrue(() => load.storedCount >= goal);
+        try {
+          await moreRows().then(() => migrate());
+          if (version === '0.7.0') await grant('seqsvr_mark_try_raise_inboxes').then(follow);
+          for (const sql of [released, undefined]) {
+            await moreRows().then(() => migrate(sql));
+            if (!isPostgres) expect(await revisedCount(database), 'the new procedures stay').to.equal(2);
+          }
+          await moreRows();
+        } finally {
+          load.isRunning = false;
+          await Promise.all(writers);
         }
+        const isDone = () => [looping, following].every(({ inbox, cursor }) => cursor === server.lastSeqOfKey(inbox));
+        await Promise.all([...readers, untilTrue(isDone).finally(() => stop.abort())]);
+        expect(looping.messages.size + following.messages.size, violation('rows were missed')).to.equal(
+          load.storedCount,
+        );
       });
-      const moreRows = (goal = load.storedCount + ROWS_PER_STEP) => untilTrue(() => load.storedCount >= goal);
-      try {
-        await moreRows().then(() => migrate());
-        await grant('seqsvr_mark_try_raise_inboxes');
-        readers.push(following.followFeed(openFeed(client, reads), stop.signal));
-        for (const sql of [released, undefined]) await moreRows().then(() => migrate(sql));
-        await moreRows();
-      } finally {
-        load.isRunning = false;
-        await Promise.all(writers);
-      }
-      const isDone = () => [looping, following].every(({ inbox, cursor }) => cursor === server.lastSeqOfKey(inbox));
-      await Promise.all([...readers, untilTrue(isDone).finally(() => stop.abort())]);
-      expect(looping.messages.size + following.messages.size, violation('rows were missed')).to.equal(load.storedCount);
-    });
+
+    if (product === 'MySQL')
+      it('never loses a grant in an upgrade by an account with few rights', async function () {
+        const database = current();
+        const { admin, address } = database;
+        const [migrator, reader] = ['upgrader', 'upgraded'];
+        const migrate = async (sql: string) => {
+          await database.shell('mysql chat <<< "$SQL"', { sql, user: migrator });
+          const call = "CALL seqsvr_mark_protect('inboxes', 'messages', 'inbox', 'seq', '')";
+          return database.shell('mysql chat --raw -e "$SQL" | mysql chat', { sql: call, user: migrator });
+        };
+        const own = readFileSync(join(FENCE_FOLDER, 'mark-mysql.sql'), 'utf8');
+        await admin.query(`SET GLOBAL log_bin_trust_function_creators = 1; CREATE USER ${migrator}, ${reader};
+        GRANT ALL ON ${address.database}.* TO ${migrator}`);
+        await migrate(await releasedFile(this, database, '0.8.0'));
+        await admin.query(`GRANT EXECUTE ON PROCEDURE seqsvr_mark_try_raise_inboxes TO ${reader}`);
+        const pool = database.connect({ user: reader });
+        const state = async () => [await revisedCount(database), await tryRaise(pool, '[["ada","1"]]')];
+
+        expect(await migrate(own)).to.include('this account needs SELECT on mysql.procs_priv');
+        expect(await state()).to.deep.equal([0, '1']);
+        await admin.query(`GRANT SELECT ON mysql.procs_priv TO ${migrator}`);
+        expect(await migrate(own).catch(String)).to.match(/grant command denied/i);
+        expect((await state())[1]).to.equal('1');
+        await admin.query(`GRANT GRANT OPTION ON ${address.database}.* TO ${migrator}`);
+        expect(await migrate(own)).to.equal('');
+        expect(await state()).to.deep.equal([2, '1']);
+        await admin.query('SET GLOBAL log_bin_trust_function_creators = DEFAULT');
+      });
   });
+}
+
+async function releasedFile(test: Mocha.Context, { isPostgres }: Database, release: string): Promise<string> {
+  const { commit } = RELEASES.find(({ version }) => version === release)!;
+  if (!(await hasCommit('.', commit))) skip(test, `this clone lacks the history of ${release}`);
+  return run(['git', 'show', `${commit}:examples/fence/mark-${isPostgres ? 'postgresql' : 'mysql'}.sql`]);
+}
+
+/** Counts the readers' procedures that are newer than release 0.8.0. */
+async function revisedCount({ admin }: Database): Promise<number> {
+  const sql = "SELECT 1 FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_comment <> ''";
+  return (await admin.query(sql)).length;
 }
