@@ -10,7 +10,12 @@ try {
   const [restore = '', dataDir = ''] = process.argv.slice(2);
   const state = await readCopy(join(restore, 'data'));
   if (state === undefined) throw invalid(`${restore} must hold restored data`);
-  const { neededBump = 0n, generation = 0 } = (await inspectReplaced(dataDir, state)) ?? {};
+  const { cluster, leastBump = 0n, report } = (await inspectReplaced(dataDir, state)) ?? {};
+  const { neededBump = leastBump, generation = 0 } = cluster ?? {};
+  // The restored state already has the bundle's bump.
+  console.error(
+    report?.replace('needs a bump', 'needs a further bump') ?? `${dataDir} has no data to compare the bump with`,
+  );
   const bump = BigInt(readFileSync(join(restore, 'bump'), 'utf8')) + neededBump;
   const kept = `${dataDir} was kept, because it is ahead of this bundle: stop every machine, and restore again`;
   if (neededBump > 0n) throw new RefusedError(`${kept} with --bump ${bump} or more`);

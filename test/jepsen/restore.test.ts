@@ -203,6 +203,43 @@ describe('snapshot restore', function () {
         await serve();
       });
 
+    it('says what it has compared the bump with, before it asks for confirmation', async () => {
+      const unconfirmed = async () => (await runProgram(PROGRAM, lineOf().split(' '))).stderr;
+      expect(await unconfirmed()).to.include(`compared with the data in ${join(data, 'store-1')}`);
+      rmSync(join(data, 'store-1'), { recursive: true });
+      expect(await unconfirmed()).to.match(/compared with no old data.*numbers repeat if an import/);
+    });
+
+    const spoil = (pattern: RegExp, change: (bytes: Buffer) => Buffer) => {
+      const store = join(data, 'store-1');
+      const names = readdirSync(store, { recursive: true, encoding: 'utf8' }).filter((name) => pattern.test(name));
+      expect(names).not.to.deep.equal([]);
+      for (const path of names.map((name) => join(store, name))) writeFileSync(path, change(readFileSync(path)));
+    };
+
+    for (const [what, pattern, change, to] of [
+      ['a damaged manifest', /MANIFEST/, (bytes: Buffer) => bytes.fill(0x55, 8, 24), 50_000_000n],
+      ['an empty CURRENT, past 2^31', /CURRENT/, () => Buffer.alloc(0), 3_000_000_000n],
+      ['a damaged identity', /identity/, (bytes: Buffer) => bytes.subarray(0, 9), 50_000_000n],
+      ['lost tables', /\.ldb$/, (bytes: Buffer) => bytes.fill(0x55), 50_000_000n],
+    ] as const)
+      it(`continues above what it can read from data with ${what}`, async () => {
+        await outgrowSnapshot(to);
+        spoil(pattern, change);
+        expect((await machines.offline(lineOf())).talk).to.match(
+          /the bump is increased[^]*is damaged, and what could still/,
+        );
+        await serve();
+      });
+
+    it('names the risk, and restores, if it can read nothing', async () => {
+      spoil(/db.\w/, (bytes) => bytes.fill(0x55));
+      expect((await machines.offline(lineOf())).talk).to.match(
+        /could not read the data in .*numbers repeat if an import/,
+      );
+      await serve();
+    });
+
     it('increases the bump for data that an interrupted restore has set aside', async () => {
       await outgrowSnapshot();
       renameSync(join(data, 'store-1'), join(data, 'replaced-1'));

@@ -87,6 +87,7 @@ export async function hostsTarget(
     members,
     successorId: successor?.cluster,
     oldDataDirs: successor ? [join(successor.bundle, `restore-${successor.cluster}`, 'data')] : [],
+    laterCheck: 'install.sh will compare the bump with the data of each machine',
     replaced,
     write,
     nextSteps,

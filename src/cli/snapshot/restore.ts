@@ -30,10 +30,20 @@ import { localShell } from '../shell.js';
 import { confirm, type Streams } from '../terminal.js';
 import { hostsTarget } from './hosts-target.js';
 import { nodeTarget } from './node-target.js';
-import { inspectReplaced } from './replaced-data.js';
+import { inspectReplaced, UNCHECKED_RISK } from './replaced-data.js';
 import type { ReplacedCluster, RestoreTarget } from './target.js';
 
 const INT32_END = 2n ** 31n;
+
+/** What the bump was compared with. */
+interface Comparison {
+  readonly replaced: readonly ReplacedCluster[];
+  /** What damaged data needs. */
+  readonly leastBump: bigint;
+  readonly reports: readonly string[];
+}
+
+const REHEARSED: Comparison = { replaced: [], leastBump: 0n, reports: ['a rehearsal compares its bump with no data'] };
 
 export interface RestoreArgs {
   readonly file: string;
@@ -86,9 +96,9 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     if (given === undefined) throw new RefusedError(`nothing was done: ${risk}`);
     voices.output.talk(`warning: ${risk}`);
   }
-  const replaced = args.isRehearsal ? [] : await findReplaced(target, replica.state);
+  const { replaced, leastBump, reports } = args.isRehearsal ? REHEARSED : await findReplaced(target, replica.state);
   const mismatch = replaced[0] && checkRelated(replaced[0], { bump: asked, isAuto: given === undefined });
-  const bump = sufficientBump(asked, replaced, replica.state);
+  const bump = sufficientBump(leastBump > asked ? leastBump : asked, replaced, replica.state);
   if (bump > asked)
     voices.output.talk(`the bump is increased from ${asked} to ${bump}, to continue above the data that is replaced`);
   else voices.output.talk(explainBump(estimate, bump));
@@ -102,6 +112,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
       'imports do not count as traffic; ' +
         `the sections that they lifted (${size}) also rise by ${importedPercent}% of that lift`,
     );
+  for (const report of reports) voices.output.talk(report);
   // Without a config the new id is random, so a script could not know it.
   const [source, word] = args.to.type === 'config' ? [args.to.config, clusterId] : [args.file, header.clusterId];
   const isConfirmed = args.confirm === word;
@@ -165,11 +176,22 @@ async function targetOf({ to }: RestoreArgs, state: StoreState, voices: Streams)
 }
 
 /** Only the first may be unrelated to the snapshot. Older data of another cluster was already given up. */
-async function findReplaced(target: RestoreTarget, state: StoreState): Promise<ReplacedCluster[]> {
-  const { oldDataDirs, replaced } = target;
+async function findReplaced(target: RestoreTarget, state: StoreState): Promise<Comparison> {
+  const { oldDataDirs, laterCheck } = target;
   await target.requireUnused?.();
-  const [current = replaced, ...older] = await Promise.all(oldDataDirs.map((path) => inspectReplaced(path, state)));
-  return [current, ...older.filter((one) => one?.isRelated)].filter((one) => one !== undefined);
+  const [current, ...older] = await Promise.all(oldDataDirs.map((path) => inspectReplaced(path, state)));
+  const used = [current, ...older.filter((one) => one?.cluster?.isRelated !== false)].filter(
+    (one) => one !== undefined,
+  );
+  const none = `the bump was compared with no old data, because none is here, so ${UNCHECKED_RISK}`;
+  return {
+    replaced: [
+      current?.cluster ?? target.replaced,
+      ...older.map((one) => one?.cluster).filter((one) => one?.isRelated),
+    ].filter((one) => one !== undefined),
+    leastBump: used.reduce((most, { leastBump = 0n }) => (leastBump > most ? leastBump : most), 0n),
+    reports: [...(used.length > 0 ? used.map(({ report }) => report) : [none]), ...(laterCheck ? [laterCheck] : [])],
+  };
 }
 
 /** Returns a warning, if any. Throws RefusedError if an estimate for another cluster would repeat numbers. */

@@ -12,6 +12,8 @@ export interface RestoreTarget {
   readonly successorId?: string | undefined;
   /** The directories on this machine that may hold data which the restore replaces, the current one first. */
   readonly oldDataDirs: readonly string[];
+  /** Tells the operator of a comparison that happens after the restore. */
+  readonly laterCheck?: string;
   /** What is known about the replaced cluster without its data. */
   readonly replaced?: ReplacedCluster | undefined;
   /** Throws INVALID_ARGUMENT if a node still changes that data. */
@@ -26,7 +28,7 @@ export interface ReplacedCluster {
   readonly clusterId: string;
   /** Whether it shares its history with the snapshot. */
   readonly isRelated: boolean;
-  /** The least bump that repeats none of its numbers. Absent if its data cannot be read. */
+  /** The least bump that repeats none of its numbers. Absent unless its data is intact. */
   readonly neededBump?: bigint;
   readonly generation?: number;
 }

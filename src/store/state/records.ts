@@ -130,7 +130,7 @@ export function stateFrom(records: ReadonlyMap<string, Uint8Array>): StoreState 
     const cluster = records.get('cluster');
     if (cluster !== undefined) loadCluster(state, cluster);
     else if (records.size > 0) throw new CorruptionError('the state has records but no cluster');
-    for (const [key, value] of records) load(state, key, value);
+    for (const [key, value] of records) loadRecord(state, key, value);
   } catch (cause) {
     throw cause instanceof CorruptionError || cause instanceof UnknownLevelError
       ? cause
@@ -250,7 +250,8 @@ function sectionToWire(section: Section, sectionCount: number): SectionRecord {
   };
 }
 
-function load(state: StoreState, key: string, value: Uint8Array): void {
+/** Adds a record to a state that has its cluster. Throws if it is invalid. */
+export function loadRecord(state: StoreState, key: string, value: Uint8Array): void {
   const [kind = '', name = ''] = key.split('/');
   switch (kind) {
     case 'cluster':
