@@ -58,6 +58,20 @@ export function dependencyFindings(
   });
 }
 
+/** Older versions let any caller of a gRPC port abort the process. Node 20 has no release with this one. */
+const NGHTTP2_FIXED = '1.68.1';
+
+/** Describes the defect of this Node's HTTP/2 library and its remedy, if it has it. A node still starts with it. */
+export function http2DefectOf(
+  { node, nghttp2 }: Readonly<Record<string, string | undefined>> = process.versions,
+): { readonly problem: string; readonly advice: string } | undefined {
+  if (nghttp2 === undefined || isAtLeast(nghttp2, NGHTTP2_FIXED)) return undefined;
+  return {
+    problem: `on Node ${node} with nghttp2 ${nghttp2}, any caller of a gRPC port can abort the process (CVE-2026-27135)`,
+    advice: `run the latest Node 24, which has nghttp2 ${NGHTTP2_FIXED} or later`,
+  };
+}
+
 /** Throws RefusedError listing every dependency that is too old, and why. */
 export function requireDependencies(findings = dependencyFindings()): void {
   const outdated = findings.filter(({ isHighEnough }) => !isHighEnough);

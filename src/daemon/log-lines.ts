@@ -69,6 +69,11 @@ export const LINE_DOCS = {
       when: 'Only the last `--config` is used: this earlier file is unreadable or forms no store and AllocSvr pair.',
       fields: ['file'],
     },
+    nodeJsVulnerable: {
+      level: 'warn',
+      when: 'Other machines can reach a gRPC port, and a defect of this version of Node.js lets them end the process.',
+      fields: ['problem', 'advice'],
+    },
     grpcServedPlainly: {
       level: 'warn',
       when:

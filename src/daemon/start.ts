@@ -16,11 +16,12 @@ import {
 } from '../config/config.js';
 import { type ConfigWarning, unusableAddresses } from '../config/warnings.js';
 import { workerConfig } from '../config/workers.js';
+import { isLoopback } from '../model/address.js';
 import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
 import { quietGrpc } from '../rpc/transport.js';
 import { type LogLevel, LogThreshold } from '../telemetry/log-level.js';
 import { createLog, RecentLog } from '../telemetry/log.js';
-import { dependencyFindings, requireDependencies } from './dependency-floors.js';
+import { dependencyFindings, http2DefectOf, requireDependencies } from './dependency-floors.js';
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo, localRoutesOf } from './own-address.js';
@@ -131,6 +132,9 @@ function run(
     for (const { line, key, rule } of warnings)
       log.write('warn', 'settingDoubted', { at: `${file}:${line}`, key, rule });
   }
+  const http2Defect = http2DefectOf();
+  if (http2Defect !== undefined && nodes.some(({ config }) => hasOpenGrpcPort(config)))
+    log.write('warn', 'nodeJsVulnerable', http2Defect);
   if (!isSupervisor(first)) {
     omitStackTraces();
     if (!hasInternals()) warnOfUntestedGrpc(log);
@@ -194,6 +198,12 @@ async function dropForwardedAddresses(warnings: readonly ConfigWarning[]): Promi
     if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen)))
       remaining.push(warning);
   return remaining;
+}
+
+/** Whether other machines can reach one of its ports that speak HTTP/2. */
+function hasOpenGrpcPort(config: NodeConfig): boolean {
+  const addresses = [config.listen, config.role === 'store' ? config.peerListen : undefined];
+  return addresses.some((address) => address !== undefined && !isLoopback(address));
 }
 
 function warnOfUntestedGrpc(log: NodeLog): void {

@@ -254,6 +254,30 @@ describe('seqsvr serve', function () {
       expect(node.stderr).not.to.include('hunter2');
     });
 
+  it("warns of a defect in Node's HTTP/2 if other machines can reach it, and doctor always does", async function () {
+    const whyNot = Network.whyNot();
+    if (whyNot !== undefined) skip(this, whyNot);
+    const network = Network.create(['alone']);
+    cleanups.push(() => network.dispose());
+    const as = (version: string) => ({
+      NODE_OPTIONS: `--import=data:text/javascript,Object.defineProperty(process.versions,'nghttp2',{value:'${version}'})`,
+    });
+    for (const [version, host, isWarned] of [
+      ['1.61.0', network.hostOf('alone'), true],
+      ['1.61.0', '127.0.0.1', false],
+      ['1.68.1', network.hostOf('alone'), false],
+    ] as const) {
+      const node = await serve(['--host', host, '--insecure'], { prefix: network.prefixOf('alone'), env: as(version) });
+      await node.stop();
+      expect(/"level":"warn".*nodeJsVulnerable.*CVE-2026-27135/.test(node.stderr), `${version} on ${host}`).to.equal(
+        isWarned,
+      );
+    }
+    const doctor = new ServedNode(['doctor'], { prefix: network.prefixOf('alone'), env: as('1.61.0') });
+    await doctor.ended();
+    expect(doctor.stdout).to.match(/warn.*nghttp2 1\.61\.0/i);
+  });
+
   // No container engine runs here. Namespaces stand for containers, and proxies for their published ports.
   it('serves every protocol through forwarded ports, also from a new address', async function () {
     const whyNot = Network.whyNot();

@@ -3,6 +3,7 @@ import { expect } from 'chai';
 import {
   MINIMUM_VERSIONS,
   dependencyFindings,
+  http2DefectOf,
   isAtLeast,
   requireDependencies,
 } from '../../../src/daemon/dependency-floors.js';
@@ -22,6 +23,14 @@ describe('minimum dependency versions', () => {
     it(`isAtLeast finds that ${version} is ${is ? '' : 'not '}at least ${least}`, () =>
       expect(isAtLeast(version, least)).to.equal(is));
   }
+
+  it("name the defect of Node 20's HTTP/2 library, and none in a corrected one", () => {
+    expect(http2DefectOf({ node: '20.20.2', nghttp2: '1.61.0' })?.problem).to.match(
+      /20\.20\.2.*1\.61\.0.*CVE-2026-27135/,
+    );
+    expect(http2DefectOf({ node: '24.14.0', nghttp2: '1.68.0' })?.advice).to.include('latest Node 24');
+    for (const nghttp2 of ['1.68.1', '1.100.0', undefined]) expect(http2DefectOf({ nghttp2 })).to.equal(undefined);
+  });
 
   it('are met by the installed packages, all of which are found', () => {
     const findings = dependencyFindings();
