@@ -6,7 +6,7 @@ import { costOf, type Outcome } from '../../model/operation.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { requireBackend } from '../port.js';
 import { keyOf } from './arguments.js';
-import type { Words } from './parser.js';
+import { CHANNELS_PER_PART, type Words } from './parser.js';
 import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.js';
 
 const CHANNEL = /^(stable|early):(key|uid):/;
@@ -44,6 +44,8 @@ export class Channels {
   isSubscribed = false;
   /** Whether a channel was confirmed before the node had started. It stays silent, so the client must connect anew. */
   isStranded = false;
+  /** Whether an UNSUBSCRIBE without names has left channels for its next part. */
+  isEndingAll = false;
   /** The memory of the channels that have ended with an error which is not sent yet. */
   failedBytes = 0;
   readonly #caller: ChannelCaller;
@@ -89,13 +91,14 @@ export class Channels {
     return names.map(confirm).join('');
   }
 
-  /** Without a name, it ends all channels. */
+  /** Without a name, it ends one part of the channels, and the connection repeats it until none is left. */
   unsubscribe(words: Words): Reply {
-    const names = words.count > 1 ? namesOf(words) : [...this.#stops.keys(), ...this.#failed];
+    const names = words.count > 1 ? namesOf(words) : this.#firstNames();
     const replies = names.map((name) => {
       this.#end(name);
       return this.#push('unsubscribe', bulkBytes(name), integer(this.count));
     });
+    this.isEndingAll = words.count === 1 && this.count > 0;
     if (this.count === 0) this.close();
     return replies.join('') || this.#push('unsubscribe', this.#caller.nil, integer(0));
   }
@@ -126,6 +129,13 @@ export class Channels {
     this.#failed.clear();
     this.failedBytes = 0;
     this.isSubscribed = false;
+  }
+
+  #firstNames(): string[] {
+    const names: string[] = [];
+    for (const kind of [this.#stops.keys(), this.#failed])
+      for (const name of kind) if (names.push(name) === CHANNELS_PER_PART) return names;
+    return names;
   }
 
   #begin(name: string): void {

@@ -339,7 +339,14 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.#host.stats.commandCount += 1;
       this.#isMidReply = this.#parser.isPartial;
       this.#runCommand(form, now);
+      if (this.#session.channels.isEndingAll) return this.#repeatInNextTurn();
     }
+  }
+
+  #repeatInNextTurn(): void {
+    this.#parser.insert(Buffer.from(this.#parser.source, 'latin1'));
+    this.#isMidReply = true;
+    this.onReady();
   }
 
   /** What the last command counts towards WORDS_PER_TURN_MAX. */

@@ -359,6 +359,20 @@ describe('subscriptions on the Redis port', () => {
     expect(watches.size).to.equal(0);
   });
 
+  for (const count of [2_000, 2_500])
+    it(`confirms an UNSUBSCRIBE without names for ${count} channels in several turns, before the next command`, async () => {
+      const { redis, backend } = await open({ clock: WITHOUT_TIMERS }, { limits: { msPerTurn: 0 } });
+      const names = Array.from({ length: count }, (_, at) => `stable:uid:${at}`);
+      await heard(redis, `SUBSCRIBE ${names.join(' ')}`);
+      const seen = new Set<number | undefined>();
+      const answer = heard(redis, 'UNSUBSCRIBE', 'SUBSCRIBE stable:key:a');
+      for (; seen.add(backend.watches.underWay['listeners']).size < 2; await nextTurn());
+      expect(Math.min(...(seen as Set<number>))).to.equal(count - 1_000);
+      tell(BigInt(count - 1), 5n);
+      const confirmations = names.map((name, at) => `unsubscribe ${name} ${count - 1 - at}`);
+      expect(await answer).to.deep.equal([...confirmations, 'subscribe stable:key:a 1']);
+    });
+
   it('closes a connection that subscribed while the gateway was starting', async () => {
     const { gateway, connect } = await start(undefined, { limits: { lateCheckEveryMs: 200 } });
     const redis = connect();
