@@ -52,6 +52,10 @@ export class Arbiter {
     this.#term?.recordRenewal(incarnation, loads, unusedCount);
   }
 
+  recordReplyCount(incarnation: Incarnation, replyCount: bigint | undefined): void {
+    this.#term?.replies.record(incarnation, replyCount, this.#options.clock.nowMs());
+  }
+
   exchangeProbes(incarnation: Incarnation, report: ProbeReport | undefined): RenewalOrders | undefined {
     return this.#term?.probes.exchange(incarnation, report, this.#options.clock.nowMs());
   }

@@ -12,6 +12,7 @@ import { nextStep, type Step } from './planner.js';
 import type { ArbiterOptions, Decision } from './port.js';
 import { ProbeTracker } from './probe-tracker.js';
 import { REASONS } from './reasons.js';
+import { ReplyTracker } from './reply-tracker.js';
 
 /** The longest time between two evaluations. */
 const EVALUATE_EVERY_MS = 500;
@@ -54,6 +55,7 @@ type ProposedMove = Exclude<Step, { kind: 'none' }> & { readonly request?: Opera
  */
 export class ArbiterTerm {
   readonly probes = new ProbeTracker();
+  readonly replies = new ReplyTracker();
   readonly #options: ArbiterOptions;
   readonly #clock: Clock;
   readonly #liveness: Liveness;
@@ -96,7 +98,7 @@ export class ArbiterTerm {
   }
 
   mayRenew(incarnation: Incarnation): boolean {
-    return !this.#hasEnded && !this.#fenced.has(incarnation);
+    return !this.#hasEnded && !this.#fenced.has(incarnation) && !this.replies.isRefused(incarnation);
   }
 
   recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void {
@@ -235,7 +237,7 @@ export class ArbiterTerm {
       loads: this.#loads.map,
       ...this.#pacer.waitsFor({ view, live }, now),
     };
-    return this.probes.apply(input, now.monoMs);
+    return this.probes.apply(this.replies.apply(input, now.monoMs), now.monoMs);
   }
 
   /**

@@ -50,6 +50,8 @@ export interface LeaseAuthority {
    * many numbers would be skipped if it failed now (`unusedCount`).
    */
   recordRenewal(incarnation: Incarnation, loads: readonly RenewalLoad[], unusedCount: bigint): void;
+  /** Call after recordRenewal(), with the replies that the AllocSvr has received, or `undefined` for an older one. */
+  recordReplyCount?(incarnation: Incarnation, replyCount: bigint | undefined): void;
   /** Call after recordRenewal(). `report` is `undefined` for an older AllocSvr. */
   exchangeProbes?(incarnation: Incarnation, report: ProbeReport | undefined): RenewalOrders | undefined;
   /** Whether other AllocSvrs can no longer connect to the incarnation. */

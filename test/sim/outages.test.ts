@@ -151,6 +151,51 @@ describe('outages of a simulated cluster', function () {
     });
   });
 
+  describe('if renewals arrive, but their replies are lost,', () => {
+    const loseReplies = ({ stores, net }: Cluster, ...hosts: AllocHost[]): void => {
+      for (const store of stores) for (const { name } of hosts) net.cut(store.name, name);
+    };
+    const sectionsOf = ({ leader }: Cluster, { name }: AllocHost) =>
+      leader!.state.ownedRanges().filter(({ ownerId }) => ownerId === name);
+
+    for (const isPrimaryStandby of [true, false])
+      it(`${isPrimaryStandby ? 'the active node' : 'one of three owners'} is replaced within 8 s, and numbers keep growing`, async () => {
+        for (let seed = 1; seed <= 6; seed++) {
+          const { cluster, owner, pass, nextOfAll } = await started({ seed, isPrimaryStandby });
+          const before = await nextOfAll();
+          await pass(seed * 70);
+          loseReplies(cluster, owner);
+          await pass(8_000);
+          expect(sectionsOf(cluster, owner), `seed ${seed}`).to.deep.equal([]);
+          await pass(WATCHED_MS, () => sectionsOf(cluster, owner).length > 0);
+          const after = await nextOfAll();
+          expect(after).to.have.length(cluster.uids.length);
+          expect(
+            after.filter((seq, at) => seq <= before[at]!),
+            violation('a number did not grow'),
+          ).to.deep.equal([]);
+        }
+      });
+
+    it('the sections go to the standby that still gets its replies', async () => {
+      const { cluster, owner, standbys, pass } = await started();
+      loseReplies(cluster, owner, standbys[0]!);
+      await pass(8_000);
+      expect(standbys[1]!.node?.sectionCount).to.equal(cluster.options.sectionCount);
+    });
+
+    it('nothing moves if no AllocSvr gets any, and the owner serves again as soon as it does', async () => {
+      const { cluster, owner, pass, nextOfAll } = await started();
+      const [before, ranges] = [await nextOfAll(), sectionsOf(cluster, owner)];
+      loseReplies(cluster, ...cluster.allocs);
+      await pass(WATCHED_MS);
+      cluster.net.healAll();
+      await pass(WATCHED_MS);
+      expect(sectionsOf(cluster, owner)).to.deep.equal(ranges);
+      expect(await nextOfAll()).to.deep.equal(before.map((seq) => seq + 1n));
+    });
+  });
+
   it('standbys renew half as often as the active node', async () => {
     const { cluster, owner, standbys, pass } = await started();
     const renewed: AllocHost[] = [];

@@ -285,6 +285,7 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   requireRenewable(authority, caller);
   node.level.admitAlloc(caller, request.knownLevel ?? 0);
   authority.recordRenewal(caller.incarnation, loadsOf(request), request.unusedCount);
+  authority.recordReplyCount?.(caller.incarnation, request.replyCount);
   const orders = authority.exchangeProbes?.(caller.incarnation, probeReportOf(request));
   const isStale = isNewer(node.state.version, callerVersionFromWire(request.routingVersion));
   const { lease, waitMs } = clusterOf(node);

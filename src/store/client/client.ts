@@ -109,6 +109,7 @@ export class StoreClient {
   readonly #search: LeaderSearch;
   readonly #watches: OpenWatches;
   #cache: { readonly incarnation: string; readonly assignments: AssignmentCache } | undefined;
+  #renewalReplyCount = 0n;
   /** Store names by address, from the newest routing table. */
   readonly #names = new Map<string, string>();
   /** `undefined` until it is configured or learnt from the first store that replies. */
@@ -211,6 +212,7 @@ export class StoreClient {
       unusedCount,
       callCount: args.probes?.callCount,
       probeResults: [...(args.probes?.results ?? [])],
+      replyCount: this.#renewalReplyCount,
       knownLevel: NEWEST_LEVEL,
       windowQuery: cache.query,
     };
@@ -228,6 +230,7 @@ export class StoreClient {
       const response = await reply.finally(this.#clock.after(RENEWAL_SILENT_MS, reportSilence));
       this.#confirm(address);
       // The leader has answered, however long the remaining pages take.
+      this.#renewalReplyCount += 1n;
       cancelMoveOn();
       const lease = leaseTermsFromWire(response.lease);
       const assignment = response.assignment && this.#learnStores(await cache.complete(response.assignment));

@@ -108,6 +108,8 @@ export interface RenewRequest {
     | undefined;
   /** The results for those probe_addresses that the caller has ever reached, at most 64. */
   probeResults: ProbeResult[];
+  /** Grows with each reply to a renewal that reaches the caller. Absent before release 0.9.0. */
+  replyCount?: bigint | undefined;
 }
 
 /** The outcome of an AllocSvr's recent TCP connections to another. */
@@ -807,6 +809,7 @@ function createBaseRenewRequest(): RenewRequest {
     windowQuery: undefined,
     callCount: undefined,
     probeResults: [],
+    replyCount: undefined,
   };
 }
 
@@ -844,6 +847,12 @@ export const RenewRequest: MessageFns<RenewRequest> = {
     }
     for (const v of message.probeResults) {
       ProbeResult.encode(v!, writer.uint32(74).fork()).join();
+    }
+    if (message.replyCount !== undefined) {
+      if (BigInt.asUintN(64, message.replyCount) !== message.replyCount) {
+        throw new globalThis.Error("value provided for field message.replyCount of type uint64 too large");
+      }
+      writer.uint32(80).uint64(message.replyCount);
     }
     return writer;
   },
@@ -931,6 +940,14 @@ export const RenewRequest: MessageFns<RenewRequest> = {
             }
 
             message.probeResults.push(ProbeResult.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.replyCount = reader.uint64() as bigint;
             continue;
           }
         }
