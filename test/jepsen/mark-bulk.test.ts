@@ -36,7 +36,7 @@ function describeBulkChanges(current: () => Database): void {
     pool = current().connect({ size: 6 });
     const tables = BLOCKS.filter((text) => text.startsWith('CREATE TABLE messages'));
     await pool.query(tables[current().isPostgres ? 0 : 1]!.replace(/^UPDATE.*/m, '').trim());
-    updateAll = recipeOn(client, pool);
+    updateAll = await recipeOn(client, pool);
   });
 
   afterEach(() => client.close().then(() => server.close()));
@@ -91,14 +91,14 @@ function expectAllRead({ messages }: Device, count: number): void {
 }
 
 /** For MySQL, it adds the cast that the page asks for. */
-function recipeOn(client: SeqClient, pool: SqlPool): UpdateAll {
+async function recipeOn(client: SeqClient, pool: SqlPool): Promise<UpdateAll> {
   const recipe = BLOCKS.find((text) => text.includes('function updateAll'))!.replace('export ', '');
   const query = async (sql: string, values: SqlValue[]) => {
     const cast = pool.product === 'PostgreSQL' ? sql : sql.replace('(seq, $1)', '(seq, CAST($1 AS SIGNED))');
     return { rows: await pool.query(cast.replaceAll(/\$\d/g, '?'), ...values) };
   };
-  return new Function('client', 'primary', `${transformSync(recipe, { loader: 'ts' }).code} return updateAll;`)(
-    client,
-    { query },
-  );
+  const { code } = transformSync(`export default (client, primary) => { ${recipe} return updateAll; }`, {
+    loader: 'ts',
+  });
+  return (await import(`data:text/javascript,${encodeURIComponent(code)}`)).default(client, { query });
 }

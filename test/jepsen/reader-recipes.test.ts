@@ -266,7 +266,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       const pages = ['acme', 'zenith'].flatMap((tenant) => {
         // The pages are read outside the tenant's context, as by a server's own loop.
         const follow = tenants.run(tenant, () => tenantInboxes.follow(inbox));
-        const first = follow.next().finally(() => follow.return?.());
+        const first = follow.next().finally(() => void follow.return?.());
         return [
           tenants.run(tenant, () => tenantInboxes.sync(inbox)),
           first.then(({ value }): Page<{ id: string }> => value),

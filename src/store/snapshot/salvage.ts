@@ -20,12 +20,7 @@ export interface Salvage {
  * cannot repair them.
  */
 export async function salvage(databasePath: string, fallback: StoreState): Promise<Salvage> {
-  await ClassicLevel.repair(databasePath);
-  const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
-  const records = await database
-    .iterator()
-    .all()
-    .finally(() => database.close());
+  const records = await readRepaired(databasePath);
   const under = (prefix: string) =>
     records.filter(([key]) => key.startsWith(prefix)).map(([key, value]) => [key.slice(prefix.length), value] as const);
   const own = new Map(under(STATE));
@@ -35,6 +30,16 @@ export async function salvage(databasePath: string, fallback: StoreState): Promi
   for (const [key, value] of own) unlessDamaged(() => loadRecord(state, key, value));
   const raises = under(LOG).flatMap(([index, chunk]) => unlessDamaged(() => raisesIn(chunk, Number(index))) ?? []);
   return { state, raises };
+}
+
+async function readRepaired(databasePath: string): Promise<[string, Uint8Array][]> {
+  await ClassicLevel.repair(databasePath);
+  const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
+  try {
+    return await database.iterator().all();
+  } finally {
+    await database.close();
+  }
 }
 
 function raisesIn(chunk: Uint8Array, firstIndex: number): Salvage['raises'] {

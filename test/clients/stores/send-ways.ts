@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import type { RowsRequest } from '../../../src/client/client.js';
 import { pause } from '../../harness/until.js';
+import type { importRecipe } from './recipes.js';
 import type { Inboxes } from './traffic.js';
 
 const BODY = 'x'.repeat(100);
@@ -21,7 +22,7 @@ export interface Run {
 export type Way = (run: Run) => Promise<(inboxes: string[], id: string) => Promise<unknown>>;
 
 /** A file of docs/stores.md. The drivers are not installed when this is compiled, so it has no types. */
-type Recipe = Awaited<ReturnType<typeof import('./recipes.js').importRecipe>>;
+type Recipe = Awaited<ReturnType<typeof importRecipe>>;
 type Numbered = { readonly id: string; readonly seq: unknown };
 
 export function cassandraWays(recipe: Recipe): Record<string, Way> {

@@ -61,7 +61,7 @@ export class StoreServers {
       mkdirSync(home);
       writeFileSync(join(home, 'cassandra.yaml'), JSON.stringify(cassandraSettings(host, hosts), null, 1));
       const properties = {
-        config: pathToFileURL(join(home, 'cassandra.yaml')),
+        config: pathToFileURL(join(home, 'cassandra.yaml')).href,
         storagedir: home,
         triggers_dir: home,
         ring_delay_ms: 1_000,

@@ -59,7 +59,7 @@ describe('client/feed', () => {
   scenario("accepts the drivers' exact 64-bit classes as a row's number, and names any other", async ({ a, write }) => {
     await write(a);
     const text = { toString: () => '1' };
-    const instanceOf = (name: string) => Object.assign(new { [name]: class {} }[name]!(), text);
+    const instanceOf = (name: string) => ({ ...text, constructor: { name } });
     for (const seq of [{ ...text, __isLong__: true }, instanceOf('NumberValue')])
       expect((await feedOf({ read: () => [{ seq }] }).sync(a)).rows).to.have.length(1);
     const rounded = feedOf({ read: () => [{ seq: instanceOf('Double') }] });
