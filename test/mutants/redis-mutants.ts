@@ -198,7 +198,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-message-inside-exec', {
     rule: 'no message comes between the replies of an EXEC',
     file: 'gateway/redis/connection.ts',
-    from: '|| this.#execLeftCount > 0 ||',
+    from: '|| this.#executing !== undefined ||',
     to: '||',
     test: ['gateway/redis/channels.test.ts', 'never inside the reply to EXEC'],
   }),

@@ -15,6 +15,7 @@ import type { ChannelHost } from './channels.js';
 import { COMMANDS } from './commands.js';
 import { exceptionOf } from './counter-commands.js';
 import type { RedisLimits } from './limits.js';
+import { MultiBatch } from './multi-batch.js';
 import { CommandParser, type Form } from './parser.js';
 import { Pipeline, type PipelineHost } from './pipeline.js';
 import { rejectionOf } from './refusals.js';
@@ -25,11 +26,13 @@ import { type RedisCommand, Session, type SessionHost } from './session.js';
 const WORDS_PER_TURN_MAX = 1_000;
 /** A new channel costs at least as much as this many words of other commands. */
 const WORDS_PER_CHANNEL = 4;
+/** A long command costs one more word for each so many bytes. */
+const BYTES_PER_WORD = 256;
 /** What a subscribed connection may send in RESP2, where a client cannot tell other replies from messages. */
 const SUBSCRIBER_COMMANDS = new Set(['SUBSCRIBE', 'UNSUBSCRIBE', 'PUNSUBSCRIBE', 'PING', 'QUIT', 'RESET']);
 /** What balancers ask, inline, to learn whether a server should get calls. */
 const HEALTH_CHECKS = new Set(['PING', 'INFO', 'ROLE']);
-/** The memory that a queued command or an unsent write takes beyond its bytes. */
+/** The memory that an unsent write takes beyond its bytes. */
 const OVERHEAD_BYTES = 128;
 /** How long a closing connection still reads. Closing it with unread input could destroy its last replies. */
 const LINGER_MS = 250;
@@ -59,14 +62,6 @@ export interface ConnectionHost extends SessionHost, BudgetHost {
   readonly onBug: (error: unknown) => void;
 }
 
-/** The commands between MULTI and EXEC. */
-interface MultiBatch {
-  /** The commands as they were sent. Dropped when one is rejected, because EXEC will then run none. */
-  source: string | undefined;
-  count: number;
-  sizeBytes: number;
-}
-
 /**
  * Serves one client. It reads commands only while their calls and replies fit the limits, so TCP slows a client that
  * is further ahead. Only its own calls and writes can stop a connection, and their end wakes it.
@@ -81,8 +76,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   /** Pipelines repeat one command, so its name is decoded only once. */
   #last: { readonly text: string; readonly name: string; readonly command: RedisCommand | undefined } | undefined;
   #batch: MultiBatch | undefined;
-  /** The commands of an EXEC that have not run yet. No message may come between their replies. */
-  #execLeftCount = 0;
+  /** The batch of an EXEC whose commands have not all run. No message may come between their replies. */
+  #executing: MultiBatch | undefined;
   /** Whether a long SUBSCRIBE or UNSUBSCRIBE is partly confirmed. node-redis drops messages until its end. */
   #isMidReply = false;
   /** `draining` runs the commands that have arrived, and `closing` only sends the replies that are due. */
@@ -276,7 +271,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #addMessages(): void {
     const { channels } = this.#session;
     const isBehind = this.#unsentBytes > 0 || this.#pipeline.heldBytes > this.#host.limits.freeBytesPerConnection;
-    if (isBehind || this.#execLeftCount > 0 || this.#state === 'closing') return;
+    if (isBehind || this.#executing !== undefined || this.#state === 'closing') return;
     if (this.#isMidReply) return;
     this.#pipeline.addReply(channels.takeMessages());
     if (channels.hasMessages) this.onReady();
@@ -339,8 +334,16 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.#host.stats.commandCount += 1;
       this.#isMidReply = this.#parser.isPartial;
       this.#runCommand(form, now);
+      if (this.#executing !== undefined) this.#continueExec(this.#executing);
       if (this.#session.channels.isEndingAll) return this.#repeatInNextTurn();
     }
+  }
+
+  /** The commands of an EXEC run like a pipeline, and their replies become the items of its array. */
+  #continueExec(batch: MultiBatch): void {
+    const part = batch.next();
+    if (part === undefined) this.#executing = undefined;
+    else if (part !== '') this.#parser.insert(Buffer.from(part, 'latin1'));
   }
 
   #repeatInNextTurn(): void {
@@ -351,7 +354,9 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
 
   /** What the last command counts towards WORDS_PER_TURN_MAX. */
   get #wordCount(): number {
-    return Math.max(2, this.#parser.count) * (this.#last?.name === 'SUBSCRIBE' ? WORDS_PER_CHANNEL : 1);
+    const parser = this.#parser;
+    const forSize = Math.floor((parser.to(parser.count - 1) - parser.from(0)) / BYTES_PER_WORD);
+    return forSize + Math.max(2, parser.count) * (this.#last?.name === 'SUBSCRIBE' ? WORDS_PER_CHANNEL : 1);
   }
 
   #mayRunCommand(): boolean {
@@ -376,7 +381,6 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.#isProbe &&= name === 'PING' || name === 'AUTH';
     }
     const { name, command = exceptionOf(name, words, this.#host) } = this.#last;
-    if (this.#execLeftCount > 0) this.#execLeftCount -= 1;
     const unreadiness = this.#whyCheckFails(form, name);
     if (unreadiness !== undefined) return this.#pipeline.addReply(errorReply(unreadyError(unreadiness)));
     const misplaced = this.#whyMisplaced(name);
@@ -413,15 +417,13 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     const batch = this.#batch;
     switch (name) {
       case 'MULTI':
-        this.#batch ??= { source: '', count: 0, sizeBytes: 0 };
+        this.#batch ??= new MultiBatch();
         return batch === undefined ? OK : errorLine('ERR MULTI calls can not be nested');
       case 'EXEC':
         this.#batch = undefined;
         if (batch === undefined) return errorLine('ERR EXEC without MULTI');
-        if (batch.source === undefined) return errorLine('EXECABORT Transaction discarded because of previous errors.');
-        // The commands now run like a pipeline, and their replies become the items of this array.
-        this.#parser.insert(Buffer.from(batch.source, 'latin1'));
-        this.#execLeftCount = batch.count;
+        if (batch.isRejected) return errorLine('EXECABORT Transaction discarded because of previous errors.');
+        this.#executing = batch;
         return `*${batch.count}\r\n`;
       case 'DISCARD':
         this.#batch = undefined;
@@ -439,20 +441,18 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   }
 
   #enqueue(batch: MultiBatch): void {
-    if (batch.source !== undefined) {
+    if (!batch.isRejected) {
       const { source } = this.#parser;
       if (!this.#hasRoomFor(batch.sizeBytes + source.length))
         return this.#reject(this.replyTo(this.#noRoom('a MULTI')));
-      batch.source += source;
-      batch.count += 1;
-      batch.sizeBytes += source.length + OVERHEAD_BYTES / 2;
+      batch.add(source);
     }
     this.#pipeline.addReply('+QUEUED\r\n');
   }
 
   /** A rejected command discards its batch, so that a rate limiter's INCR does not run without its EXPIRE. */
   #reject(reply: Reply): void {
-    if (this.#batch !== undefined) this.#batch = { source: undefined, count: 0, sizeBytes: 0 };
+    this.#batch?.reject();
     // The other parts of the command would each get an error too, which the client would take for later replies.
     if (this.#parser.isPartial) this.#state = 'closing';
     this.#pipeline.addReply(reply);
@@ -491,7 +491,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   get #heldBytes(): number {
     // A command may name any number of channels, and those that fail count towards no other limit.
     const errorBytes = this.#isMidReply ? this.#session.channels.failedBytes : 0;
-    const commandBytes = this.#parser.unreadBytes + (this.#batch?.sizeBytes ?? 0) + errorBytes;
+    const commandBytes = this.#parser.unreadBytes + ((this.#batch ?? this.#executing)?.sizeBytes ?? 0) + errorBytes;
     return commandBytes + this.#pipeline.heldBytes + this.#unsentBytes;
   }
 

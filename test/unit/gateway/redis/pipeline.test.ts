@@ -24,6 +24,17 @@ describe('the pipeline of a Redis connection', () => {
 
   const whatOf = (requests: readonly Forwarded[]): string[] => requests.map(({ what }) => what);
 
+  it('runs the large commands of an EXEC in separate turns, and the next command after all of them', async () => {
+    const { gateway, client } = await startManual({}, { limits: { msPerTurn: 0 } });
+    const texts = Array.from({ length: 12 }, (_, at) => `${at}`.padEnd(at % 3 === 0 ? 300 * KIB : 10, 'x'));
+    await Promise.all(client.pipeline(['MULTI', ...texts.map((text) => `ECHO ${text}`)]));
+    const counts = new Set([gateway.stats.commandCount]);
+    const replies = client.pipeline(['EXEC', 'PING']);
+    await untilTrue(() => counts.add(gateway.stats.commandCount).has(13 + 14));
+    expect([...counts]).to.deep.equal([13, 15, 18, 21, 24, 27]);
+    expect((await Promise.all(replies)).map(plain)).to.deep.equal([texts, 'PONG']);
+  });
+
   it('keeps one request in flight for each key, and merges the increments that wait', async () => {
     const { client, taken } = await startManual();
     const replies = client.pipeline([
