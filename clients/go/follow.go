@@ -1,6 +1,7 @@
 package seqsvr
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,11 @@ const (
 	stayFor = 10 * time.Second
 	// channelsPerCommand keeps a SUBSCRIBE of the longest keys below the node's limit of 1 MiB, and its work short.
 	channelsPerCommand = 250
+	// probesMax refused channels are retried with each PING, and retriesPerAdmission more for each that is admitted. A
+	// full port then costs the same however many wait, and the retries double with each round trip once it has room.
+	probesMax           = 16
+	retriesPerAdmission = 2
+	warnOfRoomEvery     = time.Minute
 )
 
 // Range tells a reader what to read from its primary database: the records above After, up to ShowUpTo. UpTo is its
@@ -101,7 +107,12 @@ type state struct {
 
 type channel struct {
 	state
+	name        string
 	readerCount int
+	// place is nil unless the channel is in the follower's refused list.
+	place *list.Element
+	// isRetried holds from a retry until the next state.
+	isRetried bool
 }
 
 // follower keeps one connection subscribed to the channels that have readers.
@@ -120,6 +131,10 @@ type follower struct {
 	// changed has the channels that the connection must subscribe to, or unsubscribe from if they have no reader.
 	changed  map[string]bool
 	warnedAt time.Time
+	// refused has each channel that waits for a retry once, oldest first. refusal is the node's last reason.
+	refused      list.List
+	refusal      string
+	roomWarnings pace
 }
 
 func newFollower(nodes *nodes) *follower {
@@ -183,6 +198,7 @@ func (f *follower) endAll(err error) {
 func (f *follower) noteAllChanged() bool {
 	f.lock.Lock()
 	defer f.lock.Unlock()
+	f.retry(f.refused.Len())
 	clear(f.changed)
 	for name := range f.channels {
 		f.noteChange(name)
@@ -195,7 +211,7 @@ func (f *follower) join(name string) (joined *channel, leave func()) {
 	f.lock.Lock()
 	defer f.lock.Unlock()
 	if f.channels[name] == nil {
-		f.channels[name] = &channel{state: state{outdated: make(chan struct{})}}
+		f.channels[name] = &channel{name: name, state: state{outdated: make(chan struct{})}}
 		f.noteChange(name)
 	}
 	joined = f.channels[name]
@@ -204,10 +220,48 @@ func (f *follower) join(name string) (joined *channel, leave func()) {
 		f.lock.Lock()
 		defer f.lock.Unlock()
 		if joined.readerCount--; joined.readerCount == 0 && f.channels[name] == joined {
-			delete(f.channels, name)
-			f.noteChange(name)
+			f.remove(joined)
 		}
 	}
+}
+
+// remove ends a channel, and offers its room to one that waits.
+func (f *follower) remove(ended *channel) {
+	delete(f.channels, ended.name)
+	f.noteChange(ended.name)
+	if !f.stopWaiting(ended) {
+		f.retry(1)
+	}
+}
+
+// stopWaiting reports whether the channel was waiting for a retry.
+func (f *follower) stopWaiting(it *channel) bool {
+	if it.place == nil {
+		return false
+	}
+	f.refused.Remove(it.place)
+	it.place = nil
+	return true
+}
+
+// retry subscribes again to the count channels that have waited longest.
+func (f *follower) retry(count int) {
+	for range min(count, f.refused.Len()) {
+		oldest := f.refused.Front().Value.(*channel)
+		f.stopWaiting(oldest)
+		oldest.isRetried = true
+		f.noteChange(oldest.name)
+	}
+}
+
+func (f *follower) probe() {
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	if f.refused.Len() > 0 && f.roomWarnings.take(warnOfRoomEvery) {
+		remedy := "spread the followers over more gateways, or raise the quota that the cause names"
+		warn(fmt.Sprintf("%d channels wait for room: %s", f.refused.Len(), remedy), f.refusal)
+	}
+	f.retry(probesMax)
 }
 
 func (f *follower) stateOf(channel *channel) state {
@@ -289,6 +343,7 @@ func (f *follower) send(ctx context.Context, pubsub *redis.PubSub) (err error) {
 		case <-ctx.Done():
 			return nil
 		case <-pings.C:
+			f.probe()
 			err = pubsub.Ping(ctx)
 		case <-f.wake:
 		}
@@ -342,14 +397,17 @@ func (f *follower) receive(name, text string) {
 		f.warnOfChannel(name+" waits for its owner", text)
 		return
 	case code == "RESOURCE_EXHAUSTED":
-		f.warnOfChannel(name+" waits for room", text)
-		f.changed[name] = true // It is sent with the next PING at the latest.
+		f.stopWaiting(channel)
+		channel.place, f.refusal = f.refused.PushBack(channel), text
 		return
 	case err != nil:
 		next.err = withCode(code, fmt.Errorf("seqsvr: %s: %s", name, text))
-		delete(f.channels, name)
-		f.noteChange(name)
+		f.remove(channel)
+	case channel.isRetried:
+		channel.isRetried = false
+		f.retry(retriesPerAdmission)
 	}
+	f.stopWaiting(channel)
 	close(channel.outdated)
 	channel.state = next
 }

@@ -122,6 +122,45 @@ func TestFollowRetriesATransientChannelErrorAndReturnsAPermanentOne(t *testing.T
 	}
 }
 
+func TestFollowRetriesFewChannelsAtAFullPortWarnsOnceAndResumesAllWhenThereIsRoom(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	test(t, func(t *testing.T, g *gateway) {
+		g.stable = 3
+		g.leaveRoom(0)
+		var readers []func() string
+		for at := range 500 {
+			readers = append(readers, follow(t, g, seqsvr.Key(fmt.Sprint(at))))
+		}
+		time.Sleep(10 * time.Second)
+		equal(t, len(strings.Fields(strings.Join(g.sent("SUBSCRIBE"), " "))), 500+10*16)
+		g.leaveRoom(500)
+		time.Sleep(time.Second)
+		for _, events := range readers {
+			equal(t, events(), "[3]")
+		}
+	})
+	equal(t, strings.Count(log.String(), "for room"), 1)
+	equal(t, strings.Contains(log.String(), "500 channels wait for room"), true)
+}
+
+func TestFollowGivesTheRoomOfAnEndedChannelToTheOldestThatStillWaits(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.stable = 3
+		g.leaveRoom(1)
+		ignore := func(seqsvr.Range) error { return nil }
+		go g.client.Follow(within(t, 200*time.Millisecond), inbox, 0, ignore)
+		time.Sleep(time.Millisecond)
+		go g.client.Follow(within(t, 100*time.Millisecond), other, 0, ignore)
+		time.Sleep(time.Millisecond)
+		older, newer := follow(t, g, seqsvr.Key("older")), follow(t, g, seqsvr.Key("newer"))
+		g.leaveRoom(1)
+		time.Sleep(300 * time.Millisecond)
+		equal(t, older()+newer(), "[3][]")
+	})
+}
+
 func TestFollowLogsABurstOfChannelErrorsOnce(t *testing.T) {
 	var log strings.Builder
 	defer slog.SetDefault(slog.Default())

@@ -46,6 +46,9 @@ type gateway struct {
 	log         []string
 	seq, stable int
 	connections []net.Conn
+	// isFull makes the port refuse channels once it has admitted roomCount more.
+	isFull    bool
+	roomCount int
 }
 
 // rule delays the reply to a command, and replaces it unless reply is empty.
@@ -79,6 +82,12 @@ func (g *gateway) on(verb string, it rule) {
 	g.lock.Lock()
 	defer g.lock.Unlock()
 	g.rules[verb] = it
+}
+
+func (g *gateway) leaveRoom(count int) {
+	g.lock.Lock()
+	defer g.lock.Unlock()
+	g.isFull, g.roomCount = true, count
 }
 
 // sent returns what follows the prefix in each command that began with it.
@@ -179,6 +188,11 @@ func (g *gateway) usualReply(verb string, args []string) string {
 			if !strings.HasPrefix(channel, "early:key:") {
 				return "-REFUSED INVALID_ARGUMENT: not a channel\r\n"
 			}
+			if g.isFull && g.roomCount == 0 {
+				states.WriteString(message(channel, "error RESOURCE_EXHAUSTED the port is full"))
+				continue
+			}
+			g.roomCount--
 			states.WriteString(message(channel, fmt.Sprint(g.stable, g.stable)))
 		}
 		return states.String()
