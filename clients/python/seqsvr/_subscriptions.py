@@ -1,8 +1,10 @@
 """Keeps the channels of many readers subscribed on one connection, and computes their ranges."""
 
+import math
 import numbers
 import threading
 import time
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -27,6 +29,11 @@ from ._io import Link, Moved, read_info, text_of
 PING_EVERY_S = 1
 SILENCE_MAX_S = 5
 CHANNELS_PER_COMMAND = 1000
+PROBES_MAX = 16
+"""How many refused channels each tick retries, so a full port costs the same however many wait."""
+RETRIES_PER_ADMISSION = 2
+"""Once there is room, the retries double with each round trip."""
+WARN_OF_ROOM_EVERY_S = 60
 KEY_MAX_BYTES = 512
 SEQ_MAX = 2**63 - 1
 
@@ -61,6 +68,8 @@ class Subscriber:
 class _Channel:
     subscribers: set[Subscriber] = field(default_factory=set)
     state: tuple[int, int] | None = None
+    is_retried: bool = False
+    """Holds from a retry until the next state."""
 
 
 class Subscriptions:
@@ -73,7 +82,9 @@ class Subscriptions:
         self._refusal_timer = RefusalTimer(commands.guard)
         self._channels: dict[str, _Channel] = {}
         self._changed: set[str] = set()  # To subscribe to, or to unsubscribe from.
-        self._refused: set[str] = set()  # To subscribe to again with the next tick.
+        # The channels that wait for a retry, oldest first, each with the node's reason.
+        self._refused: OrderedDict[str, str] = OrderedDict()
+        self._warned_at = -math.inf
         self._failed: set[Subscriber] = set()  # To wake with the next tick.
         self._link: Link | None = None
         self._is_running = False
@@ -108,6 +119,8 @@ class Subscriptions:
                 if not channel.subscribers:
                     del self._channels[subscriber.channel]
                     self._change(subscriber.channel)
+                    if self._refused.pop(subscriber.channel, None) is None:
+                        self._resubscribe(1)  # The channel has left room for another.
             subscriber.wake()
 
     def end_all(self, error: SeqError | None = None) -> None:
@@ -185,6 +198,7 @@ class Subscriptions:
             self._refusal_timer.reset()
             with self.lock:
                 self._link, self._changed = link, set(self._channels)
+                self._refused.clear()
             await self._serve(link)
         finally:
             with self.lock:
@@ -225,10 +239,25 @@ class Subscriptions:
 
     def _retry(self) -> None:
         with self.lock:
-            self._changed |= self._refused
+            if self._refused and time.monotonic() - self._warned_at >= WARN_OF_ROOM_EVERY_S:
+                self._warned_at = time.monotonic()
+                log.warning(
+                    "%d channels wait for room: spread the followers over more gateways, "
+                    "or raise the quota that the cause names: %s",
+                    len(self._refused),
+                    next(reversed(self._refused.values())),
+                )
+            self._resubscribe(PROBES_MAX)
             for subscriber in self._failed:
                 subscriber.wake()
-            self._refused, self._failed = set(), set()
+            self._failed = set()
+
+    def _resubscribe(self, count: int) -> None:
+        """Retries the channels that have waited longest. Needs the lock."""
+        for _ in range(min(count, len(self._refused))):
+            name, _reason = self._refused.popitem(last=False)
+            self._channels[name].is_retried = True
+            self._changed.add(name)
 
     def _receive(self, name: str, text: str) -> None:
         first, second, *_ = text.split(" ")
@@ -238,13 +267,17 @@ class Subscriptions:
                 return
             if first != "error":
                 channel.state = (int(first), int(second))
+                self._refused.pop(name, None)
+                if channel.is_retried:
+                    channel.is_retried = False
+                    self._resubscribe(RETRIES_PER_ADMISSION)
                 # An equal message is news to an early reader.
                 for subscriber in list(channel.subscribers):
                     subscriber.wake()
-            elif second in RETRYABLE_CODES:
+            elif second == "UNAVAILABLE":
                 log.warning("%s waits: %s", name, text)
-                if second != "UNAVAILABLE":
-                    self._refused.add(name)
+            elif second in RETRYABLE_CODES:
+                self._refused[name] = text
             else:
                 for subscriber in list(channel.subscribers):
                     error = ArgumentError(f"{name}: {text}")

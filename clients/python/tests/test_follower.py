@@ -42,6 +42,34 @@ def test_follower_subscribes_again_after_a_disconnect(gateway, follower):
     assert take() == (1, 2, 2)
 
 
+def test_full_port_gets_few_retries_and_all_channels_resume_with_room(gateway, follower, caplog):
+    gateway.state = "error RESOURCE_EXHAUSTED the port is full"
+    takes = [listen(follower, uid) for uid in range(2000)]
+    until(lambda: len(gateway.got["PING"]) >= 2)
+    asked_count = sum(map(len, gateway.got["SUBSCRIBE"]))
+    assert asked_count <= len(takes) + 16 * len(gateway.got["PING"])
+    gateway.state = "1 1"
+    until(lambda: sum(map(len, gateway.got["SUBSCRIBE"])) >= 2 * len(takes))
+    assert {take() for take in takes} == {(0, 1, 1)}
+    assert caplog.text.count("channels wait for room") == len(caplog.records) == 1
+
+
+def test_room_of_an_ended_channel_goes_to_the_oldest_that_waits(gateway, follower, monkeypatch):
+    monkeypatch.setattr("seqsvr._subscriptions.PING_EVERY_S", 10 * LIMIT_S)
+    readers = {name: follower.add(name, 0, len) for name in "abcd"}
+    until(lambda: all(reader.cursor == 1 for reader in readers.values()))
+    session = next(session for session in gateway.sessions if session.channels)
+    for name in "bcd":
+        session.send(["message", f"early:key:{name}", "error RESOURCE_EXHAUSTED the port is full"])
+    session.send(["message", "early:key:a", "2 2"])
+    until(lambda: readers["a"].cursor == 2)
+    gateway.got["SUBSCRIBE"].clear()
+    follower.remove(readers["b"])
+    follower.remove(readers["a"])
+    until(lambda: gateway.got["SUBSCRIBE"])
+    assert gateway.got["SUBSCRIBE"][0] == ["early:key:c"]
+
+
 @pytest.mark.parametrize(
     ("counter", "cursor", "code"),
     [
