@@ -12,6 +12,7 @@ import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
 import java.io.Serializable;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -39,6 +40,14 @@ public final class Follower implements AutoCloseable {
 
   /** Keeps a SUBSCRIBE below the node's limit of 1 MiB for a command. */
   private static final int CHANNELS_PER_COMMAND_MAX = 1_000;
+
+  /** Each tick retries this many refused channels, however many wait. */
+  private static final int PROBES_MAX = 16;
+
+  /** Once there is room, the retries double with each round trip. */
+  private static final int RETRIES_PER_ADMISSION = 2;
+
+  private static final long WARN_OF_ROOM_EVERY_MS = 60_000;
 
   /** No reconnect cures these errors. */
   private static final Set<String> ACCESS_CODES = Set.of("UNAUTHENTICATED", "PERMISSION_DENIED");
@@ -80,6 +89,9 @@ public final class Follower implements AutoCloseable {
     final Set<Reader> readers = new HashSet<>();
     Range state;
 
+    /** Holds from a retry until the next state. */
+    boolean isRetried;
+
     void fail(RuntimeException error) {
       for (Reader reader : List.copyOf(readers)) reader.fail(error);
     }
@@ -93,6 +105,12 @@ public final class Follower implements AutoCloseable {
 
   private final Map<String, Channel> channels = new HashMap<>();
   private Connection<StatefulRedisPubSubConnection<String, String>> connection;
+
+  /** The channels that wait for a retry, oldest first. */
+  private final Set<String> refused = new LinkedHashSet<>();
+
+  private String lastRefusal;
+  private Deadline nextRoomWarning = Deadline.inMs(0);
 
   /** The node of the connection, or of the attempt to connect. */
   private Node node;
@@ -186,7 +204,27 @@ public final class Follower implements AutoCloseable {
       drop("no answer for " + SILENCE_MAX_MS + " ms");
     if (connection != null) client.gateway.nodes.requireAccepted(node, connection.report);
     if (connection != null) expect(connection.probe(CommandType.PING));
+    if (connection != null && !refused.isEmpty()) probe();
     chooseNode();
+  }
+
+  private void probe() {
+    if (nextRoomWarning.hasPassed()) {
+      nextRoomWarning = Deadline.inMs(WARN_OF_ROOM_EVERY_MS);
+      String remedy =
+          "spread the followers over more gateways, or raise the quota that the cause names";
+      LOG.log(WARNING, refused.size() + " channels wait for room: " + remedy + ": " + lastRefusal);
+    }
+    retry(PROBES_MAX);
+  }
+
+  /** Subscribes again to the channels that have waited longest. */
+  private void retry(int count) {
+    for (String name : refused.stream().limit(count).toList()) {
+      refused.remove(name);
+      channels.get(name).isRetried = true;
+      subscribe(name);
+    }
   }
 
   /** The lock keeps a last tick from restarting the health checks of a closed client. */
@@ -269,6 +307,7 @@ public final class Follower implements AutoCloseable {
             post(() -> receive(opened, name, text));
           }
         });
+    refused.clear();
     List<String> names = List.copyOf(channels.keySet());
     for (int at = 0; at < names.size(); at += CHANNELS_PER_COMMAND_MAX) {
       int end = Math.min(names.size(), at + CHANNELS_PER_COMMAND_MAX);
@@ -338,16 +377,16 @@ public final class Follower implements AutoCloseable {
     if (!words[0].equals("error")) {
       channel.state = new Range(0, Long.parseLong(words[0]), Long.parseLong(words[1]));
       channel.readers.forEach(Reader::wake); // An equal message is news to an early reader.
+      refused.remove(name);
+      if (channel.isRetried) retry(RETRIES_PER_ADMISSION);
+      channel.isRetried = false;
       return;
     }
     switch (words[1]) {
       case "UNAVAILABLE" -> LOG.log(WARNING, name + " waits for its owner: " + text);
       case "RESOURCE_EXHAUSTED", "TIMEOUT", "CLOSED" -> {
-        LOG.log(WARNING, name + " will be subscribed again: " + text);
-        afterTick(
-            () -> {
-              if (channels.get(name) == channel) subscribe(name);
-            });
+        refused.add(name);
+        lastRefusal = text;
       }
       default -> channel.fail(new Errors.Invalid(words[1], name + ": " + text, null));
     }
@@ -428,6 +467,7 @@ public final class Follower implements AutoCloseable {
       if (channel == null || !channel.readers.remove(this) || !channel.readers.isEmpty()) return;
       channels.remove(name);
       if (connection != null) expect(connection.redis.async().unsubscribe(name));
+      if (!refused.remove(name)) retry(1); // The channel has left room for another.
     }
 
     private void wake() {

@@ -74,6 +74,11 @@ final class FakeGateway {
     for (String channel : subscribers.keySet()) tell(channel, state);
   }
 
+  /** Sets the message that follows each later SUBSCRIBE. */
+  synchronized void answerChannelsWith(String text) {
+    state = text;
+  }
+
   synchronized void tell(String channel, String text) throws IOException {
     subscribers.get(channel).getOutputStream().write(message(channel, text).getBytes(UTF_8));
   }

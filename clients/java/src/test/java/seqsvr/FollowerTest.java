@@ -1,6 +1,7 @@
 package seqsvr;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static seqsvr.FakeGateway.SILENCE;
 import static seqsvr.FakeGateway.error;
 
@@ -135,6 +136,19 @@ class FollowerTest extends ClientFixture {
   }
 
   @Test
+  void fullPortGetsFewRetriesAndAllChannelsResumeWhenThereIsRoom() throws Exception {
+    follower = new Follower(client, Runnable::run);
+    followToFirstRange();
+    gateway.answerChannelsWith("error RESOURCE_EXHAUSTED the port is full");
+    for (int uid = 0; uid < 2_000; uid++) follow(Counter.uid(uid));
+    until(() -> askedCount() > 2_001 + 16);
+    assertTrue(askedCount() <= 2_001 + 16 * count("PING"));
+    gateway.answerChannelsWith("1 1");
+    for (int at = 0; at < 2_000; at++) assertEquals(1, cursors.take());
+    assertEquals(1, warnings.stream().filter(it -> it.contains("wait for room")).count());
+  }
+
+  @Test
   void invalidNameEndsOnlyItsReader() throws Exception {
     followToFirstRange();
     for (String name : List.of("k".repeat(2_000_000), "\ud800")) {
@@ -178,6 +192,10 @@ class FollowerTest extends ClientFixture {
   private void follow(Counter counter) {
     if (follower == null) follower = new Follower(client, pool);
     follower.add(counter, 0, range -> cursors.add(range.upTo()), errors::add);
+  }
+
+  private int askedCount() {
+    return gateway.calls("SUBSCRIBE").stream().mapToInt(List::size).sum();
   }
 
   private void followToFirstRange() throws InterruptedException {
