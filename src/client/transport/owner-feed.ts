@@ -49,6 +49,8 @@ export interface Subscriber {
 export interface FeedWatch extends BagItem {
   readonly id: number;
   readonly subscriber: Subscriber;
+  /** Whether an owner has refused it for lack of room, and none has answered it since. */
+  isRefused: boolean;
 }
 
 interface OwnerFeedOptions<Watch> {
@@ -62,6 +64,8 @@ interface OwnerFeedOptions<Watch> {
   /** Must remove the watch from the feed. */
   readonly onFailure: (watch: Watch, error: unknown) => void;
   readonly onFirstAnswer: () => void;
+  /** Reports how many refused watches have just been answered. */
+  readonly onAdmitted: (count: number) => void;
   /** Receives the remaining watches, which have failed with the feed's `failure`. */
   readonly onClosed: (watches: Iterable<Watch>) => void;
 }
@@ -199,6 +203,7 @@ export class OwnerFeed<Watch extends FeedWatch> {
     }
     // The counters of a section are refused together, and an error costs more than the rest of their move.
     let failure: SeqError | undefined;
+    let admittedCount = 0;
     const now = this.#options.clock.now();
     for (const event of response.events) {
       const watch = this.#options.byId.get(event.watchId);
@@ -209,12 +214,15 @@ export class OwnerFeed<Watch extends FeedWatch> {
         this.#options.onFailure(watch, failure);
         continue;
       }
+      if (watch.isRefused) admittedCount++;
+      watch.isRefused = false;
       try {
         watch.subscriber.onStability(stabilityOf(event), now);
       } catch (error) {
         this.#options.onFailure(watch, error);
       }
     }
+    if (admittedCount > 0) this.#options.onAdmitted(admittedCount);
   }
 
   #setAnswering(isAnswering: boolean): void {
@@ -264,6 +272,8 @@ export class OwnerFeed<Watch extends FeedWatch> {
     try {
       const stability = await attempts.run(this.address, { target: subscriber.target }, op, scope);
       this.#setAnswering(true);
+      if (watch.isRefused) this.#options.onAdmitted(1);
+      watch.isRefused = false;
       if (this.#has(watch)) subscriber.onStability(stability);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;

@@ -18,6 +18,8 @@ const WARN_EVERY_MS = 60_000;
 const REROUTE_BACKOFF = { baseMs: 20, maxMs: 500, shareMin: 0.5 };
 /** How many of the subscriptions that wait for one owner are retried until it answers. */
 export const PROBES_MAX = 16;
+/** Once a full owner has room, the retries double with each round trip. */
+const RETRIES_PER_ADMISSION = 2;
 
 const NO_OWNER = new SeqError('UNAVAILABLE', 'no AllocSvr is known to serve the counter', { definite: true });
 
@@ -28,7 +30,12 @@ interface RoutedWatch extends FeedWatch, RouteMember<RoutedWatch>, Backlogged<Wa
   hasEnded: boolean;
 }
 
-type WatchBacklog = Backlog<RoutedWatch, Destination>;
+/** The answers of a full owner to other subscriptions say nothing about its room, so the refused ones wait apart. */
+interface WaitCause extends Destination {
+  readonly isFull: boolean;
+}
+
+type WatchBacklog = Backlog<RoutedWatch, WaitCause>;
 
 /** Keeps every subscription of a client with the current owner of its counter, through any number of failures. */
 export class Subscriptions {
@@ -81,6 +88,7 @@ export class Subscriptions {
       feed: undefined,
       route: undefined,
       backlog: undefined,
+      isRefused: false,
       hasEnded: false,
     };
     this.#byId.set(watch.id, watch);
@@ -127,14 +135,14 @@ export class Subscriptions {
     this.#route(watch);
   }
 
-  /** Only a probe is sent to an owner at which it has failed, and which has not answered since. */
+  /** Only a probe is sent to an owner at which it has failed, and which is full or has not answered since. */
   #route(watch: RoutedWatch, { isProbe = false } = {}): void {
     if (watch.hasEnded || this.#isClosed) return;
     try {
       const destination = this.#routes.locate(watch);
       const { connection, address } = destination;
       const failed = isProbe ? undefined : watch.backlog?.cause;
-      if (failed && isSameDestination(failed, destination) && !this.#isAnswering(failed)) return;
+      if (failed && isSameDestination(failed, destination) && !this.#mayResume(failed)) return;
       if (connection === undefined || address === undefined) return this.#retry(watch, NO_OWNER, destination);
       if (watch.feed?.address === address) return;
       this.#detach(watch);
@@ -145,18 +153,20 @@ export class Subscriptions {
     }
   }
 
-  #isAnswering({ connection, address = '' }: Destination): boolean {
-    return connection !== undefined && this.#feeds.get(connection)?.get(address)?.isAnswering === true;
+  #mayResume({ connection, address = '', isFull }: WaitCause): boolean {
+    return !isFull && connection !== undefined && this.#feeds.get(connection)?.get(address)?.isAnswering === true;
   }
 
-  #backlogAt(destination: Destination): WatchBacklog | undefined {
+  #backlogAt(cause: WaitCause): WatchBacklog | undefined {
     for (const backlog of this.#backlogs.byCause.values())
-      if (isSameDestination(backlog.cause, destination)) return backlog;
+      if (isSameDestination(backlog.cause, cause) && backlog.cause.isFull === cause.isFull) return backlog;
     return undefined;
   }
 
   #openFeed(connection: SetConnection, address: string): OwnerFeed<RoutedWatch> {
     const feeds = this.#feeds.get(connection) ?? new Map<string, OwnerFeed<RoutedWatch>>();
+    const waitersOf = ({ isFull }: { isFull: boolean }): Iterable<RoutedWatch> =>
+      this.#backlogAt({ connection, address, isFull })?.waiters ?? [];
     const feed = new OwnerFeed({
       byId: this.#byId,
       connection,
@@ -167,7 +177,11 @@ export class Subscriptions {
         if (SeqError.is(error, 'NOT_OWNER')) this.#route(watch);
         if (watch.feed === feed) this.#onFailure(watch, error);
       },
-      onFirstAnswer: () => this.#backlogs.resumeSoon(this.#backlogAt({ connection, address })?.waiters ?? []),
+      onFirstAnswer: () => this.#backlogs.resumeSoon(waitersOf({ isFull: false })),
+      onAdmitted: (count) => {
+        for (const watch of firstOf(waitersOf({ isFull: true }), RETRIES_PER_ADMISSION * count))
+          this.#route(watch, { isProbe: true });
+      },
       onClosed: (watches) => {
         feeds.delete(address);
         if (!this.#isClosed) this.#backlogs.resumeSoon(watches);
@@ -191,12 +205,15 @@ export class Subscriptions {
     const { subscriber } = watch;
     const { connection, address } = destination ?? watch.feed ?? watch.backlog?.cause ?? {};
     this.#detach(watch);
-    const cause = { connection, address };
-    this.#backlogs.add(watch, this.#backlogAt(cause) ?? { cause, waiters: new Set() });
+    watch.isRefused = error.code === 'RESOURCE_EXHAUSTED';
+    const cause = { connection, address, isFull: watch.isRefused };
+    const backlog = this.#backlogAt(cause) ?? { cause, waiters: new Set() };
+    this.#backlogs.add(watch, backlog);
     if (this.#round === undefined) void this.#reroute();
     if (error.code === 'RESOURCE_EXHAUSTED')
       this.#warnOfRefusal(
-        `cannot watch ${showTarget(subscriber.target)} yet, because the watch limit is reached`,
+        `cannot watch ${showTarget(subscriber.target)} yet, because the watch limit is reached ` +
+          `(${backlog.waiters.size} waiting so far): spread the counters over more AllocSvrs or gateways`,
         error,
       );
     subscriber.onRetry?.(error);
@@ -234,7 +251,7 @@ export class Subscriptions {
   #retryBacklogs(): void {
     for (const { cause, waiters } of Array.from(this.#backlogs.byCause.values())) {
       for (const watch of firstOf(waiters, PROBES_MAX)) this.#route(watch, { isProbe: true });
-      if (this.#isAnswering(cause)) this.#backlogs.resumeSoon(waiters);
+      if (this.#mayResume(cause)) this.#backlogs.resumeSoon(waiters);
     }
   }
 

@@ -11,6 +11,7 @@ import { tableOf } from '../tables.js';
 
 const COUNT = 2_500;
 const OUTAGE = new SeqError('UNAVAILABLE', 'no lease');
+const FULL = new SeqError('RESOURCE_EXHAUSTED', 'the owner is full');
 
 describe('Subscriptions during an outage', () => {
   async function start({ isDown = false } = {}) {
@@ -51,6 +52,31 @@ describe('Subscriptions during an outage', () => {
       expect(cluster.watch.watched.size).to.equal(COUNT);
     });
   }
+
+  it('retries only a few subscriptions at a full owner that answers, and two more for each that it admits', async () => {
+    const { cluster, clock, seen } = await start();
+    const { watch } = cluster;
+    for (let count = 0; count < 50; count++) {
+      if (watch.watched.size > 0) watch.tell({ error: errorToDetail(FULL) });
+      watch.emit('data', { events: [{ watchId: 0 }] }); // An answer about another counter.
+      await clock.elapse(100);
+    }
+    expect(seen.retryCount).to.be.within(COUNT + PROBES_MAX, COUNT + 50 * PROBES_MAX);
+    await clock.elapse(600);
+    for (let count = 0; count < Math.log2(COUNT / PROBES_MAX); count++) {
+      watch.tell({ stable: 1n });
+      await clock.settle();
+    }
+    expect(watch.watched.size).to.equal(COUNT);
+  });
+
+  it('moves the subscriptions that a full owner has refused to the next owner at once', async () => {
+    const { cluster, clock } = await start();
+    cluster.watch.tell({ error: errorToDetail(FULL) });
+    cluster.table = tableOf(2, ['b:1']);
+    await clock.elapse(600);
+    expect([cluster.watch.address, cluster.watch.watched.size]).to.deep.equal(['b:1', COUNT]);
+  });
 
   it('moves all subscriptions to a successor without waiting for its answer', async () => {
     const { cluster, clock } = await start();
