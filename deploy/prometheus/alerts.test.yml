@@ -879,6 +879,33 @@ tests:
               description: Their calls to the owners of the uids are not answered in time.
               runbook_url: docs/runbooks.md#seqsvrhttpfails
 
+  # From the 10th minute on, one channel waits at gateway-1, and alloc-1 is full. gateway-2 refuses one burst.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_share_refusals_total{set="s", instance="gateway-1", reason="watches"}'
+        values: '0x10 60+60x30'
+      - series: 'seqsvr_share_refusals_total{set="s", instance="gateway-2", reason="watches"}'
+        values: '0x10 30000x30'
+      - series: 'seqsvr_share_refusals_total{set="s", instance="gateway-2", reason="calls"}'
+        values: '0+60x40'
+      - series: 'seqsvr_alloc_watches{set="s", instance="alloc-1"}'
+        values: '190000x10 200000x30'
+    alert_rule_test:
+      - { alertname: SeqsvrFollowersWait, eval_time: 14m, exp_alerts: [] }
+      - alertname: SeqsvrFollowersWait
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s, instance: gateway-1 }
+            exp_annotations:
+              summary: gateway-1 has no room for further followers
+              description: Their devices receive nothing until there is room.
+              runbook_url: docs/runbooks.md#seqsvrfollowerswait
+          - exp_labels: { severity: warning, set: s, instance: alloc-1 }
+            exp_annotations:
+              summary: alloc-1 has no room for further followers
+              description: Their devices receive nothing until there is room.
+              runbook_url: docs/runbooks.md#seqsvrfollowerswait
+
   # The last one was taken after a minute, from a store that restarts after an hour; the other one never sent any.
   - interval: 1m
     input_series:

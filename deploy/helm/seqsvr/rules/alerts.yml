@@ -608,6 +608,19 @@ groups:
           description: Their calls to the owners of the uids are not answered in time.
           runbook_url: docs/runbooks.md#seqsvrhttpfails
 
+      # A client retries only a few of its waiting counters, so any lasting rate counts. An AllocSvr that has reached
+      # its own limit of 200,000 refuses no share.
+      - alert: SeqsvrFollowersWait
+        expr: |
+          sum by (set, instance) (rate(seqsvr_share_refusals_total{reason=~"watches|subscriptions"}[3m])) > 0
+            or sum by (set, instance) (seqsvr_alloc_watches) > 0.99 * 200000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has no room for further followers'
+          description: Their devices receive nothing until there is room.
+          runbook_url: docs/runbooks.md#seqsvrfollowerswait
+
   - name: seqsvr-backups
     rules:
       # Each store knows what it sent itself, and forgets it when it restarts: hence all of them, over a day.
