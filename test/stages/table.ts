@@ -105,6 +105,7 @@ const LIVE: Stage = {
     'operators',
     'set-life-cycle',
     'crowd',
+    'full-port',
     'mark-mistakes-postgresql',
     'mark-mistakes-mysql',
     'mark-mistakes-mariadb',
