@@ -78,9 +78,10 @@ export async function start(options: StartFlags): Promise<never> {
 /** Runs `seqsvr serve`. Never resolves, because a signal ends the process. */
 export function serve(config: SingleNodeConfig, options: RunOptions): Promise<never> {
   requireDependencies();
-  return run([{ config: config.store }, { config: config.alloc }], options, async (context) =>
-    (await import('./single-node.js')).serveSingleNode(config, context),
-  );
+  return run([{ config: config.store }, { config: config.alloc }], options, async (context) => {
+    warnOfHttp2Defect(context.log, [config.gateway]);
+    return (await import('./single-node.js')).serveSingleNode(config, context);
+  });
 }
 
 function startCombined(
@@ -132,9 +133,10 @@ function run(
     for (const { line, key, rule } of warnings)
       log.write('warn', 'settingDoubted', { at: `${file}:${line}`, key, rule });
   }
-  const http2Defect = http2DefectOf();
-  if (http2Defect !== undefined && nodes.some(({ config }) => hasOpenGrpcPort(config)))
-    log.write('warn', 'nodeJsVulnerable', http2Defect);
+  warnOfHttp2Defect(
+    log,
+    nodes.map(({ config }) => config),
+  );
   if (!isSupervisor(first)) {
     omitStackTraces();
     if (!hasInternals()) warnOfUntestedGrpc(log);
@@ -200,10 +202,15 @@ async function dropForwardedAddresses(warnings: readonly ConfigWarning[]): Promi
   return remaining;
 }
 
-/** Whether other machines can reach one of its ports that speak HTTP/2. */
-function hasOpenGrpcPort(config: NodeConfig): boolean {
-  const addresses = [config.listen, config.role === 'store' ? config.peerListen : undefined];
-  return addresses.some((address) => address !== undefined && !isLoopback(address));
+/** It stays silent unless other machines can reach a port that speaks HTTP/2. */
+function warnOfHttp2Defect(log: NodeLog, configs: readonly NodeConfig[]): void {
+  const defect = http2DefectOf();
+  const addresses = configs.flatMap((config) => [
+    config.listen,
+    config.role === 'store' ? config.peerListen : undefined,
+  ]);
+  if (defect !== undefined && addresses.some((address) => address !== undefined && !isLoopback(address)))
+    log.write('warn', 'nodeJsVulnerable', defect);
 }
 
 function warnOfUntestedGrpc(log: NodeLog): void {

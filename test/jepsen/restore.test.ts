@@ -206,7 +206,7 @@ describe('snapshot restore', function () {
     it('says what it has compared the bump with, before it asks for confirmation', async () => {
       const unconfirmed = async () => (await runProgram(PROGRAM, lineOf().split(' '))).stderr;
       expect(await unconfirmed()).to.include(`compared with the data in ${join(data, 'store-1')}`);
-      rmSync(join(data, 'store-1'), { recursive: true });
+      rmSync(data, { recursive: true });
       expect(await unconfirmed()).to.match(/compared with no old data.*numbers repeat if an import/);
     });
 
