@@ -53,8 +53,9 @@ final class Paging<Row> {
     boolean isRestDue = leftOut > 0 && (leftOut <= safe || acceptsEarlyRows());
     if (rows.isEmpty() && isRestDue && (leftOut <= safe || scan.limit <= EARLY_ROWS_MAX)) {
       if (scan.limit > ROWS_PER_NUMBER_MAX)
-        String problem = "over " + ROWS_PER_NUMBER_MAX + " rows share the number " + leftOut;
-        throw Errors.invalid(problem + ": give them new numbers, 500 rows at a time");
+        throw Errors.invalid(
+            "over %s rows share the number %s: give them new numbers, 500 rows at a time"
+                .formatted(ROWS_PER_NUMBER_MAX, leftOut));
       grownLimit = Math.min(scan.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
       return null;
     }
