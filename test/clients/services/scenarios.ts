@@ -271,7 +271,11 @@ const ENDING: Scenarios = {
       else polls.push(poll(name));
       // A server's queue of new connections is short.
       if (at % 50 === 49)
-        await until('the devices wait', PROMPT_MS, async () => (await watchCount()) > at || undefined);
+        await until('the devices wait', PROMPT_MS, async () => {
+          const [count, ended] = [await watchCount(), await Promise.race([...polls, 'none'])];
+          if (count <= at) throw new Error(`${count} of ${at + 1} wait, and the first poll to end got: ${ended}`);
+          return true;
+        });
     }
     const open = database.isPostgres
       ? "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in%'"
