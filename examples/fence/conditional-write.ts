@@ -22,8 +22,8 @@ export interface FeedItem<Version> {
 }
 
 /**
- * Adds an entry, or moves that of its id to the higher number, so that readers get an edited record again. Returns false
- * if a reader has passed both numbers: take a new one and try again.
+ * Adds an entry, or moves that of its id to the higher number, so that readers get an edited record again. Returns
+ * false if a reader has passed both numbers: take a new one and try again.
  */
 export async function append<Version>(item: FeedItem<Version>, entry: Entry): Promise<boolean> {
   const storedSeqIn = ({ entries }: Feed): bigint => entries.find(({ id }) => id === entry.id)?.seq ?? 0n;

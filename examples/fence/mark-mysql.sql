@@ -92,7 +92,8 @@ BEGIN
     IF(VERSION() LIKE '%MariaDB%', "JSON_VALUE(entry, '$[0]')", "JSON_UNQUOTE(JSON_EXTRACT(entry, '$[0]'))"));
   -- MySQL limits a message to 128 characters.
   SET script = REPLACE(script, '{advice}', IF(CHAR_LENGTH(feed) <= 10,
-    'retry with a new number, or see "A mark above its counter" in mark.md', 'write with a new number, or see mark.md'));
+    'retry with a new number, or see "A mark above its counter" in mark.md',
+    'write with a new number, or see mark.md'));
   SET script = REPLACE(script, '{argument_type}', IF(counter_type LIKE '%binary(%', 'blob', 'text CHARSET utf8mb4'));
   SET script = REPLACE(REPLACE(script, '{type}', counter_type), '{same}', same);
   SET script = REPLACE(REPLACE(script, '{counter}', counter_column), '{seq}', seq_column);

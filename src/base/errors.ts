@@ -145,8 +145,8 @@ export class SeqError extends Error {
   /** Set if the call reached a different cluster or node than intended. */
   readonly misdirected: Misdirection | undefined;
   /**
-   * Set if a feed has rejected this argument of sync() or follow(), which deserves a 4xx. An INVALID_ARGUMENT without it
-   * is the application's own mistake, such as a wrong query.
+   * Set if a feed has rejected this argument of sync() or follow(), which deserves a 4xx. An INVALID_ARGUMENT without
+   * it is the application's own mistake, such as a wrong query.
    */
   declare readonly argument?: FeedArgument;
   /** True with NOT_OWNER if the calling AllocSvr's incarnation is over. Internal: a client never receives it. */

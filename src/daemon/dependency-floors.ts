@@ -67,7 +67,8 @@ export function http2DefectOf(
 ): { readonly problem: string; readonly advice: string } | undefined {
   if (nghttp2 === undefined || isAtLeast(nghttp2, NGHTTP2_FIXED)) return undefined;
   return {
-    problem: `on Node ${node} with nghttp2 ${nghttp2}, any caller of a gRPC port can abort the process (CVE-2026-27135)`,
+    problem:
+      `on Node ${node} with nghttp2 ${nghttp2}, ` + 'any caller of a gRPC port can abort the process (CVE-2026-27135)',
     advice: `run the latest Node 24, which has nghttp2 ${NGHTTP2_FIXED} or later`,
   };
 }

@@ -43,12 +43,12 @@ const HEADINGS = [
 ];
 
 /**
- * Each language's program has one `shared` feed with default settings and the mark, on a pool of 10 connections. It gets
- * SEQSVR_URL, SEQSVR_ENDPOINTS and PG*, reads `messages (inbox, seq, sent)`, and answers each line with numbers:
+ * Each language's program has one `shared` feed with default settings and the mark, on a pool of 10 connections. It
+ * gets SEQSVR_URL, SEQSVR_ENDPOINTS and PG*, reads `messages (inbox, seq, sent)`, and answers each line with numbers:
  *
  * - `follow PREFIX DEVICES INBOXES` lets device n follow the inbox PREFIX + n % INBOXES from 0. It answers `0`.
- * - `collect COUNT` waits for that many new rows at all devices together. It answers `STATEMENTS P50_MS P99_MS`, where a
- *   delay runs from the row's `sent`, in ms since 1970. It then forgets the statements and the delays.
+ * - `collect COUNT` waits for that many new rows at all devices together. It answers `STATEMENTS P50_MS P99_MS`, where
+ *   a delay runs from the row's `sent`, in ms since 1970. It then forgets the statements and the delays.
  * - `memory` collects garbage, and answers with the bytes that are still in use.
  * - `poll feed|sql PREFIX INBOXES MS` polls those inboxes in turn for that long, with as many callers as suit the
  *   language. `sql` runs the feed's query instead. The first such request gets their cursors with a sync from 0, which

@@ -57,7 +57,8 @@ describe('whole sends in other stores (long)', function () {
     await node?.stop();
     if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
     console.log(
-      `\nSends a second (the store's CPU time for a send, in µs), medians of ${ROUND_COUNT} rounds, on Node ${process.versions.node}`,
+      `\nSends a second (the store's CPU time for a send, in µs), ` +
+        `medians of ${ROUND_COUNT} rounds, on Node ${process.versions.node}`,
     );
     console.log(markdownTable(['way', ...WORKLOADS.map(({ name }) => name)], rows));
   });

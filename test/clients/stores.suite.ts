@@ -78,12 +78,12 @@ describe('the recipes of docs/stores.md (long)', function () {
       }));
 
     for (const mode of ['blocking', 'asyncio'] as const)
-      it(`let Python write and sync with the driver's futures, and raise a refused insert (${mode})`, async function () {
+      it(`let Python write and sync with futures, and raise a refused insert (${mode})`, async function () {
         await prepare(this, python());
         await expectCopiesOf(await buildCassandraInboxes(mode));
       });
 
-    it("let Java write and sync with the driver's stages and publishers, and throw for a refused insert", async function () {
+    it('let Java write and sync with stages and publishers, and throw for a refused insert', async function () {
       await prepare(this, java());
       await expectCopiesOf(javaCommand('CassandraInboxes'));
     });
@@ -292,7 +292,8 @@ describe('the recipes of docs/stores.md (long)', function () {
     });
     const { changes, late, landedLater, repeats } = traffic.counts;
     console.log(
-      `        ${changes} changes, ${repeats} repeats, ${late} late statements, ${landedLater} that failed and landed later`,
+      `        ${changes} changes, ${repeats} repeats, ${late} late statements, ` +
+        `${landedLater} that failed and landed later`,
     );
     expect(Math.min(late, landedLater)).to.be.above(0);
   }

@@ -260,7 +260,8 @@ describe('seqsvr serve', function () {
     const network = Network.create(['alone']);
     cleanups.push(() => network.dispose());
     const as = (version: string) => ({
-      NODE_OPTIONS: `--import=data:text/javascript,Object.defineProperty(process.versions,'nghttp2',{value:'${version}'})`,
+      NODE_OPTIONS:
+        '--import=data:text/javascript,' + `Object.defineProperty(process.versions,'nghttp2',{value:'${version}'})`,
     });
     for (const [version, host, isWarned] of [
       ['1.61.0', network.hostOf('alone'), true],

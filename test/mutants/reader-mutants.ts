@@ -34,7 +34,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
   }),
   mutant('hint-lost-in-a-takeover', {
     rule: 'a reader whose counter had open numbers reads at once after a takeover',
-    file: 'client/reading/reader.ts',
+    file: 'client/reading/stable-tracker.ts',
     from: 'return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);',
     to: 'return false;',
     test: ['client/reading/reader.test.ts', 'yields immediately after a takeover if reservations were open'],

@@ -159,7 +159,7 @@ describe('outages of a simulated cluster', function () {
       leader!.state.ownedRanges().filter(({ ownerId }) => ownerId === name);
 
     for (const isPrimaryStandby of [true, false])
-      it(`${isPrimaryStandby ? 'the active node' : 'one of three owners'} is replaced within 8 s, and numbers keep growing`, async () => {
+      it(`${isPrimaryStandby ? 'the active node' : 'one owner'} is replaced within 8 s, and numbers grow`, async () => {
         for (let seed = 1; seed <= 6; seed++) {
           const { cluster, owner, pass, nextOfAll } = await started({ seed, isPrimaryStandby });
           const before = await nextOfAll();

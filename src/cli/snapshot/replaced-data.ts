@@ -18,7 +18,7 @@ export const UNCHECKED_RISK =
   'numbers repeat if an import, an advance or a restore since the snapshot exceeds the bump; if so, pass --bump N';
 
 /** What a data directory has told about the bump. */
-export interface Inspection {
+export interface DataComparison {
   /** Absent unless the data is intact. */
   readonly cluster?: ReplacedCluster;
   /** The least bump for what damaged data still shows. It never prevents a restore. */
@@ -31,7 +31,7 @@ export interface Inspection {
  * Compares a store's data with the state that will replace it. Resolves to `undefined` if there is no data. Throws
  * RefusedError if there is no room to read it.
  */
-export async function inspectReplaced(dataDir: string, snapshot: StoreState): Promise<Inspection | undefined> {
+export async function inspectReplaced(dataDir: string, snapshot: StoreState): Promise<DataComparison | undefined> {
   if (!existsSync(dataDir)) return undefined;
   const state = await withRoom(dataDir, (beside) => readCopy(dataDir, beside));
   if (state instanceof Error || (state === undefined && existsSync(join(dataDir, 'db'))))
@@ -45,7 +45,7 @@ export async function inspectReplaced(dataDir: string, snapshot: StoreState): Pr
   };
 }
 
-async function inspectDamaged(dataDir: string, snapshot: StoreState): Promise<Inspection> {
+async function inspectDamaged(dataDir: string, snapshot: StoreState): Promise<DataComparison> {
   const found = await withRoom(dataDir, (beside) =>
     onCopy(dataDir, beside, (copy) => salvage(join(copy, 'db'), snapshot)),
   );

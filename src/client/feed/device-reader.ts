@@ -208,7 +208,9 @@ export class DeviceReader<Row, Id> implements WatchReader {
     else this.#safe = higherOf(this.#safe, await marks.raise({ id, key, upTo }, this.#ended, this.#wake));
   }
 
-  /** No row is above a cursor that equals `latest`. A new device reads anyway, in case its rows are above the counter. */
+  /**
+   * No row is above a cursor that equals `latest`. A new device reads anyway, in case its rows are above the counter.
+   */
   #readUnlessIdle(): Page<Row> | Promise<Page<Row>> {
     const { cursor } = this.#device;
     const isIdle = cursor > 0n && this.#latest === cursor && this.#safe === cursor;

@@ -35,7 +35,9 @@ export interface Feed<Row, Id = string> {
   follow(id: Id, cursor?: SeqLike | null, options?: Pick<SyncOptions, 'signal'>): AsyncIterableIterator<Page<Row>>;
 }
 
-/** What SeqClient.feed() returns. Code that only serves devices can take a Feed, which is easier to replace in tests. */
+/**
+ * What SeqClient.feed() returns. Code that only serves devices can take a Feed, which is easier to replace in tests.
+ */
 export interface ClosableFeed<Row, Id = string> extends Feed<Row, Id> {
   /** Fails all running and later syncs and follows with CLOSED. The client's writes go on. Idempotent. */
   close(): void;

@@ -18,8 +18,8 @@ type Awaitable<Value> = Value | PromiseLike<Value>;
 export interface FeedOptions<Row, Id = string> {
   /**
    * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number, from the primary
-   * database. It may return fewer, but not a part of one number's rows, and none ONLY at the end. It runs in the caller's
-   * context, unless the feed is `shared`.
+   * database. It may return fewer, but not a part of one number's rows, and none ONLY at the end. It runs in the
+   * caller's context, unless the feed is `shared`.
    */
   readonly read?: ((id: Id, after: bigint, limit: number) => Awaitable<readonly Row[]>) | undefined;
   /**

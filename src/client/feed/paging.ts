@@ -96,7 +96,8 @@ export class Paging<Row> {
     if (seq > safe && (!this.acceptsEarlyRows || this.#limit > EARLY_ROWS_MAX)) return false;
     if (this.#limit > ROWS_PER_NUMBER_MAX)
       throw invalid(
-        `at most ${ROWS_PER_NUMBER_MAX} rows may share a number, but more have the number ${seq}: give them new numbers, 500 rows at a time`,
+        `at most ${ROWS_PER_NUMBER_MAX} rows may share a number, but more have the number ${seq}: ` +
+          'give them new numbers, 500 rows at a time',
       );
     this.#limit = Math.min(this.#limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
     return true;

@@ -77,7 +77,9 @@ export class Scan<Row> {
   }
 }
 
-/** Recognises the Long of the drivers for Cassandra and MongoDB, and DynamoDB's NumberValue. Others may have rounded. */
+/**
+ * Recognises the Long of the drivers for Cassandra and MongoDB, and DynamoDB's NumberValue. Others may have rounded.
+ */
 function isExactInteger(value: unknown): boolean {
   return typeof value === 'object' && value !== null && ('__isLong__' in value || classOf(value) === 'NumberValue');
 }

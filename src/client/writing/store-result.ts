@@ -28,7 +28,9 @@ async function awaitAll(items: readonly unknown[], warn: Warn): Promise<void> {
   }
 }
 
-/** Awaits an item, and the promises in its lists. Another `then` in there may belong to a query that has already run. */
+/**
+ * Awaits an item, and the promises in its lists. Another `then` in there may belong to a query that has already run.
+ */
 async function finish(item: unknown, depth: number): Promise<unknown> {
   const value = await item;
   const inner = depth < NESTING_MAX ? itemsOf(value).filter((each) => isPromise(each) || itemsOf(each).length > 0) : [];

@@ -1,9 +1,9 @@
-import { ClassicLevel } from 'classic-level';
 import { assert } from '../../base/assert.js';
 import type { Ceilings } from '../../model/ceilings.js';
 import { decodeCommand } from '../state/command-codec.js';
 import { loadRecord, recordOf, stateFrom } from '../state/records.js';
 import type { StoreState } from '../state/state.js';
+import { readRepaired } from '../storage/classic-level.js';
 import { LOG, STATE } from '../storage/layout.js';
 import { decodeChunk } from '../storage/log-chunk.js';
 
@@ -16,8 +16,8 @@ export interface Salvage {
 }
 
 /**
- * Reads each record of a database that is intact by itself. It REWRITES the files, so give it a copy. Rejects if LevelDB
- * cannot repair them.
+ * Reads each record of a database that is intact by itself. It REWRITES the files, so give it a copy. Rejects if
+ * LevelDB cannot repair them.
  */
 export async function salvage(databasePath: string, fallback: StoreState): Promise<Salvage> {
   const records = await readRepaired(databasePath);
@@ -30,16 +30,6 @@ export async function salvage(databasePath: string, fallback: StoreState): Promi
   for (const [key, value] of own) unlessDamaged(() => loadRecord(state, key, value));
   const raises = under(LOG).flatMap(([index, chunk]) => unlessDamaged(() => raisesIn(chunk, Number(index))) ?? []);
   return { state, raises };
-}
-
-async function readRepaired(databasePath: string): Promise<[string, Uint8Array][]> {
-  await ClassicLevel.repair(databasePath);
-  const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
-  try {
-    return await database.iterator().all();
-  } finally {
-    await database.close();
-  }
 }
 
 function raisesIn(chunk: Uint8Array, firstIndex: number): Salvage['raises'] {

@@ -71,6 +71,17 @@ export async function requireUnlocked(dataDir: string): Promise<void> {
   }
 }
 
+/** Returns all records that LevelDB's repair can save. It REWRITES the files, and verifies nothing. */
+export async function readRepaired(databasePath: string): Promise<[string, Uint8Array][]> {
+  await ClassicLevel.repair(databasePath);
+  const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
+  try {
+    return await database.iterator().all();
+  } finally {
+    await database.close();
+  }
+}
+
 /**
  * Wraps a LevelDB error in a CorruptionError whose message starts with `what`. System errors and this program's own
  * errors are returned unchanged, because they do not indicate corrupt data.

@@ -14,9 +14,9 @@ const WARNING = 'warning ';
 /**
  * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys.
  *
- * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED`, with `true` or `false`, creates a feed and prints
- *   `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line that the library
- *   logs until the next feed is created. FEED is the id of this call.
+ * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED`, with `true` or `false`, creates a feed and
+ *   prints `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line that the
+ *   library logs until the next feed is created. FEED is the id of this call.
  * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`, and then overwrites the
  *   page's list of rows.
  * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import { DJANGO_ROUTES, INBOX_ROUTES } from '../services/routes.js';
 import {
@@ -28,9 +28,13 @@ export function python(): Language {
   ];
   const ruff = (...args: string[]) =>
     run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
-  const fastApi: Application = { name: 'FastAPI', stream: 'websocket', ...serverOf('fastapi') };
-  const django: Application = { name: 'Django', stream: 'events', ...serverOf('django', ['manage.py', 'migrate']) };
-  const flask = { name: 'Flask', ...serverOf('flask', ['-m', 'flask', 'create-tables']) };
+  const fastApi: Application = { name: 'FastAPI', stream: 'websocket', ...serverOf('fastapi/README.md') };
+  const django: Application = {
+    name: 'Django',
+    stream: 'events',
+    ...serverOf('django/README.md', ['manage.py', 'migrate']),
+  };
+  const flask = { name: 'Flask', ...serverOf('flask/README.md', ['-m', 'flask', 'create-tables']) };
   return {
     name: 'Python',
     fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
@@ -100,13 +104,13 @@ function connectingLibraries(): ConnectingLibrary[] {
 }
 
 /** Starts an example with the last command of its README, after `setUp` has created its tables. */
-function serverOf(name: string, setUp?: readonly string[]): Pick<Application, 'build' | 'launch'> {
-  const { build, command } = exampleIn(name);
+function serverOf(page: string, setUp?: readonly string[]): Pick<Application, 'build' | 'launch'> {
+  const { build, command } = exampleIn(dirname(page));
   return {
     build,
     launch: async (env) => {
       if (setUp !== undefined) await run(command(...setUp), { env });
-      const [line] = /^.* \S*8000 .*(?=\n```)/m.exec(readFileSync(join(EXAMPLES, name, 'README.md'), 'utf8'))!;
+      const [line] = /^.* \S*8000 .*(?=\n```)/m.exec(readFileSync(join(EXAMPLES, page), 'utf8'))!;
       return command('-m', ...line.replace('8000', env['PORT']!).split(' '));
     },
   };

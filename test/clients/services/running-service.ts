@@ -55,7 +55,8 @@ export class RunningService {
       ...seqsvrEnv,
       PORT: String(port),
       MARK: '1',
-      DATABASE_URL: `${this.database.isPostgres ? 'postgresql' : 'mariadb'}://${user}@127.0.0.1:${databasePort}/${database}`,
+      DATABASE_URL:
+        (this.database.isPostgres ? 'postgresql' : 'mariadb') + `://${user}@127.0.0.1:${databasePort}/${database}`,
       ...(this.database.isPostgres && {
         PGHOST: '127.0.0.1',
         PGPORT: String(databasePort),

@@ -120,7 +120,8 @@ const READING: Scenarios = {
     const { feed } = routes.mark;
     await database.admin.query(
       database.isPostgres
-        ? `CREATE OR REPLACE PROCEDURE seqsvr_mark.try_raise_${feed}(INOUT marks text) LANGUAGE sql AS $$ SELECT 'wrong' $$`
+        ? `CREATE OR REPLACE PROCEDURE seqsvr_mark.try_raise_${feed}(INOUT marks text)
+            LANGUAGE sql AS $$ SELECT 'wrong' $$`
         : `CREATE OR REPLACE PROCEDURE seqsvr_mark_try_raise_${feed}(batch longtext) SELECT 'wrong' AS marks`,
     );
     try {

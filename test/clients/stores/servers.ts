@@ -51,7 +51,8 @@ export class StoreServers {
     const hosts = Array.from({ length: count }, (_, at) => `${network}.${at + 1}`);
     const logging = join(this.#folder, 'logback.xml');
     const appender =
-      '<appender name="out" class="ch.qos.logback.core.ConsoleAppender"><encoder><pattern>%msg%n</pattern></encoder></appender>';
+      '<appender name="out" class="ch.qos.logback.core.ConsoleAppender">' +
+      '<encoder><pattern>%msg%n</pattern></encoder></appender>';
     writeFileSync(
       logging,
       `<configuration>${appender}<root level="WARN"><appender-ref ref="out"/></root></configuration>`,

@@ -236,9 +236,12 @@ async function restore(database: Database, backup: string): Promise<Database> {
 function objectsOfTheFeed({ admin, isPostgres }: Database): Promise<unknown[]> {
   return admin.query(
     isPostgres
-      ? "SELECT proname FROM pg_proc WHERE proname ~ 'inboxes' UNION SELECT relname FROM pg_class WHERE relname ~ 'inboxes'"
+      ? `SELECT proname FROM pg_proc WHERE proname ~ 'inboxes'
+        UNION SELECT relname FROM pg_class WHERE relname ~ 'inboxes'`
       : `SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = DATABASE()
-        UNION SELECT routine_name FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name LIKE '%inboxes'
-        UNION SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name LIKE '%inboxes'`,
+        UNION SELECT routine_name FROM information_schema.routines
+          WHERE routine_schema = DATABASE() AND routine_name LIKE '%inboxes'
+        UNION SELECT table_name FROM information_schema.tables
+          WHERE table_schema = DATABASE() AND table_name LIKE '%inboxes'`,
   );
 }

@@ -60,7 +60,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
     });
 
     for (const version of ['0.7.0', '0.8.0'])
-      it(`upgrades from ${version} with all rows and grants, also if that release's file runs again`, async function () {
+      it(`upgrades from ${version} with all rows and grants, also if its file runs again`, async function () {
         const database = current();
         const { admin, isPostgres } = database;
         const released = await releasedFile(this, database, version);

@@ -53,7 +53,7 @@ describe('Subscriptions during an outage', () => {
     });
   }
 
-  it('retries only a few subscriptions at a full owner that answers, and two more for each that it admits', async () => {
+  it('retries only a few subscriptions at a full owner, and two more for each that it admits', async () => {
     const { cluster, clock, seen } = await start();
     const { watch } = cluster;
     for (let count = 0; count < 50; count++) {

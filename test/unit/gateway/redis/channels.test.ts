@@ -360,7 +360,7 @@ describe('subscriptions on the Redis port', () => {
   });
 
   for (const count of [2_000, 2_500])
-    it(`confirms an UNSUBSCRIBE without names for ${count} channels in several turns, before the next command`, async () => {
+    it(`confirms an UNSUBSCRIBE without names for ${count} channels over several turns`, async () => {
       const { redis, backend } = await open({ clock: WITHOUT_TIMERS }, { limits: { msPerTurn: 0 } });
       const names = Array.from({ length: count }, (_, at) => `stable:uid:${at}`);
       await heard(redis, `SUBSCRIBE ${names.join(' ')}`);
