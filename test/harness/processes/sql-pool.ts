@@ -79,16 +79,19 @@ function openPostgres({ port, user, database }: SqlAddress, size: number): Drive
   return {
     async connect() {
       const client = await pool.connect();
-      // PostgreSQL reports an error BEFORE it releases the transaction's locks. Its next answer comes afterwards.
-      const failLater = (error: unknown) => Promise.allSettled([client.query('')]).then(() => Promise.reject(error));
       return {
         async query(sql, ...values) {
-          if (values.length === 0) return (await client.query(sql).catch(failLater)).rows;
-          const name = names.get(sql) ?? `statement ${names.size}`;
-          names.set(sql, name);
-          let count = 0;
-          return (await client.query({ name, text: sql.replaceAll('?', () => `$${++count}`), values }).catch(failLater))
-            .rows;
+          try {
+            if (values.length === 0) return (await client.query(sql)).rows;
+            const name = names.get(sql) ?? `statement ${names.size}`;
+            names.set(sql, name);
+            let count = 0;
+            return (await client.query({ name, text: sql.replaceAll('?', () => `$${++count}`), values })).rows;
+          } catch (error) {
+            // PostgreSQL reports an error BEFORE it releases the transaction's locks. Its next answer comes afterwards.
+            await Promise.allSettled([client.query('')]);
+            throw error;
+          }
         },
         release: () => client.release(),
       };
