@@ -66,9 +66,9 @@ export function http2DefectOf(
   { node, nghttp2 }: Readonly<Record<string, string | undefined>> = process.versions,
 ): { readonly problem: string; readonly advice: string } | undefined {
   if (nghttp2 === undefined || isAtLeast(nghttp2, NGHTTP2_FIXED)) return undefined;
+  const found = `Node ${node} with nghttp2 ${nghttp2}`;
   return {
-    problem:
-      `on Node ${node} with nghttp2 ${nghttp2}, ` + 'any caller of a gRPC port can abort the process (CVE-2026-27135)',
+    problem: `on ${found}, any caller of a gRPC port can abort the process (CVE-2026-27135)`,
     advice: `run the latest Node 24, which has nghttp2 ${NGHTTP2_FIXED} or later`,
   };
 }

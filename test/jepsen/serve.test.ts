@@ -259,10 +259,10 @@ describe('seqsvr serve', function () {
     if (whyNot !== undefined) skip(this, whyNot);
     const network = Network.create(['alone']);
     cleanups.push(() => network.dispose());
-    const as = (version: string) => ({
-      NODE_OPTIONS:
-        '--import=data:text/javascript,' + `Object.defineProperty(process.versions,'nghttp2',{value:'${version}'})`,
-    });
+    const as = (version: string) => {
+      const code = `Object.defineProperty(process.versions,'nghttp2',{value:'${version}'})`;
+      return { NODE_OPTIONS: `--import=data:text/javascript,${code}` };
+    };
     for (const [version, host, isWarned] of [
       ['1.61.0', network.hostOf('alone'), true],
       ['1.61.0', '127.0.0.1', false],

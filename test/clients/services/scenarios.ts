@@ -273,7 +273,7 @@ const ENDING: Scenarios = {
       // A server's queue of new connections is short.
       if (at % 50 === 49)
         await until('the devices wait', PROMPT_MS, async () => {
-          const [count, ended] = [await watchCount(), await Promise.race([...polls, 'none'])];
+          const [count, ended] = [await watchCount(), await Promise.race([...polls, Promise.resolve('none')])];
           if (count <= at) throw new Error(`${count} of ${at + 1} wait, and the first poll to end got: ${ended}`);
           return true;
         });
