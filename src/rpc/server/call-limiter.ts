@@ -54,6 +54,8 @@ export const REQUEST_MAX_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
 /** How long the caller of a call that has its status may take to end its stream. */
 export const DISCARD_MAX_MS = 1_000;
+/** How much of such a stream is still read. Flow control then holds its caller back until the stream is reset. */
+export const DISCARD_MAX_BYTES = 1024 * 1024;
 /** How often the tokens of open streams are checked again. */
 export const TOKEN_CHECK_EVERY_MS = 1_000;
 
@@ -552,6 +554,15 @@ class LimitedCall extends ServerInterceptingCall {
 /** Discards the rest of a request. An immediate reset could overtake the status and hide it from the caller. */
 export function discardRest(stream: Http2Stream, clock: Clock): void {
   if (stream.destroyed || stream.readableEnded) return;
-  const cancel = clock.after(DISCARD_MAX_MS, () => stream.close(constants.NGHTTP2_NO_ERROR));
-  stream.resume().on('close', cancel);
+  let discardedBytes = 0;
+  const count = (data: Buffer): void => {
+    discardedBytes += data.length;
+    if (discardedBytes > DISCARD_MAX_BYTES) stream.pause();
+  };
+  const cancel = clock.after(DISCARD_MAX_MS, () => {
+    stream.close(constants.NGHTTP2_NO_ERROR);
+    // Node frees a closed stream only once its data has been read.
+    stream.off('data', count).resume();
+  });
+  stream.on('data', count).resume().on('close', cancel);
 }

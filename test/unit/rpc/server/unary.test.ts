@@ -11,7 +11,7 @@ import {
 } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
-import { DISCARD_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
+import { DISCARD_MAX_BYTES, DISCARD_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
 import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { untilTrue } from '../../../harness/until.js';
@@ -93,6 +93,17 @@ describe('UnaryFastPath', () => {
     clock.advance(1);
     await closed;
     expect(stream.rstCode).to.equal(constants.NGHTTP2_NO_ERROR);
+  });
+
+  it('stops reading a rejected call after DISCARD_MAX_BYTES, and serves others until it is reset', async () => {
+    const stream = begin();
+    stream.write(Buffer.concat([Buffer.of(0, 0xff, 0xff, 0xff, 0xff), Buffer.alloc(8 * DISCARD_MAX_BYTES)]));
+    expect((await statusOf(stream)).code).to.equal(status.RESOURCE_EXHAUSTED);
+    // Each round trip would let another window of the rejected call in.
+    for (let count = 0; count < 200; count++) expect((await statusOf(ask())).code).to.equal(status.OK);
+    expect(session.socket.bytesWritten).to.be.within(DISCARD_MAX_BYTES, 1.5 * DISCARD_MAX_BYTES);
+    clock.advance(DISCARD_MAX_MS);
+    await untilTrue(() => stream.closed);
   });
 
   it('keeps serving a connection after a rejected call sends 640 kB more data', async () => {
