@@ -20,7 +20,7 @@ import {
 } from '../telemetry/node-metrics.js';
 import { withAdmin } from './admin.js';
 import { gatewayPages } from './debug-pages.js';
-import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import { budgetHostOf, gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { gatewayTelemetry } from './telemetry.js';
@@ -63,7 +63,7 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   let grpc: GrpcGateway | undefined;
   const isReady = (): boolean => probe.isReachable;
   const openGrpc = async (address: string) =>
-    (grpc = await GrpcGateway.start({ address, advertise, clock, wire: security.transport, onBug }));
+    (grpc = await GrpcGateway.start({ address, advertise, wire: security.transport, onBug, ...budgetHostOf(host) }));
   const ports = [
     ...(listen === undefined ? [] : [{ protocol: 'grpc', open: () => openGrpc(listen) }]),
     ...gatewayPortsOf(config, host),

@@ -61,7 +61,7 @@ function portOptionsOf(host: GatewayHost) {
 }
 
 /** Counts every refusal for a full share, and logs some, because a metric cannot name the caller. */
-function budgetHostOf({ context: { clock, log }, telemetry }: GatewayHost): BudgetHost {
+export function budgetHostOf({ context: { clock, log }, telemetry }: GatewayHost): BudgetHost {
   const lines = new EventThrottle({ clock });
   const onShareFull = (budget: BudgetName, { name: caller }: Holder): void => {
     telemetry?.shareFull(budget);

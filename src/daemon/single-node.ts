@@ -5,7 +5,7 @@ import type { OpenedStorage } from '../store/storage/raft-storage.js';
 import { withAdmin } from './admin.js';
 import { type AllocContext, startBehindGateways } from './alloc.js';
 import { serveCombined } from './combined.js';
-import { gatewayPortsOf, withGateways } from './gateways.js';
+import { budgetHostOf, gatewayPortsOf, withGateways } from './gateways.js';
 import { OldDataGuard } from './old-data.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, withSecurity } from './security.js';
@@ -48,8 +48,8 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
 
   const host = { context, security, telemetry: alloc };
   const localStore = { id: config.store.name, address: config.store.listen };
-  const openGrpc = async () =>
-    (grpc = await GrpcGateway.start({ address: gateway.listen, localStore, clock, wire: outer.transport, onBug }));
+  const grpcOptions = { address: gateway.listen, localStore, wire: outer.transport, onBug, ...budgetHostOf(host) };
+  const openGrpc = async () => (grpc = await GrpcGateway.start(grpcOptions));
   const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
 
   const startAlloc = (own: AllocContext) =>

@@ -3,6 +3,7 @@ import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { RoomClaim } from '../base/room-claim.js';
 import { type Holder, Shares } from '../base/shares.js';
+import { REQUEST_BUDGET } from '../service/request-budget.js';
 import { callerLeftError } from './errors.js';
 
 /** The budgets that a gateway's callers share, by their label in metrics. */
@@ -12,6 +13,7 @@ export const BUDGETS = {
   advances: { what: 'advances in flight', retryAfterMs: 100 },
   watches: { what: 'watched counters', retryAfterMs: 1_000 },
   subscriptions: { what: 'subscriptions', retryAfterMs: 1_000 },
+  grpc_bytes: REQUEST_BUDGET,
   http_requests: { what: 'HTTP requests in flight', retryAfterMs: 100 },
   http_body_bytes: { what: 'bytes of HTTP bodies', retryAfterMs: 100 },
   http_long_polls: { what: 'HTTP long polls', retryAfterMs: 1_000 },

@@ -33,6 +33,10 @@ import {
   SEQ_SERVICE,
   type UnaryRequest,
 } from './codec.js';
+import type { RequestBudget } from './request-budget.js';
+
+/** The memory of a decoded item of a batch, apart from its text. */
+const ITEM_BYTES = 32;
 
 type Request = UnaryRequest | NextBatchRequest | ManyRequest;
 /** A server answers without a promise if it need not wait. */
@@ -61,6 +65,8 @@ export interface BatchItems<Type extends OperationType, Counter> {
 /** What differs between an AllocSvr, a gateway and the test server. Any method may throw a SeqError. */
 export interface SeqServer<Counter> {
   readonly locator: Locator<Counter>;
+  /** Limits the batches in flight. The test server has none. */
+  readonly requests?: RequestBudget;
   /** Absent if replies carry no routing. */
   readonly routing?: {
     readonly version: () => Version | undefined;
@@ -159,14 +165,29 @@ function many<Counter>(
 
 function serveBatch<Type extends OperationType, Counter>(
   server: SeqServer<Counter>,
-  call: SeqCall,
+  call: SeqCall & { readonly request: NextBatchRequest | ManyRequest },
   decode: () => BatchItems<Type, Counter>,
 ): Soon<Buffer> {
-  return server.admit(call, () =>
-    andThen(server.serveBatch(decode(), call), (parts) =>
-      Buffer.concat([...parts, encodeBatch(routingUpdateOf(server, call.request))]),
-    ),
-  );
+  const { request, context } = call;
+  const serve = (): Soon<Buffer> =>
+    server.admit(call, () =>
+      andThen(server.serveBatch(decode(), call), (parts) =>
+        Buffer.concat([...parts, encodeBatch(routingUpdateOf(server, request))]),
+      ),
+    );
+  // Long polls have the limits of watches, and must not keep the room of other calls for a minute.
+  const isLongPoll = 'waitMs' in request && request.waitMs > 0;
+  if (isLongPoll || server.requests === undefined) return serve();
+  return server.requests.hold(context, sizeOf(request), serve);
+}
+
+/** Estimates the memory of a decoded batch, in bytes. */
+function sizeOf(request: NextBatchRequest | ManyRequest): number {
+  const values =
+    'items' in request
+      ? request.items.flatMap((item) => [item.counter?.value, 'id' in item ? item.id : ''])
+      : namesOf(request);
+  return values.reduce((sum, value) => sum + ITEM_BYTES + (typeof value === 'string' ? value.length : 0), 0);
 }
 
 function isStrict(request: Request): boolean {

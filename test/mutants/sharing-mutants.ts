@@ -171,6 +171,23 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     to: 'if (false) this.#warnOfRefusal(',
     test: ['client/reading/reader.test.ts', 'warns once and keeps retrying while the owner returns RESOURCE_EXHAUSTED'],
   }),
+  mutant('frames-are-not-counted', {
+    rule: 'the open frames of a gateway have a budget',
+    file: 'gateway/grpc/server.ts',
+    from: 'frame.sizeBytes + OPEN_FRAME_BYTES',
+    to: '0',
+    test: [
+      'gateway/grpc/server.test.ts',
+      'ends a stream whose open frames exceed the share of its caller, with an indefinite error',
+    ],
+  }),
+  mutant('failed-batch-keeps-its-room', {
+    rule: 'a request frees its room however it ends',
+    file: 'service/request-budget.ts',
+    from: 'served.then(release, release);',
+    to: 'served.then(release, () => undefined);',
+    test: ['service/request-budget.test.ts', 'frees the room of batches that have succeeded or failed'],
+  }),
   mutant('large-batch-keeps-its-turn', {
     rule: 'large batches take turns',
     file: 'gateway/backend.ts',

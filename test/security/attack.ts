@@ -12,6 +12,8 @@ export interface Attack {
   readonly name: string;
   readonly what: string;
   readonly run: (target: Target) => Promise<void>;
+  /** Whether the node must keep as many requests in memory as it allows one caller. */
+  readonly fillsRequestBudget?: boolean;
   /** The same with less load, if the whole attack delays an AllocSvr's callers on two shared cores. */
   readonly light?: Pick<Attack, 'what' | 'run'>;
 }

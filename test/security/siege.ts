@@ -20,6 +20,8 @@ export const BOUNDS = {
   // The good client's calls queue behind the attacker's share of those in flight.
   'gateway-1': { rssMib: 512, p99Ms: 500 },
 } as const;
+/** The memory of a full budget of requests in flight, with the garbage that V8 keeps beside them. */
+const REQUEST_BUDGET_MIB = 128;
 export type Victim = keyof typeof BOUNDS;
 export const NEWCOMER_MAX_MS = 2_000;
 
@@ -124,8 +126,9 @@ async function besiege(
     const newcomerMs = typeof first === 'number' ? first : Number.POSITIVE_INFINITY;
     // Every attack with a light form opens streams, and shows nothing unless one was opened.
     const hasAttacked = attack.light === undefined ? Object.keys(tally).length > 0 : (tally['opened'] ?? 0) > 0;
-    const missed = problemsOf({ victim, checksLatency, rssMib, good });
-    const judged = isBesideOtherJobs() ? problemsOf({ victim, checksLatency: false, rssMib, good }) : missed;
+    const run = { victim, rssMib, good, addedMib: attack.fillsRequestBudget && !isLight ? REQUEST_BUDGET_MIB : 0 };
+    const missed = problemsOf({ ...run, checksLatency });
+    const judged = isBesideOtherJobs() ? problemsOf({ ...run, checksLatency: false }) : missed;
     const problems = [
       ...dead.map((name) => `${name} ended with ${cluster.endOf(name)}: ${cluster.lastLines(name, 5)}`),
       ...judged,
@@ -152,14 +155,16 @@ export function problemsOf({
   victim,
   checksLatency,
   rssMib,
+  addedMib = 0,
   good: { figures, wrongCount },
 }: {
   readonly victim: Victim;
   readonly checksLatency: boolean;
   readonly rssMib: number;
+  readonly addedMib?: number;
   readonly good: GoodFigures;
 }): string[] {
-  const bounds = BOUNDS[victim];
+  const bounds = { ...BOUNDS[victim], rssMib: BOUNDS[victim].rssMib + addedMib };
   const p99Ms = figures.latency.percentileMs(0.99);
   return [
     ...(rssMib > bounds.rssMib ? [`${victim} took ${rssMib.toFixed(0)} MiB of at most ${bounds.rssMib}`] : []),

@@ -38,6 +38,7 @@ import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
 import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
+import { RequestBudget } from '../../service/request-budget.js';
 import type { SectionStats } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
@@ -232,6 +233,7 @@ export class AllocService {
     const node = this.#node;
     return {
       locator: node,
+      requests: new RequestBudget(),
       routing: { version: () => node.table?.version, updateFor: (known) => routingUpdateFor(node.routing, known) },
       admit: (call, answer) => {
         if (this.#quotas !== undefined) this.charge(call.context.quotaKey, call.cost);

@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
 import type { Outcome } from '../../model/operation.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
@@ -17,7 +17,10 @@ interface ExchangeRelayOptions {
   readonly clock: Clock;
   readonly handlers: Handlers;
   readonly reply: ReplyBuilder;
-  /** Performs the operations of a frame, and reports each outcome. Rejects only for a bug. */
+  /**
+   * Performs the operations of a frame, and reports each outcome. Throws a SeqError to end the stream, and rejects only
+   * for a bug.
+   */
   readonly serve: (frame: OpsFrame, onOutcome: (index: number, outcome: Outcome) => void) => Promise<void>;
   readonly onClosed: () => void;
 }
@@ -87,9 +90,14 @@ export class ExchangeRelay {
     const open: OpenFrame = { id, opCount, gathered: [], leftCount: opCount, cancelTimer: undefined };
     this.#frames.set(id, open);
     if (this.#acknowledges) this.#replySoon(open);
-    this.#options
-      .serve(frame, (index, outcome) => this.#gather(open, index, outcome))
-      .catch((error: unknown) => this.refuse(error));
+    try {
+      this.#options
+        .serve(frame, (index, outcome) => this.#gather(open, index, outcome))
+        .catch((error: unknown) => this.refuse(error));
+    } catch (error) {
+      // A paused stream would keep its unread data. Its earlier frames may still take effect.
+      return this.refuse(refusalOf(error).with({ definite: false }));
+    }
     this.#continue();
   }
 

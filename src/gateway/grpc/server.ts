@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer';
 import { Canceller } from '../../base/cancellation.js';
-import { type Clock, every } from '../../base/clock.js';
+import { every } from '../../base/clock.js';
 import { type Redirect, refusalOf, SeqError } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { Target } from '../../client/routing/table.js';
@@ -31,7 +31,9 @@ import { locateName, type Locator, operationAt } from '../../service/codec.js';
 import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
 import { pollsOf } from '../../service/long-poll.js';
 import { ReplyBuilder } from '../../service/reply-builder.js';
+import { RequestBudget } from '../../service/request-budget.js';
 import type { Backend, GatewayCall } from '../backend.js';
+import type { BudgetHost } from '../budget.js';
 import { GatewayPoll } from '../polls.js';
 import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
 import { GatewayDrain, DRAIN_LIMITS } from '../drain.js';
@@ -47,6 +49,8 @@ const LONG_POLL_MARGIN_MS = 250;
 const REPLY_MARGIN_MS = 20;
 /** How often a long poll checks whether its caller has left. */
 const CANCEL_CHECK_EVERY_MS = 250;
+/** Each open frame counts this much more than its size, which also limits the number of small frames. */
+const OPEN_FRAME_BYTES = 1_024;
 
 /** A gateway refers to a counter by its name. The client's core finds the set and the owner. */
 const NAMES: Locator<Target> = {
@@ -57,14 +61,13 @@ const NAMES: Locator<Target> = {
   },
 };
 
-export interface GrpcGatewayOptions {
+export interface GrpcGatewayOptions extends BudgetHost {
   /** `host:port` to listen on. */
   readonly address: string;
   /** The address in the routing tables. Defaults to the bound one. */
   readonly advertise?: string | undefined;
   /** The store of `serve`, at its loopback address. No call is forwarded to it. */
   readonly localStore?: Redirect;
-  readonly clock: Clock;
   readonly wire: Transport;
   readonly onBug: (error: unknown) => void;
 }
@@ -78,6 +81,7 @@ export class GrpcGateway implements Gateway {
   readonly #health: GrpcHealth;
   readonly #drain: GatewayDrain;
   readonly #slices: FairQueue;
+  readonly #requests: RequestBudget;
   readonly #reply = new ReplyBuilder();
   readonly #streams = new Set<ExchangeRelay | WatchRelay>();
   #server: RpcServer | undefined;
@@ -92,6 +96,7 @@ export class GrpcGateway implements Gateway {
     this.#options = options;
     this.#drain = new GatewayDrain(clock);
     this.#slices = new FairQueue(clock, { tasksPerTurn: 1 });
+    this.#requests = new RequestBudget((holder) => options.onShareFull?.('grpc_bytes', holder));
     this.#handlers = new Handlers({
       clock,
       onBug,
@@ -153,6 +158,7 @@ export class GrpcGateway implements Gateway {
     const { localStore } = this.#options;
     const server: SeqServer<Target> = {
       locator: NAMES,
+      requests: this.#requests,
       admit: ({ context: { quotaKey }, cost }, answer) => {
         this.#charge(quotaKey, cost);
         return answer();
@@ -244,10 +250,9 @@ export class GrpcGateway implements Gateway {
           OPS_TIMEOUT_MAX_MS,
         );
         const operations = { length: frame.opCount, at: (index: number) => admit(operationAt(NAMES, frame, index)) };
-        return backend.performEach(
-          operations,
-          { holder, timeoutMs, strict: frame.strict, signal: undefined },
-          onOutcome,
+        const call = { holder, timeoutMs, strict: frame.strict, signal: undefined };
+        return this.#requests.hold(call, frame.sizeBytes + OPEN_FRAME_BYTES, () =>
+          backend.performEach(operations, call, onOutcome),
         );
       },
       onClosed: () => this.#streams.delete(exchange),

@@ -64,6 +64,8 @@ export interface OpsFrame extends FrameHeader {
   readonly floors: SparseColumn | undefined;
   /** The W3C trace context, or '' in the usual case that the frame is not sampled. */
   readonly traceparent: string;
+  /** The size of the encoded frame, which its columns keep in memory. */
+  readonly sizeBytes: number;
 }
 
 /** A frame of operations as a client builds it. */
@@ -370,6 +372,7 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
     floors: sparse(floors, floorPlaces),
     traceparent: '',
     acknowledge: false,
+    sizeBytes: bytes.length,
   };
 }
 
@@ -395,6 +398,7 @@ function decodeFrameSlow(bytes: Buffer): OpsFrame {
     floors: sparse(optionalBigColumn(floors), smallColumn(floorPlaces)),
     traceparent,
     acknowledge: frame.acknowledge === true,
+    sizeBytes: bytes.length,
   };
 }
 

@@ -188,7 +188,7 @@ class UnaryCall implements ServerInterceptingCallInterface {
   /** The call sends its own rejections through the limiter, so that they are counted. */
   limiter: Pick<ServerInterceptingCallInterface, 'sendStatus'> = this;
   readonly #options: UnaryCallOptions;
-  /** The request, once it is complete. */
+  /** The complete request, until it is decoded. */
   #message: Buffer | undefined;
   #response: Buffer | undefined;
   /** True once the status was sent or the caller is gone. */
@@ -233,6 +233,8 @@ class UnaryCall implements ServerInterceptingCallInterface {
     if (this.#isEnded || this.#options.stream.closed) return;
     this.decoder.close();
     const message = this.#message;
+    // A call may stay open for minutes, and no budget counts these bytes any longer.
+    this.#message = undefined;
     if (message === undefined)
       return this.#refuse(status.UNIMPLEMENTED, 'a unary call must have exactly one complete request, got none');
     if (message[0] !== 0)

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { gzipSync } from 'node:zlib';
 import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
-import { NextManyRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { NextManyKeysRequest, NextManyRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { Target } from '../../harness/network/raw-http2.js';
 import { pause } from '../../harness/until.js';
 import { type Attack, keep, type Pace } from '../attack.js';
@@ -9,6 +9,7 @@ import { message, onSession, openCall, over, send } from './calls.js';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
 const NEXT_MANY = '/seqsvr.v1.SeqService/NextMany';
+const NEXT_MANY_KEYS = '/seqsvr.v1.SeqService/NextManyKeys';
 const EXCHANGE = '/seqsvr.v1.SeqService/Exchange';
 const CONNECTIONS = 8;
 const MIB = 1024 * 1024;
@@ -116,6 +117,16 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
       run: (target) => sendBatches(target, { connectionCount: 1, restMs: 250 }),
     },
   },
+  {
+    name: 'batch-backlog',
+    what: '1,600 NextManyKeys calls of 1 MB at a time',
+    run: (target) => sendKeys(target, { connectionCount: 16, streamCount: 100, restMs: 0 }),
+    fillsRequestBudget: true,
+    light: {
+      what: 'one call every 2 s',
+      run: (target) => sendKeys(target, { connectionCount: 1, streamCount: 1, restMs: 2_000 }),
+    },
+  },
 ];
 
 function leaveUnfinished(target: Target, { connectionCount, streamCount, restMs }: Pace): Promise<void> {
@@ -151,6 +162,24 @@ function sendBatches(target: Target, { connectionCount, restMs }: Omit<Pace, 'st
         await over(call);
         if (restMs > 0) await pause(restMs);
       }
+    }),
+  );
+}
+
+/** A connection sends one request after the other, because a node ends calls if too many are incomplete. */
+function sendKeys(target: Target, { connectionCount, streamCount, restMs }: Pace): Promise<void> {
+  const keys = Array.from({ length: UIDS_PER_REQUEST_MAX }, (_, at) => String(at).padStart(100, 'k'));
+  const batch = message(NextManyKeysRequest.encode({ keys, floors: [], ...NO_VERSIONS }).finish());
+  return keep(connectionCount, () =>
+    onSession(target, async (session) => {
+      const ends: Promise<void>[] = [];
+      while (ends.length < streamCount && !session.destroyed) {
+        const call = openCall(session, NEXT_MANY_KEYS, { target });
+        await send(call, batch);
+        ends.push(over(call.end()));
+      }
+      await Promise.all(ends);
+      await pause(restMs);
     }),
   );
 }

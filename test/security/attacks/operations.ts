@@ -13,6 +13,7 @@ const CONNECTIONS = 4;
 const STREAMS_OF_ONE = 16;
 const CALLS_OF_ONE = 200;
 const FULL: Pace = { connectionCount: CONNECTIONS, streamCount: STREAMS_OF_ONE, restMs: 0 };
+const CROWD: Pace = { connectionCount: CONNECTIONS, streamCount: 100, restMs: 0 };
 const LIGHT: Pace = { connectionCount: 1, streamCount: 2, restMs: 250 };
 const LIGHT_IN_WORDS = 'two streams with four frames a second';
 const COUNT_MAX = 0xff_ff_ff_ff;
@@ -60,6 +61,13 @@ export const OPERATION_ATTACKS: readonly Attack[] = [
     light: { what: `${LIGHT_IN_WORDS}, of each kind`, run: (target) => sendWaiters(target, LIGHT) },
   },
   {
+    name: 'frame-backlog',
+    what: 'full frames on 400 streams, sent faster than they can be answered',
+    run: (target) => sendBacklog(target, CROWD),
+    fillsRequestBudget: true,
+    light: { what: LIGHT_IN_WORDS, run: (target) => sendBacklog(target, LIGHT) },
+  },
+  {
     name: 'slow-reader',
     what: 'full frames without end, whose answers are never read',
     run: (target) => stream(target, (id) => framed({ id }), { reads: false }),
@@ -103,6 +111,11 @@ async function sendWaiters(target: Target, pace: Pace): Promise<void> {
   ]);
 }
 
+/** The ids repeat only after a stream has sent more frames than any node reads ahead. */
+function sendBacklog(target: Target, pace: Pace): Promise<void> {
+  return stream(target, (id) => framed({ id, timeoutMs: 10_000, strict: true }), { pace, idCount: 1_000 });
+}
+
 /** One value for every operation of a full frame. */
 function full<Value>(valueAt: (place: number) => Value): Value[] {
   return Array.from({ length: OPS_PER_FRAME_MAX }, (_, place) => valueAt(place));
@@ -133,9 +146,13 @@ function framed(fields: Partial<OpsFrame> & { readonly id: number }): Buffer {
 }
 
 /** Exchange streams on which frame after frame is sent, by default as fast as they are taken. */
-function stream(target: Target, frameOf: (id: number) => Buffer, { reads = true, pace = FULL } = {}): Promise<void> {
+function stream(
+  target: Target,
+  frameOf: (id: number) => Buffer,
+  { reads = true, pace = FULL, idCount = STREAMS_OF_ONE } = {},
+): Promise<void> {
   // Encoding a frame takes an abuser longer than a server takes to answer it.
-  const frames = Array.from({ length: STREAMS_OF_ONE }, (_, id) => frameOf(id + 1));
+  const frames = Array.from({ length: idCount }, (_, id) => frameOf(id + 1));
   const one = async (session: ClientHttp2Session): Promise<void> => {
     const exchange: ClientHttp2Stream = openCall(session, EXCHANGE, { target, reads });
     for (let sent = 0; !exchange.destroyed && !exchange.closed; sent += 1) {

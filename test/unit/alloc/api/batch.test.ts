@@ -8,6 +8,7 @@ type Call = {
   readonly request: NextManyRequest;
   readonly cancelled: boolean;
   getDeadline(): number;
+  getAuthContext(): object;
   getPeer(): string;
 };
 type Unary = (call: Call, callback: (error: unknown, answer?: Buffer) => void) => void;
@@ -30,6 +31,7 @@ describe('nextMany with more than BATCH_UIDS_PER_TURN uids', () => {
         request,
         cancelled: false,
         getDeadline: () => Number.POSITIVE_INFINITY,
+        getAuthContext: () => ({}),
         getPeer: () => '10.0.0.1:1',
       };
       (implementation['nextMany'] as unknown as Unary)(call, (error, bytes) =>

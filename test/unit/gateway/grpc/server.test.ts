@@ -1,3 +1,5 @@
+import { once } from 'node:events';
+import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import type { MethodDefinition } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { AllocServer } from '../../../../src/alloc/server.js';
@@ -8,6 +10,7 @@ import { SeqClient, type SeqClientOptions } from '../../../../src/client/client.
 import { MemorySeqServer, type MemorySeqServerOptions } from '../../../../src/client/testing.js';
 import type { Running } from '../../../../src/daemon/process.js';
 import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
+import { exchangeMethod } from '../../../../src/rpc/codec/exchange.js';
 import {
   RouteServiceService as Route,
   SeqServiceService as Seq,
@@ -87,6 +90,25 @@ describe('the gateway role', function () {
     expect(await client.writeMany([seven, ada], () => undefined)).to.deep.equal([1n, 2n]);
     expect((await watch.next()).value).to.include({ after: 1n, upTo: 2n });
     expect(client.status().allocs.map(({ address }) => address)).to.deep.equal([port.address]);
+  });
+
+  it('ends a stream whose open frames exceed the share of its caller, with an indefinite error', async () => {
+    const owner = await memoryOf();
+    const pool = new ChannelPool({ clock });
+    cleanUps.push(() => pool.close());
+    const channel = pool.to((await gatewayTo(owner)).address);
+    await owner.close();
+    // The share holds about 680 such frames, and one stream may have 256 open.
+    const frame = { ...Seq.exchange.requestDeserialize(NO_BYTES), uids: [1n], timeoutMs: 10_000 };
+    const unknownField = new BinaryWriter().tag(999, WireType.LengthDelimited).bytes(Buffer.alloc(60_000)).finish();
+    const failures = Array.from({ length: 4 }, () => {
+      const stream = channel.duplexStream(exchangeMethod);
+      for (let id = 1; id <= 200; id++)
+        stream.write(Buffer.concat([Seq.exchange.requestSerialize({ ...frame, id }), unknownField]));
+      return once(stream.resume(), 'error');
+    });
+    const [failure] = await Promise.race(failures);
+    expect(channel.errorOf(failure)).to.include({ code: 'RESOURCE_EXHAUSTED', definite: false, retryAfterMs: 100 });
   });
 
   it('reports showUpTo beyond an open reservation to a follower with early: true', async () => {

@@ -29,6 +29,7 @@ describe('Exchange codec', () => {
       const bytes = encodeOpsFrame(byHand);
       expect(bytes.toString('hex')).to.equal(Buffer.from(wire.OpsFrame.encode(plain).finish()).toString('hex'));
       deepStrictEqual(shownFrame(decodeOpsFrame(bytes)), shownPlainFrame(plain));
+      expect(decodeOpsFrame(bytes).sizeBytes).to.equal(bytes.length);
     }
   });
 
@@ -426,6 +427,7 @@ function shownFrame({
   reservationIds,
   settleSeqs,
   cancels,
+  sizeBytes: _sizeBytes,
   ...head
 }: OpsFrame) {
   expect(opCount).to.equal((keys?.ends ?? uids).length);
