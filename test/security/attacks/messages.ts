@@ -120,11 +120,11 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
   {
     name: 'batch-backlog',
     what: '1,600 NextManyKeys calls of 1 MB at a time',
-    run: (target) => sendKeys(target, { connectionCount: 16, streamCount: 100, restMs: 0 }),
+    run: (target) => sendKeys(target, UIDS_PER_REQUEST_MAX, { connectionCount: 16, streamCount: 100, restMs: 0 }),
     fillsRequestBudget: true,
     light: {
-      what: 'one call every 2 s',
-      run: (target) => sendKeys(target, { connectionCount: 1, streamCount: 1, restMs: 2_000 }),
+      what: 'one call of 100 kB every 250 ms',
+      run: (target) => sendKeys(target, 1_000, { connectionCount: 1, streamCount: 1, restMs: 250 }),
     },
   },
 ];
@@ -167,8 +167,8 @@ function sendBatches(target: Target, { connectionCount, restMs }: Omit<Pace, 'st
 }
 
 /** A connection sends one request after the other, because a node ends calls if too many are incomplete. */
-function sendKeys(target: Target, { connectionCount, streamCount, restMs }: Pace): Promise<void> {
-  const keys = Array.from({ length: UIDS_PER_REQUEST_MAX }, (_, at) => String(at).padStart(100, 'k'));
+function sendKeys(target: Target, keyCount: number, { connectionCount, streamCount, restMs }: Pace): Promise<void> {
+  const keys = Array.from({ length: keyCount }, (_, at) => String(at).padStart(100, 'k'));
   const batch = message(NextManyKeysRequest.encode({ keys, floors: [], ...NO_VERSIONS }).finish());
   return keep(connectionCount, () =>
     onSession(target, async (session) => {
