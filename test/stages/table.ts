@@ -197,18 +197,15 @@ const COMPAT: Stage = {
     { ...compatJob(release, 'surface-client,surface-nodes'), readsSource: true },
     compatJob(release, 'data,dev,keys'),
     ...(isNewestOfLevel(release) ? [compatJob(release, 'mixed,upgrade')] : []),
+    // Three JVMs start at once. Beside other jobs, their first calls time out, and the programs expect no retry.
+    ...(isAtLeast(release, '0.4.0')
+      ? [{ ...compatJob(release, 'libraries'), reads: ['test/compat/', 'clients/'] }]
+      : []),
   ]),
-  waiting: [
-    ...RELEASES.filter((release) => isAtLeast(release, '0.4.0')).map((release) => ({
-      ...compatJob(release, 'libraries'),
-      reads: ['test/compat/', 'clients/'],
-      cores: 0.6,
-    })),
-    ...RELEASES.toReversed().flatMap((release) => [
-      { ...compatJob(release, 'surface-chart,surface-commands,surface-config'), cores: 1 },
-      { ...compatJob(release, 'across,backup,hosts,mark'), cores: 1.1 },
-    ]),
-  ],
+  waiting: RELEASES.toReversed().flatMap((release) => [
+    { ...compatJob(release, 'surface-chart,surface-commands,surface-config'), cores: 1 },
+    { ...compatJob(release, 'across,backup,hosts,mark'), cores: 1.1 },
+  ]),
 };
 
 const CLIENTS: Stage = {
