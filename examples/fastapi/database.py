@@ -10,12 +10,14 @@ TIMEOUTS = {
     "connect_timeout": QUERY_TIMEOUT_S,
     "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,  # psycopg has no timeout for a reply.
 }
+# Overflow connections would be opened again for every burst of devices.
+POOL = {"pool_size": 15, "max_overflow": 0, "pool_timeout": QUERY_TIMEOUT_S}
 URL = "postgresql+psycopg://"  # The driver reads PGHOST and the like.
 
-engine = create_async_engine(URL, connect_args=TIMEOUTS, pool_timeout=QUERY_TIMEOUT_S)
+engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)
 Session = async_sessionmaker(engine)
 # Writers cannot exhaust this pool, which serves the visibility check.
-check_engine = create_async_engine(URL, connect_args=TIMEOUTS, pool_timeout=QUERY_TIMEOUT_S)
+check_engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)
 
 
 class Base(DeclarativeBase):

@@ -35,6 +35,8 @@ db = SQLAlchemy(
     engine_options={
         "connect_args": {"connect_timeout": QUERY_TIMEOUT_S, **TIMEOUTS},
         "pool_timeout": QUERY_TIMEOUT_S,
+        "pool_size": 15,
+        "max_overflow": 0,  # Overflow connections would be opened again for every burst of devices.
     }
 )
 

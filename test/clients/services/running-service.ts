@@ -29,6 +29,8 @@ export class RunningService {
   readonly database: Database;
   /** How many packets the service has sent to its database. Each statement takes at least one. */
   packetCount = 0;
+  /** How many connections the service has opened to its database, including those that it has closed. */
+  connectionCount = 0;
   url = '';
   #relay: Server | undefined;
   #process: GuardedProcess | undefined;
@@ -116,6 +118,7 @@ export class RunningService {
 
   async #openRelay(): Promise<number> {
     this.#relay = createServer({ noDelay: true }, (near) => {
+      this.connectionCount += 1;
       const far = connect({ port: this.database.address.port, host: '127.0.0.1', noDelay: true });
       const end = () => [near, far].forEach((socket) => socket.destroy());
       near.on('data', () => (this.packetCount += 1));

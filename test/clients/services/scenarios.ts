@@ -17,6 +17,10 @@ const QUERY_LIMIT_MS = 15_000;
 const CATCH_UP_LIMIT_MS = 60_000;
 const CHANNEL_DEVICE_COUNT = 200;
 const WAITING_DEVICE_COUNT = 1_000;
+/** The largest pools are those of Django's two workers, with 20 connections each. */
+const POOLED_CONNECTIONS_MAX = 40;
+/** InnoDB refreshes its list of transactions only if nobody has read it for 100 ms. */
+const TRANSACTION_LIST_PAUSE_MS = 150;
 const STOP_LIMIT_MS = 3_000;
 
 export interface Stage {
@@ -284,6 +288,7 @@ const ENDING: Scenarios = {
       }
     };
     const [streams, polls] = [[], []] as [ReturnType<Device['connect']>[], Promise<string>[]];
+    const connectionsBefore = running.connectionCount;
     for (const [at, name] of users.entries()) {
       if (at < streamCount) streams.push(new Device(running, name).connect());
       else polls.push(poll(name));
@@ -294,11 +299,17 @@ const ENDING: Scenarios = {
           if (count <= at) throw new Error(`${count} of ${at + 1} wait, and the first poll to end got: ${ended}`);
           return true;
         });
+      const openedCount = running.connectionCount - connectionsBefore;
+      expect(openedCount, `connections opened for ${at + 1} devices`).to.be.at.most(POOLED_CONNECTIONS_MAX);
     }
     const open = database.isPostgres
       ? "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in%'"
       : 'SELECT trx_id FROM information_schema.innodb_trx';
-    expect(await database.admin.query(open), 'open transactions').to.deep.equal([]);
+    // Each poll opens short transactions when it begins and ends. One that it held would stay for 20 s.
+    await until('no transaction is open', PROMPT_MS, async () => {
+      await pause(TRANSACTION_LIST_PAUSE_MS);
+      return (await database.admin.query(open)).length === 0 || undefined;
+    });
     const device = new Device(running, user);
     const sentAtMs = performance.now();
     await running.succeed(routes.send(user, 'first', 'hello')).then(() => device.poll());
