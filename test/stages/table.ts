@@ -1,7 +1,7 @@
 import { hasKeys, isAtLeast, isNewestOfLevel, type Release, RELEASES } from '../harness/releases/released.js';
 import { files, type Job, jobsOf, script, type ScriptJob, type Stage } from './stage.js';
 
-const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/'];
+const JEPSEN_FILES = ['test/jepsen/', 'examples/chat/', 'examples/fence/', 'examples/inbox-sync/', 'clients/go/'];
 const SUITES_WITH_UNITS = ['compat', 'conformance', 'linearizability', 'security', 'sim'];
 
 /** These units read pages or source files as text, so any edit can affect them. */
