@@ -213,11 +213,13 @@ const CLIENTS: Stage = {
   program: 'test/clients/main.ts',
   reads: ['test/clients/', 'clients/', 'examples/'],
   serial: [
-    // The first builds with Maven, and the others measure time.
-    ...['clients', 'several-nodes', 'burst', 'feed-cost'].map((name) => clientsJob(name)),
-    ...['Python', 'Node', 'Java', 'Go'].map((name) => clientsJob('connections', '--only', name)),
+    // It builds with Maven.
+    clientsJob('clients'),
     // These compile recipes against the client's typings.
-    ...['applications', 'stacks', 'services'].map((name) => ({ ...clientsJob(name), readsSource: true })),
+    ...['services', 'applications', 'stacks'].map((name) => ({ ...clientsJob(name), readsSource: true })),
+    // These measure time.
+    ...['several-nodes', 'burst', 'feed-cost'].map((name) => clientsJob(name)),
+    ...['Python', 'Node', 'Java', 'Go'].map((name) => clientsJob('connections', '--only', name)),
   ],
   waiting: [
     ...['Python', 'Node', 'Java', 'Go'].map((name) => ({ ...clientsJob('identity', '--only', name), cores: 1 })),
