@@ -40,7 +40,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     to: '',
     test: [
       'cli/command-tree.test.ts',
-      "accepts 'member list -o id' when the value of --context is also a command name",
+      "returns the command 'member list' for the arguments '--context dev member list -o id'",
     ],
   }),
   mutant('cli-key-of-digits-becomes-uid', {
