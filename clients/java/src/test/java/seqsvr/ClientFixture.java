@@ -42,7 +42,11 @@ abstract class ClientFixture {
   }
 
   @AfterEach
-  void stopClient() throws IOException {
+  @Timeout(50)
+  void stopClient() throws IOException, InterruptedException {
+    // An open feed keeps its follower for a while, whose warnings would reach the next test.
+    for (Thread thread : Thread.getAllStackTraces().keySet())
+      if (thread.getName().equals("seqsvr-follower")) thread.join();
     redis.shutdown();
     gateway.stop();
   }
