@@ -176,7 +176,7 @@ class Subscriptions:
                     if error.code not in RETRYABLE_CODES or self._refusal_timer.is_final(error):
                         self.end_all(error)
                         continue
-                    if not isinstance(error, WrongClusterError):
+                    if self._channels and not isinstance(error, WrongClusterError):
                         log.warning("the follower has no connection, and will retry: %s", error)
                     await self._io.sleep(RESEND_EVERY_S)
         except BaseException as cause:

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import Queue
 
 import pytest
-from support import LIMIT_S, fail, until
+from support import LIMIT_S, SILENCE, fail, until
 
 import seqsvr
 
@@ -34,12 +34,24 @@ def test_devices_follow_one_counter_with_their_own_cursors(gateway, follower):
     assert gateway.got["UNSUBSCRIBE"] == []
 
 
-def test_follower_subscribes_again_after_a_disconnect(gateway, follower):
+def test_follower_subscribes_again_after_a_disconnect(gateway, follower, caplog):
     take = listen(follower)
     assert take() == (0, 1, 1)
     gateway.state = "2 2"
     gateway.hang_up()
     assert take() == (1, 2, 2)
+    assert "the follower has no connection, and will retry" in caplog.text
+
+
+def test_closed_follower_does_not_warn_of_a_lost_connection(gateway, follower, caplog):
+    gateway.script["INFO"] = [SILENCE]
+    earlier_threads = set(threading.enumerate())
+    listen(follower)
+    until(lambda: gateway.got["INFO"])
+    follower.close()
+    gateway.hang_up()
+    until(lambda: set(threading.enumerate()) <= earlier_threads)
+    assert caplog.messages == []
 
 
 def test_full_port_gets_few_retries_and_all_channels_resume_with_room(gateway, follower, caplog):
