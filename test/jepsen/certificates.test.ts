@@ -126,6 +126,8 @@ describe('certificates through simulated years', function () {
     await sh(commandsOf('three-machines', 'Connect an application').slice(0, 2).join(' && '));
     for (const machine of THREE) machines.install(machine);
     await Promise.all(THREE.map((machine) => machines.start(machine, env)));
+    // The name of an AllocSvr is unknown until it has joined the new cluster.
+    await eventually('alloc-1 has joined', async () => expect(await sh(STATUS)).to.match(/^alloc-1 /m));
     await sh('seqctl cluster can-stop store-1 alloc-1 --wait');
     await startApplication('orders', hosts);
     const renew = async (): Promise<void> => {
