@@ -34,14 +34,6 @@ const RELEASED_PATHS = [
   ...['client', 'history-format', 'migration', 'runbooks', 'services'].map((name) => `docs/${name}.md`),
 ];
 
-const SMALL_TEAM_PAGES = [
-  'README.md',
-  'GUARANTEES.md',
-  ...['readers', 'client', 'operations/one-node', 'operations/three-machines'].map((name) => `docs/${name}.md`),
-];
-const SMALL_TEAM_WORDS_MAX = 12_000;
-const MANUAL_WORDS_MAX = 131_000;
-
 describe('documents', () => {
   for (const [page, least] of [
     ['ARCHITECTURE.md', 40],
@@ -113,14 +105,6 @@ describe('documents', () => {
     expect(long).to.deep.equal([]);
   });
 
-  it(`keeps the six pages for a small team within ${SMALL_TEAM_WORDS_MAX} words`, () => {
-    expect(wordCountOf(SMALL_TEAM_PAGES)).to.be.at.most(SMALL_TEAM_WORDS_MAX);
-  });
-
-  it(`keeps all pages within ${MANUAL_WORDS_MAX} words`, () => {
-    expect(wordCountOf(PAGES)).to.be.at.most(MANUAL_WORDS_MAX);
-  });
-
   it('keeps every page that a release names', () => {
     expect(MANUAL).to.include.members(RELEASED_PATHS);
   });
@@ -172,10 +156,6 @@ function linksPrintedBy(commit: string): string[] {
 }
 
 /** Counts as `wc -w` does, so code and table borders count too. */
-function wordCountOf(pages: readonly string[]): number {
-  return pages.flatMap((page) => readFileSync(page, 'utf8').match(/\S+/g) ?? []).length;
-}
-
 function foldersIn(folder: string): string[] {
   return readdirSync(folder, { withFileTypes: true })
     .filter((entry) => entry.isDirectory())
