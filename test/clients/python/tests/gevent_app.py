@@ -21,13 +21,19 @@ client = seqsvr.Client(redis.Redis(), nodes=nodes, is_visible=lambda counter, se
 follower = seqsvr.Follower(client)
 inbox = uuid.uuid4().hex
 
-# The master's own reader prints its process and each new cursor.
+
+def report(cursor):
+    """Two readers share the pipe. `print` writes a line in pieces, which they would mix."""
+    os.write(1, f"{os.getpid()} {cursor}\n".encode())
+
+
+# The master's own readers report its process and each new cursor.
 client.write(inbox, str)
-inherited = follower.add(inbox, 0, lambda new: print(os.getpid(), new.up_to, flush=True))
+inherited = follower.add(inbox, 0, lambda new: report(new.up_to))
 while inherited.cursor == 0:
     time.sleep(0.01)
 feed = client.feed(lambda id, after, limit: [], lambda batch: json.loads(batch)[0][1])
-feed.follow(inbox, None, lambda page: os.write(1, f"{os.getpid()} {page.cursor}\n".encode()))
+feed.follow(inbox, None, lambda page: report(page.cursor))
 assert feed.sync(inbox).cursor == "1"
 
 
