@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { expectLatency } from '../harness/latency.js';
 import { markdownTable, showFixed } from '../harness/markdown.js';
 import { skip } from '../harness/skip.js';
+import { scaled } from '../harness/slowdown.js';
 import { pause, until } from '../harness/until.js';
 import { BurstNode } from './burst.js';
 import { ProxiedClient } from './connections.js';
@@ -39,23 +39,33 @@ interface Fault {
 }
 
 const FAULTS: readonly Fault[] = [
-  { name: 'closed connections', run: callAfter((it) => it.proxy.disconnect()), attemptsMax: 6, limitMs: 4_000 },
+  { name: 'closed connections', run: callAfter((it) => it.proxy.disconnect()), attemptsMax: 6, limitMs: scaled(4_000) },
   {
     name: 'connections that are reset when used',
     run: callAfter((it) => it.proxy.forget({ isReset: true })),
     attemptsMax: 6,
-    limitMs: 4_000,
+    limitMs: scaled(4_000),
   },
-  { name: 'silently dropped connections', run: callAfter((it) => it.proxy.forget()), attemptsMax: 6, limitMs: 14_000 },
+  {
+    name: 'silently dropped connections',
+    run: callAfter((it) => it.proxy.forget()),
+    attemptsMax: 6,
+    limitMs: scaled(14_000, { timerMs: 10_000 }),
+  },
   {
     name: 'a restart under 1,000 readers',
     run: restartUnderReaders,
     attemptsMax: OUTAGE_ATTEMPTS_MAX,
-    limitMs: 60_000,
+    limitMs: scaled(60_000),
   },
-  { name: 'a restart under 1,000 calls', run: restartUnderCalls, attemptsMax: OUTAGE_ATTEMPTS_MAX, limitMs: 60_000 },
+  {
+    name: 'a restart under 1,000 calls',
+    run: restartUnderCalls,
+    attemptsMax: OUTAGE_ATTEMPTS_MAX,
+    limitMs: scaled(60_000),
+  },
   // A busy machine can make a few calls miss so short a timeout.
-  { name: 'a round trip of 70 ms', run: callFromAfar, attemptsMax: 16, failedMax: 4, limitMs: 15_000 },
+  { name: 'a round trip of 70 ms', run: callFromAfar, attemptsMax: 16, failedMax: 4, limitMs: scaled(15_000) },
 ];
 
 describe('connections after a burst (long)', function () {
@@ -84,7 +94,7 @@ describe('connections after a burst (long)', function () {
     expect(attemptCount, `TLS ${tls}: attempts to connect`).to.be.within(1, fault.attemptsMax * dialCount);
     expect(attemptsPerSecond ?? 0, `TLS ${tls}: attempts a second`).to.be.at.most(ATTEMPTS_PER_SECOND_MAX);
     expect(deadCount, `TLS ${tls}: dead connections that got a call`).to.be.at.most(1);
-    expectLatency(`TLS ${tls}: the recovery`, { ms: tookMs, limitMs: fault.limitMs });
+    expect(tookMs, `TLS ${tls}: the recovery`).to.be.below(fault.limitMs);
     await until(`TLS ${tls}: files are closed`, CLOSE_LIMIT_MS, () => client.addedFileCount <= FILES_MAX || undefined);
   }
 

@@ -5,6 +5,7 @@ import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
 import { freePorts } from '../harness/ports.js';
 import type { Command, Env } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
+import { scaled } from '../harness/slowdown.js';
 import { until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { NODE_FAULTS, strikeNode, type Worker, workThrough } from './faults.js';
@@ -16,8 +17,8 @@ const SETUP_LIMIT_MS = 900_000;
 /** Outlasts a process's start, and an outage with the write timeout after it. */
 const PATIENT_MS = 45_000;
 /** The limits that clients/README.md states. */
-const RESUME_MAX_MS = 7_000;
-const FOLLOW_MAX_MS = 10_000;
+const RESUME_MAX_MS = scaled(7_000, { timerMs: 6_000 });
+const FOLLOW_MAX_MS = scaled(10_000, { timerMs: 9_000 });
 const STAY_MAX_MS = 20_000;
 
 describe('the libraries for Go, Python and Java, with a list of nodes', function () {

@@ -5,17 +5,16 @@ import { describeEachRelease, hasKeys, releasedOrSkip } from '../harness/release
 import { drainAndReplaceAllocs, follow, replaceStores, type Roll, rollOut } from '../harness/cluster/rolling.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
+import { scaled } from '../harness/slowdown.js';
 import { RESTART, rollOutTypo, underLoad } from './procedures.js';
 
 /**
  * An AllocSvr of 0.2.0 does not hand over its open writes, so readers wait for the default write timeout with its
  * margins, and a second.
  */
-const OLD_READER_DELAY_MAX_MS = 13_000;
+const OLD_READER_DELAY_MAX_MS = 12_000 + scaled(1_000);
 
-/**
- * `npm run test:procedures`. Every node has default settings. The limit of a second for readers needs a quiet machine.
- */
+/** `npm run test:procedures`. Every node has default settings. */
 describe("the manual's procedures under load", function () {
   this.timeout(600_000);
   let roll: Roll;

@@ -1,5 +1,4 @@
 // The spec reporter, ended by one plain line that a script can read: `N passed, N failed`, and `, N skipped` if any.
-import { subscribe } from 'node:diagnostics_channel';
 import { writeFileSync } from 'node:fs';
 import { relative } from 'node:path';
 import { inspect } from 'node:util';
@@ -20,7 +19,6 @@ export default class Reporter extends Mocha.reporters.Spec {
       const actual = error.actual === undefined ? '' : inspect(error.actual, { breakLength: Number.POSITIVE_INFINITY });
       Mocha.reporters.Base.consoleLog('      %s', `${error.message} ${actual}`.slice(0, EARLY_ERROR_LENGTH));
     });
-    if (process.env['SEQSVR_TEST_LANE'] === 'waiting') reportMissedLimits(runner);
     runner.once(Mocha.Runner.constants.EVENT_RUN_END, () => {
       const lines = this.closingLines();
       // The reporters' own copy: a test that timed out may still hold console.log.
@@ -36,14 +34,6 @@ export default class Reporter extends Mocha.reporters.Spec {
     const { passes, failures, pending } = this.stats;
     return [`${passes} passed, ${failures} failed${pending > 0 ? `, ${pending} skipped` : ''}`];
   }
-}
-
-/** Prints what latency.ts would otherwise throw. The release runner then repeats the job alone. */
-function reportMissedLimits(runner) {
-  subscribe('seqsvr.test.missed-limits', (text) => {
-    runner.currentRunnable.wasTooSlow = true;
-    Mocha.reporters.Base.consoleLog('      too slow: %s: %s', runner.currentRunnable.fullTitle(), text);
-  });
 }
 
 /** Returns an object that collects the ms of each test file, hooks included, under the path of its source. */

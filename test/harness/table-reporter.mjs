@@ -26,7 +26,7 @@ export default class CompatReporter extends Reporter {
     this.#earlierCount = earlier.length;
     this.#rows = earlier.map((title) => [title, 'passed', '', 'in an earlier run']);
     runner.on(EVENT_TEST_PASS, (test) => {
-      if (!test.wasTooSlow) appendFileSync(progress, `${test.fullTitle()}\n`);
+      appendFileSync(progress, `${test.fullTitle()}\n`);
     });
   }
 

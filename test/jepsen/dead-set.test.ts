@@ -3,6 +3,7 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { encode, RespClient } from '../harness/interfaces/resp.js';
 import { cpuMicrosOf } from '../harness/processes/process-figures.js';
 import { skip } from '../harness/skip.js';
+import { SLOWDOWN } from '../harness/slowdown.js';
 import { pause, until } from '../harness/until.js';
 
 const SET_SIZE = 100_000;
@@ -11,7 +12,7 @@ const CHANNELS_PER_COMMAND = 500;
 const SAMPLE_MS = 2_000;
 const SAMPLE_COUNT = 7;
 /** The part of a core that the gateway may use. Retrying every subscription takes more than half of one. */
-const CPU_MAX = 0.15;
+const CPU_MAX = Math.min(0.15 * SLOWDOWN.cpu, 0.45);
 
 describe('a gateway that follows 50,000 counters of one of two sets', function () {
   this.timeout(120_000);

@@ -11,8 +11,8 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
 import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
-import { expectLatency } from '../harness/latency.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
+import { scaled } from '../harness/slowdown.js';
 import { markViolations, violation } from '../harness/violation.js';
 
 const SECTIONS = 30;
@@ -22,7 +22,7 @@ const RAISE_BY = 2_000;
 const WORKERS = 8;
 /** The load before the first fault must be one. */
 const QUIET_COUNT_MIN = 500;
-const BACK_WITHIN_MS = waitMsOf(DEFAULT_LEASE_TERMS) + 300;
+const BACK_WITHIN_MS = waitMsOf(DEFAULT_LEASE_TERMS) + scaled(300);
 
 /**
  * Six real processes under load, and one story from start to end: each test goes on where the one before stopped.
@@ -128,7 +128,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
       `      meanwhile in the other sections: ${elsewhere.length} next, ${failedOf(elsewhere).length} failed`,
     );
     expect(sections).not.to.deep.equal([]);
-    expectLatency('the takeover', { ms: worstMs, limitMs: BACK_WITHIN_MS });
+    expect(worstMs, 'the takeover').to.be.below(BACK_WITHIN_MS);
     expect(failedOf(elsewhere)).to.deep.equal([]);
     await cluster.start(victim);
     await cluster.untilServing();

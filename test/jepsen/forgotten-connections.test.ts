@@ -5,9 +5,10 @@ import { splitAddress } from '../../src/model/address.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { Proxy, type ProxyRoute } from '../harness/network/proxy.js';
 import { skip } from '../harness/skip.js';
+import { scaled } from '../harness/slowdown.js';
 import { until } from '../harness/until.js';
 
-const GOAL_MS = 1_500;
+const GOAL_MS = scaled(1_500, { timerMs: 1_000 });
 const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];
 
 const firewall = (): Proxy => new Proxy({ place: 'node', sourceOf: () => 'caller' });

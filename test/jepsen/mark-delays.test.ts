@@ -1,8 +1,8 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { expect } from 'chai';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { expectLatency } from '../harness/latency.js';
 import type { Database } from '../harness/processes/mark-database.js';
+import { scaled } from '../harness/slowdown.js';
 import { violation } from '../harness/violation.js';
 import type { ApplicationLog, ApplicationSettings } from './mark/application.js';
 import { BUSY_WORKLOADS, type BusyWorkload } from './mark/busy-workloads.js';
@@ -10,8 +10,8 @@ import { describeOn } from './mark/suite.js';
 import { machineMs } from './readers/service.js';
 import { quantileOf } from './readers/trail.js';
 
-const ROW_LIMIT_MS = 1_000;
-const CURSOR_LIMIT_MS = 3_000;
+const ROW_LIMIT_MS = scaled(1_000);
+const CURSOR_LIMIT_MS = scaled(3_000, { timerMs: 2_000 });
 
 describe('a feed beside busy writers', () => {
   let cluster: TestCluster;
@@ -39,8 +39,8 @@ describe('a feed beside busy writers', () => {
             // InnoDB has deadlocks and coarse timeouts, so its figures are only printed.
             if (product !== 'PostgreSQL') return;
             expect(failures).to.deep.equal([]);
-            expectLatency('the slowest row', { ms: Math.max(...rowsMs), limitMs: ROW_LIMIT_MS });
-            expectLatency('the slowest cursor', { ms: Math.max(...cursorsMs), limitMs: CURSOR_LIMIT_MS });
+            expect(Math.max(...rowsMs), 'the slowest row').to.be.below(ROW_LIMIT_MS);
+            expect(Math.max(...cursorsMs), 'the slowest cursor').to.be.below(CURSOR_LIMIT_MS);
           });
     });
 

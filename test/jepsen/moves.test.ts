@@ -11,6 +11,7 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
+import { scaled } from '../harness/slowdown.js';
 import { pause, until } from '../harness/until.js';
 import { markViolations } from '../harness/violation.js';
 
@@ -23,7 +24,7 @@ const MOVES = 200;
  * The goal is 50 ms at the 99th percentile, printed below; a busy machine is not a broken one, so the test only fails
  * far from it.
  */
-const UNAVAILABLE_MAX_MS = 5_000;
+const UNAVAILABLE_MAX_MS = scaled(5_000);
 const QUIET_MS = 3_000;
 const STRICT_CALLERS = 32;
 const STRICT_ROUNDS = 4;

@@ -10,7 +10,6 @@ import { type DnsState, fakeDns } from '../harness/network/fake-dns.js';
 import { run } from '../harness/processes/run.js';
 import { projectRoot } from '../harness/project-root.js';
 import { until } from '../harness/until.js';
-import { expectLatency } from '../harness/latency.js';
 
 const PRELOAD = join(projectRoot, 'dist/test/harness/network/fake-dns.js');
 /** What a lookup takes while the first of two name servers is down. */
@@ -79,7 +78,7 @@ describe('a cluster whose nodes address each other by host name', function () {
     await cluster.startAll();
     await untilServing();
     expect(cluster.logHas('alloc-1', 'awaitingDns')).to.equal(true);
-    expectLatency('the return', { ms: performance.now() - startMs, limitMs: DNS_CACHE_MS });
+    expect(performance.now() - startMs, 'the return').to.be.below(DNS_CACHE_MS);
   });
 
   it('serves again after a restart of all stores while each lookup takes 5 s', async () => {

@@ -8,14 +8,15 @@ import { Network } from '../harness/network/network.js';
 import { limitCpu, whyNoCpuLimit } from '../harness/processes/cpu-limit.js';
 import { makeScratch } from '../harness/scratch.js';
 import { skip } from '../harness/skip.js';
+import { scaled, SLOWDOWN } from '../harness/slowdown.js';
 import { eventually, pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 
-const CPU_SHARE = 1 / 8;
+const CPU_SHARE = SLOWDOWN.cpu / 8;
 const CALLS_PER_SECOND = 500;
 const WARM_UP_MS = 8_000;
-const REPLY_LIMIT_MS = 5_000;
-const FAILOVER_LIMIT_MS = 20_000;
+const REPLY_LIMIT_MS = scaled(5_000, { timerMs: 3_000 });
+const FAILOVER_LIMIT_MS = scaled(20_000, { timerMs: 18_000 });
 /** Three rounds of probes. An owner counts as unreachable only after its peers have reached it once. */
 const PROBED_AFTER_MS = 6_000;
 

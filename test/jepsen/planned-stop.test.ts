@@ -1,8 +1,10 @@
 import { expect } from 'chai';
 import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
+import { scaled, SLOWDOWN } from '../harness/slowdown.js';
 
 /** `npm run scale -- --stop` measures a stop on a quiet machine. These tests fail only far from its figure. */
-const LIMIT_MS = 12_000;
+const LIMIT_MS = scaled(12_000);
+const TURN_LIMIT_MS = 1_000 * SLOWDOWN.cpu;
 const ALL_IN_USE = { sectionCount: DEFAULT_SECTIONS, usedCount: DEFAULT_SECTIONS, uidsPerUsed: 1 };
 
 describe('a real cluster with all default sections in use', function () {
@@ -22,6 +24,7 @@ describe('a real cluster with all default sections in use', function () {
     const { exitCode, startMs, jumpedCount, nodes } = await liveStop({ ...ALL_IN_USE, allocCount: 1, isMetered: true });
     expect([exitCode, jumpedCount]).to.deep.equal([0, 0]);
     expect(startMs).to.be.below(LIMIT_MS);
-    for (const { name, longestCpuMs } of nodes) expect(longestCpuMs, `the longest turn of ${name}`).to.be.below(1_000);
+    for (const { name, longestCpuMs } of nodes)
+      expect(longestCpuMs, `the longest turn of ${name}`).to.be.below(TURN_LIMIT_MS);
   });
 });

@@ -24,11 +24,12 @@ import { skip } from '../harness/skip.js';
 import { untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
-import { expectLatency } from '../harness/latency.js';
+import { scaled } from '../harness/slowdown.js';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 /** What `docker stop` allows by default. */
 const CONTAINER_STOP_MS = 10_000;
+const STOP_LIMIT_MS = scaled(CONTAINER_STOP_MS / 2, { atMostMs: CONTAINER_STOP_MS });
 
 describe('seqsvr serve', function () {
   this.timeout(120_000);
@@ -94,7 +95,7 @@ describe('seqsvr serve', function () {
       await untilTrue(() => seqs.length > count);
       const beganMs = performance.now();
       expect(await node.stop(signal)).to.equal(signal === 'SIGKILL' ? signal : 0);
-      expectLatency('the stop', { ms: performance.now() - beganMs, limitMs: CONTAINER_STOP_MS / 2 });
+      expect(performance.now() - beganMs, 'the stop').to.be.below(STOP_LIMIT_MS);
       await calling;
       const repeated = seqs.filter((seq, index) => seq <= (seqs[index - 1] ?? 0n));
       expect(repeated, violation('numbers were repeated')).to.deep.equal([]);

@@ -6,12 +6,13 @@ import { type Place, TestCluster } from '../harness/cluster/cluster.js';
 import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
 import { makeScratch } from '../harness/scratch.js';
 import { skip } from '../harness/skip.js';
+import { scaled } from '../harness/slowdown.js';
 import { pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 
 /** The limit that GUARANTEES.md states. */
-const RESUME_LIMIT_MS = 20_000;
+const RESUME_LIMIT_MS = scaled(20_000, { timerMs: 18_000 });
 /** Three leases. */
 const STEADY_MS = 8_000;
 const CALL_EVERY_MS = 100;

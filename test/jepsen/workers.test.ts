@@ -7,16 +7,16 @@ import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { isAlive } from '../harness/processes/is-alive.js';
+import { scaled } from '../harness/slowdown.js';
 import { markViolations } from '../harness/violation.js';
+import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
 const WORKERS = 2;
 const KILLS = 5;
-/**
- * The goal is 200 ms; a busy machine is not a broken one, so the test only fails far from it, and well below a lease.
- */
-const BACK_WITHIN_MS = 1_500;
+/** The goal is 200 ms. The test fails only far from it, but before a lease could have run out. */
+const BACK_WITHIN_MS = scaled(1_500, { atMostMs: DEFAULT_LEASE_TERMS.leaseMs });
 
 /** A supervisor that sees its child die says so, and nobody waits for the lease. */
 describe('AllocSvrs under a supervisor', function () {

@@ -11,6 +11,8 @@ import { projectRoot } from '../harness/project-root.js';
 import { parseShard } from '../harness/shard.js';
 import { exitCodeOf } from './cluster/container.js';
 import { LOGS_VARIABLE, RELEASE_0_2, RELEASE_0_3, LAST_RELEASE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.js';
+// The suite's namespace has no loopback address at first, so it takes the measurement from here.
+import '../harness/slowdown.js';
 
 const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--shard K/N] [--progress FILE] [--keep-logs]
 

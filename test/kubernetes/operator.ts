@@ -7,6 +7,7 @@ import type { ClientTls } from '../../src/client/options.js';
 import { figure } from '../harness/figure.js';
 import { assertUndisturbed, type LoadReport, showReport } from '../harness/load/follow-load.js';
 import { type Release, releasedOrSkip } from '../harness/releases/released.js';
+import { scaled } from '../harness/slowdown.js';
 import { until } from '../harness/until.js';
 import { Cluster } from './cluster/cluster.js';
 import { DNS_CACHE_MS } from './cluster/dns.js';
@@ -19,7 +20,7 @@ export const WAIT_LIMIT_MS = 300_000;
 export const CASE_LIMIT_MS = 900_000;
 const SAMPLE_MS = 100;
 /** The gate may run on a busy machine, so it fails only if a reader waits out the write timeout. */
-const READER_DELAY_MAX_MS = process.env[SHORT_VARIABLE] === 'true' ? 10_000 : 1_000;
+const READER_DELAY_MAX_MS = process.env[SHORT_VARIABLE] === 'true' ? 10_000 : scaled(1_000);
 
 /** The application's pods. Only `inside` has the label that the policies admit. */
 const CALLERS = { inside: { 'seqsvr/role': 'client' }, outside: {} };

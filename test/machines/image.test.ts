@@ -5,17 +5,17 @@ import { expectSeq } from '../harness/expect-seq.js';
 import { readComposeFile } from '../harness/interfaces/compose-file.js';
 import { need } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
+import { scaled } from '../harness/slowdown.js';
 import { eventually, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
-import { expectLatency } from '../harness/latency.js';
 import { buildImage, Container, type ContainerOptions, type Image } from './container.js';
 import { needDebianRoot } from './debian-root.js';
 import { ONE_NODE, scriptsOf, VERSION } from './manual.js';
 import { Site, UNTIL_LIMIT_MS } from './site.js';
 
 const DATA = '/var/lib/seqsvr';
-/** Well below the 33 s for which a node with a new address may wait for DNS caches. */
-const RETURN_LIMIT_MS = 20_000;
+/** Below the 33 s for which a node with a new address may wait for DNS caches. */
+const RETURN_LIMIT_MS = scaled(20_000, { atMostMs: 28_000 });
 /** The bit of SIGUSR2 in the masks of /proc/PID/status. The program handles that signal before it loads its modules. */
 const SIGUSR2_BIT = 1n << 11n;
 
@@ -125,7 +125,7 @@ describe('the image, built by buildah and run without a container engine', funct
     await until('a store leads', UNTIL_LIMIT_MS, () => containers.find(({ log }) => log.includes('"role":"leader"')));
     const electedAtMs = performance.now();
     expect((await next(1)) > last, violation('order')).to.equal(true);
-    expectLatency('the return', { ms: performance.now() - electedAtMs, limitMs: RETURN_LIMIT_MS });
+    expect(performance.now() - electedAtMs, 'the return').to.be.below(RETURN_LIMIT_MS);
   });
 
   it('forms the cluster of six containers, in which hand-over.mjs transfers leadership', async () => {

@@ -10,6 +10,8 @@ import { askSimulator, SIM_SEEDS, type SimVerdict } from './simulator.js';
 import { tableOf } from './table.js';
 import { troubleWith, type Verdict, verdictOf } from './verdict.js';
 import { Workbench } from './workbench.js';
+// The tests of all mutants take the measurement from here, instead of each making its own.
+import '../harness/slowdown.js';
 
 const USAGE = `npm run mutants                    seeds each bug into a copy of the build and runs the test that must \
 notice it

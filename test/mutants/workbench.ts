@@ -20,7 +20,7 @@ export class Workbench {
       recursive: true,
       filter: (path) => !LEFT_OUT.test(path),
     });
-    for (const file of ['package.json', 'test/harness/environment.mjs'])
+    for (const file of ['package.json', 'test/harness/environment.mjs', 'test/harness/calibration.mjs'])
       cpSync(join(projectRoot, file), join(this.root, file));
     // Sources: some tests read the .proto files.
     for (const name of ['node_modules', 'src']) symlinkSync(join(projectRoot, name), join(this.root, name), 'junction');

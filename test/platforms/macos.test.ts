@@ -1,7 +1,6 @@
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { printFinding } from '../harness/counts.js';
 import { run } from '../harness/processes/run.js';
 import { need } from '../harness/processes/tools.js';
 import { skip } from '../harness/skip.js';
@@ -31,11 +30,7 @@ describe('Linux that imitates macOS', function () {
       const env = { TMPDIR: join(folder, 'folders/'), NODE_OPTIONS: `--import=${preload.href}` };
       const mocha = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.mjs'];
       const files = FILES.map((name) => `dist/test/${name}.test.js`);
-      const output = await run(
-        ['unshare', '--net', 'sh', '-ec', ONE_ADDRESS, 'sh', process.execPath, ...mocha, ...files],
-        { env },
-      );
-      for (const [, missed = ''] of output.matchAll(/^ *too slow: (.+)/gm)) printFinding('too slow', missed);
+      await run(['unshare', '--net', 'sh', '-ec', ONE_ADDRESS, 'sh', process.execPath, ...mocha, ...files], { env });
     } finally {
       rmSync(folder, { recursive: true });
     }

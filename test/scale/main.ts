@@ -22,6 +22,7 @@ import { ScaledSet } from '../harness/fixtures/full-set.js';
 import { measureTurns, type Phase } from '../harness/load/turn-costs.js';
 import { isAtLeast, RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { printFinding } from '../harness/counts.js';
+import { scaled } from '../harness/slowdown.js';
 
 const ALLOCS = 300;
 const RUNS = 21;
@@ -113,8 +114,8 @@ function failover(title: string, set: ScaledSet): void {
   );
   goal(
     `planner, ${title}`,
-    plannerMs < 100 && rebalanceMs < 100,
-    `${ms(plannerMs)} and ${ms(rebalanceMs)} (goal: under 100 ms)`,
+    plannerMs < scaled(100) && rebalanceMs < scaled(100),
+    `${ms(plannerMs)} and ${ms(rebalanceMs)} (goal: under ${scaled(100)} ms)`,
   );
   goal(`delta for one dead node, ${title}`, deltaBytes < 4_096, `${bytes(deltaBytes)} (goal: under 4 KB)`);
 }
@@ -196,7 +197,11 @@ function sectionLoad(): void {
     'a section of 100,000 untouched uids: opened, and its first number taken',
     `${loadMs.toFixed(3)} ms, memory for ${open().residentUidCount} uids`,
   );
-  goal('a section of 100,000 untouched uids loads', loadMs < 1, `${loadMs.toFixed(3)} ms (goal: under 1 ms)`);
+  goal(
+    'a section of 100,000 untouched uids loads',
+    loadMs < scaled(1),
+    `${loadMs.toFixed(3)} ms (goal: under ${scaled(1)} ms)`,
+  );
 }
 
 async function inProcess(): Promise<void> {
@@ -229,8 +234,8 @@ async function inProcess(): Promise<void> {
     );
     goal(
       `longest step of a planned stop, ${sections} sections and ${usedCount} in use`,
-      longestMs < 50,
-      `the median of ${runs.map((run) => ms(run.longestMs)).join(', ')} (goal: under 50 ms)`,
+      longestMs < scaled(50),
+      `the median of ${runs.map((run) => ms(run.longestMs)).join(', ')} (goal: under ${scaled(50)} ms)`,
     );
   }
 }
@@ -257,7 +262,12 @@ async function crowd({
   line('time to the first number: median, slowest', `${ms(median(times))}, ${ms(slowestMs)}`);
   if (errors[0] !== undefined) line('first error', errors[0]);
   goal(`failed calls, ${title}`, errors.length === 0, `${errors.length} (goal: 0)`);
-  if (overMs === 0) goal(`slowest first number, ${title}`, slowestMs <= 5_000, `${ms(slowestMs)} (goal: within 5 s)`);
+  if (overMs === 0)
+    goal(
+      `slowest first number, ${title}`,
+      slowestMs <= scaled(5_000),
+      `${ms(slowestMs)} (goal: within ${seconds(scaled(5_000))})`,
+    );
 }
 
 const seconds = (time: number): string => `${(time / 1_000).toFixed(2)} s`;

@@ -14,6 +14,8 @@ export interface Attack {
   readonly run: (target: Target) => Promise<void>;
   /** Whether the node must keep as many requests in memory as it allows one caller. */
   readonly fillsRequestBudget?: boolean;
+  /** The attack fails the run if it notes this. Unlike a latency, such a count is the same on any processor. */
+  readonly forbidden?: string;
   /** The same with less load, if the whole attack delays an AllocSvr's callers on two shared cores. */
   readonly light?: Pick<Attack, 'what' | 'run'>;
 }

@@ -4,6 +4,7 @@ import { PROTOCOLS } from '../harness/load/gateway-callers.js';
 import { addPassedCase, passedCasesOf } from '../harness/passed-cases.js';
 import { parseShard } from '../harness/shard.js';
 import { printFinding } from '../harness/counts.js';
+import { SLOWDOWN } from '../harness/slowdown.js';
 import type { Attack } from './attack.js';
 import { ATTACKS } from './attacks/all.js';
 import { type Front, playNeighbours } from './neighbours/neighbours.js';
@@ -16,13 +17,15 @@ const NEIGHBOUR_FACTOR = 3;
 const NEIGHBOURS = 'careless-neighbour';
 const VICTIMS: Readonly<Record<string, Victim>> = { alloc: 'alloc-1', gateway: 'gateway-1' };
 const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a p99 of ${BOUNDS[victim].p99Ms} ms`;
+const SCALING = `This machine's limits on time are ${SLOWDOWN.wall.toFixed(1)} times those of a fast one.`;
 const USAGE = `usage: npm run test:security -- [options]
 
 Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
 The exit code is 1 unless the good client gets no error and no wrong number, a new client has a number within
 ${NEWCOMER_MAX_MS} ms, and no process ends. An AllocSvr must stay within ${boundsOf('alloc-1')}, and a gateway within
-${boundsOf('gateway-1')}. The columns server, abuser and others are fractions of one core; with much for others the
-times say little. '${NEIGHBOURS}' makes valid but wrong calls in every protocol, and reports the good callers' p99.
+${boundsOf('gateway-1')}. ${SCALING}
+The columns server, abuser and others are fractions of one core; with much for others the times say little.
+'${NEIGHBOURS}' makes valid but wrong calls in every protocol, and reports the good callers' p99.
   --only       names of attacks, with commas between
   --node ROLE  only 'alloc' or only 'gateway'
   --shard K/N  only every Nth case, from the Kth on
@@ -70,20 +73,19 @@ async function main(args: readonly string[]): Promise<number> {
   const earlier = passedCasesOf(values.progress);
   const isInShard = parseShard(values.shard);
   let [index, count] = [0, 0];
-  const attempt = async (name: string, run: () => Promise<boolean | 'too slow'>): Promise<void> => {
+  const attempt = async (name: string, run: () => Promise<boolean>): Promise<void> => {
     if (!isInShard(index++)) return;
     count += 1;
     if (earlier.includes(name)) return console.log(`${name} passed in an earlier run`);
-    const outcome = await run();
-    if (outcome === 'too slow') printFinding(outcome, name);
-    else if (outcome) addPassedCase(values.progress, name);
+    if (await run()) addPassedCase(values.progress, name);
     else {
       failed.push(name);
       printFinding('failed test', name);
     }
   };
+  console.log(SCALING);
   for (const [role, victim] of victims) {
-    console.log(`\n${role}\n${HEAD}`);
+    console.log(`\n${role}, within ${boundsOf(victim)}\n${HEAD}`);
     for (const attack of attacks) {
       for (const form of values.full ? [{ isLight: false, checksLatency: true }] : formsOf(attack, victim))
         await attempt(`${attack.name}${form.isLight ? ', light' : ''} on ${role}`, () =>
@@ -105,12 +107,12 @@ async function main(args: readonly string[]): Promise<number> {
  * Whether everything stayed within its bounds. A siege that could not be held at all has failed, and the next one is
  * another cluster.
  */
-async function stands(attack: Attack, terms: Terms): Promise<boolean | 'too slow'> {
+async function stands(attack: Attack, terms: Terms): Promise<boolean> {
   try {
     const report = await siege(attack, terms);
     console.log(lineOf(report));
-    for (const problem of [...report.problems, ...report.slowness]) console.log(`    ${problem}`);
-    return report.problems.length === 0 && (report.slowness.length === 0 || 'too slow');
+    for (const problem of report.problems) console.log(`    ${problem}`);
+    return report.problems.length === 0;
   } catch (error) {
     console.log(`${attack.name.padEnd(COLUMNS[0])}FAIL: ${messageOf(error)}`);
     return false;

@@ -5,7 +5,7 @@ import { messageOf } from '../../src/base/errors.js';
 import { splitAddress } from '../../src/model/address.js';
 import { cpuMicrosOf } from '../harness/processes/process-figures.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { isBesideOtherJobs } from '../harness/latency.js';
+import { scaled } from '../harness/slowdown.js';
 import { pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import type { Attack } from './attack.js';
@@ -14,22 +14,22 @@ import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.js';
 /** From Node 24 on, V8 lets the young generation, with its large objects, grow to 192 MiB instead of 48. */
 const ADDED_YOUNG_MIB = Number.parseInt(process.versions.node, 10) >= 24 ? 144 : 0;
 
-/** What a siege must stay below. */
+/** What a siege must stay below. The times grow on a slow machine, and the memory does not. */
 export const BOUNDS = {
-  'alloc-1': { rssMib: 256 + ADDED_YOUNG_MIB, p99Ms: 20 },
+  'alloc-1': { rssMib: 256 + ADDED_YOUNG_MIB, p99Ms: scaled(20) },
   // The good client's calls queue behind the attacker's share of those in flight.
-  'gateway-1': { rssMib: 512, p99Ms: 500 },
+  'gateway-1': { rssMib: 512, p99Ms: scaled(500) },
 } as const;
 /** The memory of a full budget of requests in flight, with the garbage that V8 keeps beside them. */
 const REQUEST_BUDGET_MIB = 128;
 export type Victim = keyof typeof BOUNDS;
-export const NEWCOMER_MAX_MS = 2_000;
+export const NEWCOMER_MAX_MS = scaled(2_000);
 
 /** The good client alone, so that what is measured is compiled code. */
 const WARM_UP_MS = 1_500;
 /** The attack alone: its connections are there when the measurement begins. */
 const BUILD_UP_MS = 500;
-const ABUSER_LIMIT_MS = 10_000;
+const ABUSER_LIMIT_MS = scaled(10_000);
 
 export interface Terms {
   readonly victim: Victim;
@@ -61,8 +61,6 @@ export interface SiegeReport {
   readonly tally: Readonly<Record<string, number>>;
   /** One sentence for each bound that did not hold. */
   readonly problems: readonly string[];
-  /** Beside other jobs of a release, a missed bound on latency is listed here instead. */
-  readonly slowness: readonly string[];
 }
 
 /** Who had the processors while the good client was measured: 1 is one of them for all of the time. */
@@ -127,11 +125,10 @@ async function besiege(
     // Every attack with a light form opens streams, and shows nothing unless one was opened.
     const hasAttacked = attack.light === undefined ? Object.keys(tally).length > 0 : (tally['opened'] ?? 0) > 0;
     const run = { victim, rssMib, good, addedMib: attack.fillsRequestBudget && !isLight ? REQUEST_BUDGET_MIB : 0 };
-    const missed = problemsOf({ ...run, checksLatency });
-    const judged = isBesideOtherJobs() ? problemsOf({ ...run, checksLatency: false }) : missed;
     const problems = [
       ...dead.map((name) => `${name} ended with ${cluster.endOf(name)}: ${cluster.lastLines(name, 5)}`),
-      ...judged,
+      ...problemsOf({ ...run, checksLatency }),
+      ...excessesOf(attack, tally),
       ...(newcomerMs <= NEWCOMER_MAX_MS ? [] : [`a new client had no number within ${NEWCOMER_MAX_MS} ms: ${first}`]),
       ...(hasAttacked ? [] : ['the abuser did nothing']),
     ];
@@ -143,7 +140,6 @@ async function besiege(
       processors,
       tally,
       problems,
-      slowness: missed.filter((problem) => !judged.includes(problem)),
     };
   } finally {
     abuser.kill();
@@ -179,6 +175,11 @@ export function problemsOf({
       : []),
     ...(wrongCount > 0 ? [violation(`${wrongCount} numbers of the good client were wrong`)] : []),
   ];
+}
+
+/** Returns a sentence if the abuser has achieved what its attack says that it must not. */
+export function excessesOf({ forbidden }: Attack, tally: SiegeReport['tally']): string[] {
+  return forbidden !== undefined && forbidden in tally ? [`the abuser had ${tally[forbidden]} ${forbidden}`] : [];
 }
 
 /** Begins to look; what it returns says what came of it. */

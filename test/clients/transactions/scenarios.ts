@@ -1,9 +1,11 @@
 import { expect } from 'chai';
+import { scaled } from '../../harness/slowdown.js';
 import { pause } from '../../harness/until.js';
 import type { LibraryCall } from '../library.js';
 import { play, type ScriptedTransaction } from './driver.js';
 
-export const WRITE_TIMEOUT_MS = 4_000;
+/** A scenario can tell that readers are held only if it asks within this time. */
+export const WRITE_TIMEOUT_MS = scaled(4_000, { timerMs: 3_000 });
 /** After this, a number has not expired yet, but has under a tenth of its time left. */
 const NEARLY_EXPIRED_MS = 0.91 * WRITE_TIMEOUT_MS;
 /** How long a scenario listens for something that must not happen. */

@@ -4,9 +4,9 @@ import * as thisClient from '../../../src/client/client.js';
 import { checkHistory } from '../../../src/verify/check-history.js';
 import { failedOf, type Skip } from '../history/history-figures.js';
 import { History } from '../history/history.js';
+import { scaled } from '../slowdown.js';
 import { pause, until } from '../until.js';
 import { markViolations, violation } from '../violation.js';
-import { expectLatency } from '../latency.js';
 import { CallLoad, EVERY_CLIENT, keysAsUids } from './call-load.js';
 import type { ClientModule } from './watched-client.js';
 
@@ -17,7 +17,7 @@ const UIDS_PER_SECTION = 100_000n;
 const ROLLBACK_EVERY = 3;
 /** A cursor may trail by the write timeout and its margins, which the report must show instead of a timeout. */
 const CAUGHT_UP_LIMIT_MS = 60_000;
-const READER_DELAY_MAX_MS = 1_000;
+const READER_DELAY_MAX_MS = scaled(1_000);
 const SHOWN_MAX = 5;
 
 /** What each client of a load does. It also writes to and follows one key. */
@@ -288,7 +288,7 @@ export function assertUndisturbed(report: LoadReport, { readerDelayMaxMs = READE
     jumps: jumps.slice(0, SHOWN_MAX),
   }).to.deep.equal({ failures: [], missed: [], jumps: [] });
   expect(Math.min(callCount, recordCount), 'calls and records').to.be.above(0);
-  expectLatency("the slowest advance of a reader's cursor", { ms: readerDelayMs, limitMs: readerDelayMaxMs });
+  expect(readerDelayMs, "the slowest advance of a reader's cursor").to.be.below(readerDelayMaxMs);
 }
 
 export function showReport({

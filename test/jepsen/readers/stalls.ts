@@ -3,13 +3,13 @@ import { TestCluster } from '../../harness/cluster/cluster.js';
 import { Proxy } from '../../harness/network/proxy.js';
 import { pause, until } from '../../harness/until.js';
 import { printFinding } from '../../harness/counts.js';
-import { isBesideOtherJobs } from '../../harness/latency.js';
+import { scaled } from '../../harness/slowdown.js';
 import { atRate, type Delivery, inboxAt, Inboxes, type InboxLoad, uidBeside } from './inboxes.js';
 import { writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';
 
 /** A reader that takes longer has stalled. */
-const GOAL_MS = 500;
+const GOAL_MS = scaled(500);
 /** How long the writers go on after an event. */
 const TAIL_MS = 1_000;
 const WAIT_LIMIT_MS = 60_000;
@@ -326,10 +326,9 @@ function printTimes(inboxes: Inboxes, name: string, timesMs: readonly number[]):
   printLatency(inboxes, [name, result, `${GOAL_MS} ms`, p99 <= GOAL_MS]);
 }
 
-/** A goal for latency applies only to some loads. Beside other jobs, a miss makes the release repeat the job alone. */
+/** A goal for latency applies only to some loads. */
 function printLatency({ load }: Inboxes, [name, result, goal, isMet]: Parameters<typeof printRow>): void {
   if (!load.checksLatency) console.log(`| ${name} | ${result} | none at this load | |`);
-  else if (!isMet && isBesideOtherJobs()) printFinding('too slow', `${name}: ${result}, against ${goal}`);
   else printRow(name, result, goal, isMet);
 }
 

@@ -17,6 +17,9 @@ const MIB = 1024 * 1024;
 const STREAMS_OF_ONE = 256;
 /** Of the largest message that an AllocSvr may be sent, a little less. */
 const UNFINISHED_BYTES = 4 * MIB - 1_024;
+/** A node discards 1 MiB of a rejected request, and its windows and the abuser's buffers hold some more. */
+const REJECTED_BYTES_MAX = 2.5 * MIB;
+const READ_ON = `rejected calls read beyond ${REJECTED_BYTES_MAX / MIB} MiB`;
 const NO_VERSIONS = { routingVersion: undefined, heardVersion: undefined, strict: false };
 const FIRST_FRAME = message(
   OpsFrame.encode({
@@ -45,13 +48,17 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
   {
     name: 'oversized-messages',
     what: 'messages of 16 MiB, and prefixes that say 4 GiB',
+    forbidden: READ_ON,
     run: (target) =>
       keep(CONNECTIONS, () =>
         onSession(target, async (session) => {
           for (const path of [NEXT, NEXT_MANY, EXCHANGE]) {
             const call = openCall(session, path, { target });
             await send(call, message(Buffer.alloc(PART), { length: path === NEXT ? 0xff_ff_ff_ff : 16 * MIB }));
-            for (let sent = 0; sent < 16 * MIB && !call.destroyed; sent += PART) await send(call, Buffer.alloc(PART));
+            let sent = 0;
+            for (; sent < 16 * MIB && !call.destroyed && !call.closed; sent += PART)
+              await send(call, Buffer.alloc(PART));
+            if (sent > REJECTED_BYTES_MAX) target.note(READ_ON);
             await over(call);
           }
         }),

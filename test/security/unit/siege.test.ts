@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { LoadStats } from '../../../src/cli/bench/load.js';
 import { violation } from '../../harness/violation.js';
 import { ATTACKS } from '../attacks/all.js';
-import { BOUNDS, formsOf, problemsOf } from '../siege.js';
+import { BOUNDS, excessesOf, formsOf, problemsOf } from '../siege.js';
 
 describe('formsOf', () => {
   for (const victim of ['alloc-1', 'gateway-1'] as const)
@@ -17,6 +17,14 @@ describe('formsOf', () => {
         ).to.deep.equal([1, 1]);
       }
     });
+});
+
+describe('excessesOf', () => {
+  it('reports the count that an attack forbids, and no other', () => {
+    const attack = ATTACKS.find(({ name }) => name === 'oversized-messages')!;
+    expect(excessesOf(attack, { opened: 8 })).to.deep.equal([]);
+    expect(excessesOf(attack, { opened: 8, [attack.forbidden!]: 3 }).join()).to.include('3 rejected calls');
+  });
 });
 
 describe('problemsOf a run with a p99 of 300 ms', () => {

@@ -4,6 +4,7 @@ import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { probe, REFUSED_LIMIT_MS } from '../../../src/cli/inspect.js';
 import { freePort } from '../../harness/ports.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('probe', () => {
   let server: Server | undefined;
@@ -17,9 +18,8 @@ describe('probe', () => {
   }
 
   it('resolves as soon as one endpoint accepts a connection, even if it closes it immediately', async () => {
-    const startMs = systemClock.nowMs();
-    await probe({ endpoints: ['127.0.0.1:1', await listen()], isTimeoutGiven: false }, systemClock);
-    expect(systemClock.nowMs() - startMs).to.be.lessThan(REFUSED_LIMIT_MS);
+    // This clock stands still, so a probe that waited for anything else would never end.
+    await probe({ endpoints: ['127.0.0.1:1', await listen()], isTimeoutGiven: false }, new VirtualClock());
   });
 
   it('rejects with UNAVAILABLE only after all endpoints have refused for REFUSED_LIMIT_MS', async () => {

@@ -6,6 +6,7 @@ import { expect } from 'chai';
 import { parse } from 'yaml';
 import { systemClock } from '../../../src/base/clock.js';
 import { COMMANDS } from '../../harness/interfaces/commands.js';
+import { scaled } from '../../harness/slowdown.js';
 
 async function run(...args: string[]) {
   let out = '';
@@ -315,8 +316,8 @@ describe('program', () => {
       );
       for (const { line, code, talk, tookMs } of ended) {
         expect(code, `${line}: ${talk}`).to.equal(3);
-        // They share a processor, and others may use it, too.
-        expect(tookMs, line).to.be.below(3_000);
+        // A command that ignored the flag would wait for 5 s.
+        expect(tookMs, line).to.be.below(scaled(3_000, { timerMs: 400, atMostMs: 4_900 }));
       }
     } finally {
       silent.close();

@@ -13,33 +13,22 @@ import {
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { freePorts } from '../../harness/ports.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { RELEASES, releasedOrSkip } from '../../harness/releases/released.js';
 
 const FRAMES = 30_000;
 const OPS_PER_FRAME = 256;
 const CALLERS = 16;
 /**
- * Times that V8 may mark all of an AllocSvr's heap from its start to the last frame: 1 with Node 20, 5 with Node 24,
- * and 10 or more by V8's own measure.
+ * How many more times than the newest release an AllocSvr may mark all of its heap. A slow machine raises both counts.
+ * A fast one has 1 with Node 20 and 5 with Node 24, and 10 or more with V8's default factor.
  */
-const MARKS_MAX = 7;
+const ADDED_MARKS_MAX = 3;
 
-describe('the heap of a server', function () {
-  this.timeout(60_000);
-
-  it('needs at most 7 major garbage collections for 30,000 frames', async () => {
-    const [port] = await freePorts(1);
-    const adminListen = `127.0.0.1:${port}`;
-    const cluster = await TestCluster.start({ stores: 1, allocs: 1, allocConfig: { adminListen } });
-    try {
-      await callFrames(cluster.endpoints);
-      const page = await (await fetch(`http://${adminListen}/metrics`)).text();
-      // A kind that never happened has no line. With V8's own measure it is 10 to 19 in four runs of five.
-      const [, markCount = '0'] = /^nodejs_gc_duration_seconds_count{kind="major"} (\d+)$/m.exec(page) ?? [];
-      expect(page).to.match(/^nodejs_gc_duration_seconds_count{kind="minor"} [1-9]/m);
-      expect(Number(markCount)).to.be.at.most(MARKS_MAX);
-    } finally {
-      await cluster.dispose();
-    }
+describe('the heap of a server', () => {
+  it('needs hardly more major garbage collections for 30,000 frames than in the newest release', async function () {
+    const { main } = await releasedOrSkip(this, RELEASES.at(-1)!);
+    const [own, released] = await Promise.all([countMarks({}), countMarks({ program: main })]);
+    expect(own).to.be.at.most(released + ADDED_MARKS_MAX);
   });
 });
 
@@ -85,6 +74,21 @@ describe('the heap of an idle node', function () {
     expect('gc' in globalThis).to.equal(false);
   });
 });
+
+async function countMarks(options: { readonly program?: string }): Promise<number> {
+  const [port] = await freePorts(1);
+  const adminListen = `127.0.0.1:${port}`;
+  const cluster = await TestCluster.start({ ...options, stores: 1, allocs: 1, allocConfig: { adminListen } });
+  try {
+    await callFrames(cluster.endpoints);
+    const page = await (await fetch(`http://${adminListen}/metrics`)).text();
+    expect(page).to.match(/^nodejs_gc_duration_seconds_count{kind="minor"} [1-9]/m);
+    // A kind that never happened has no line.
+    return Number(/^nodejs_gc_duration_seconds_count{kind="major"} (\d+)$/m.exec(page)?.[1] ?? 0);
+  } finally {
+    await cluster.dispose();
+  }
+}
 
 async function callFrames(endpoints: readonly string[]): Promise<void> {
   const client = await SeqClient.connect({ endpoints });

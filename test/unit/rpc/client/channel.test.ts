@@ -12,6 +12,7 @@ import { expectIdle } from '../../../harness/idle.js';
 import { ca } from '../../../harness/fixtures/certificates.js';
 import { until, untilTrue } from '../../../harness/until.js';
 import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
+import { scaled } from '../../../harness/slowdown.js';
 import { errorOf, startServer } from '../fixture.js';
 
 const EMPTY = { routing: undefined, routingDelta: undefined, sets: undefined, unconfirmed: undefined };
@@ -45,7 +46,7 @@ describe('Channel', function () {
     const channel = channelTo(server.address);
     const { error, tookMs } = await timed(errorOf(get(channel, { timeoutMs: 100 })));
     expect(error).to.include({ code: 'TIMEOUT', definite: false });
-    expect(tookMs).to.be.within(90, 5_000);
+    expect(tookMs).to.be.within(90, scaled(5_000));
     isSilent = false;
     await expectIdle(() => get(channel), channel, server);
   });
@@ -56,7 +57,7 @@ describe('Channel', function () {
     const { error, tookMs } = await timed(errorOf(get(channel, { timeoutMs: 100 })));
     expect(error).to.include({ definite: false });
     expect(['TIMEOUT', 'UNAVAILABLE']).to.include(error.code);
-    expect(tookMs).to.be.below(5_000);
+    expect(tookMs).to.be.below(scaled(5_000));
     await expectIdle(channel);
   });
 
@@ -194,9 +195,9 @@ describe('Channel', function () {
     await get(channel);
     first.cut();
     await first.close();
-    const { error, tookMs } = await timed(errorOf(get(channel, { timeoutMs: 4_000 })));
+    // A call that waited for this deadline would outlast the test.
+    const error = await errorOf(get(channel, { timeoutMs: 3_600_000 }));
     expect(error).to.include({ code: 'UNAVAILABLE', definite: false });
-    expect(tookMs).to.be.below(4_000);
     await serve(() => ({}), first.address);
     expect(await untilAnswered(channel)).to.deep.equal(EMPTY);
     await expectIdle(() => get(channel), channel);

@@ -1,0 +1,49 @@
+import { execFileSync } from 'node:child_process';
+import { join } from 'node:path';
+import { projectRoot } from './project-root.js';
+
+/** How many times slower this machine is than the one for which the tests state their limits. Both are at least 1. */
+export interface Slowdown {
+  /** Of elapsed time. It includes a CPU quota, and the load of other programs. */
+  readonly wall: number;
+  /** Of CPU time, which depends only on the processor. */
+  readonly cpu: number;
+}
+
+/** A job's child processes take its measurement from here. `{"wall":1,"cpu":1}` runs a test with unscaled limits. */
+const VARIABLE = 'SEQSVR_TEST_SLOWDOWN';
+/** A machine whose round trips take at most this long gets the limits as stated. A 2 GHz Xeon takes about 50. */
+const REFERENCE_TRIP_US = 30;
+/** Beyond this, a limit of a second would no longer notice a reader that waits for the write timeout. */
+const SLOWDOWN_MAX = 8;
+const CALIBRATION_LIMIT_MS = 60_000;
+
+/**
+ * The first import measures it, which takes about a second. That is BEFORE a test starts any node, so a node that
+ * wastes CPU time cannot raise its own limits.
+ */
+export const SLOWDOWN: Slowdown = JSON.parse((process.env[VARIABLE] ??= JSON.stringify(calibrate())));
+
+/**
+ * Returns a limit on elapsed time for this machine, in whole ms. It is never below `limitMs`.
+ *
+ * `timerMs` is the part of the limit that the product spends waiting for a timer, which is not scaled. `atMostMs` keeps
+ * the limit below the timer that a faulty product would wait for, so that the test can still fail.
+ */
+export function scaled(limitMs: number, { timerMs = 0, atMostMs = Infinity, slowdown = SLOWDOWN } = {}): number {
+  return Math.round(Math.min(atMostMs, timerMs + (limitMs - timerMs) * slowdown.wall));
+}
+
+/** Returns the slowdown that the output of calibration.mjs shows. */
+export function slowdownOf({ wallUs, cpuUs }: { readonly wallUs: number; readonly cpuUs: number }): Slowdown {
+  const factorOf = (tripUs: number): number => Math.min(SLOWDOWN_MAX, Math.max(1, tripUs / REFERENCE_TRIP_US));
+  return { wall: factorOf(wallUs), cpu: factorOf(cpuUs) };
+}
+
+function calibrate(): Slowdown {
+  const program = join(projectRoot, 'test', 'harness', 'calibration.mjs');
+  // A preloaded module or a coverage tool would count as slowness.
+  const env = { ...process.env, NODE_OPTIONS: '', NODE_V8_COVERAGE: '' };
+  const output = execFileSync(process.execPath, [program], { encoding: 'utf8', env, timeout: CALIBRATION_LIMIT_MS });
+  return slowdownOf(JSON.parse(output));
+}
