@@ -18,6 +18,8 @@ import {
   type Released,
   releasedOrSkip,
 } from '../harness/releases/released.js';
+import { scaled } from '../harness/slowdown.js';
+import { pause } from '../harness/until.js';
 import { LANGUAGES } from './programs/languages.js';
 
 /** Two builds with their downloads, and the runs. */
@@ -54,7 +56,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
-  for (const { name, tool, build } of LANGUAGES) {
+  for (const { name, tool, startMs = 0, build } of LANGUAGES) {
     it(`in ${name} builds and runs with either library and the other version's server`, async function () {
       need(this, tool);
       const withOld = await build(released.root, join(folder, `${name}-released`), release);
@@ -66,7 +68,11 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       ] as const;
       for (const at of withOld.keys()) {
         const results = await Promise.all(
-          pairs.map(async ([pair, programs, server]) => `${pair}: ${await outputOf(programs[at]!, server)}`),
+          pairs.map(async ([pair, programs, server], place) => {
+            // If they started together, their first calls could time out, and the programs expect no resend.
+            await pause(place * scaled(startMs));
+            return `${pair}: ${await outputOf(programs[at]!, server)}`;
+          }),
         );
         expect(results, results.join('\n')).to.deep.equal(pairs.map(([pair]) => `${pair}: passed\n`));
       }

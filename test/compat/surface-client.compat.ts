@@ -31,6 +31,7 @@ const PROGRAMS = [
   { name: 'user-program-scopes', since: '0.6.0' },
   { name: 'user-program-transactions', since: '0.7.0' },
   { name: 'user-program-feeds', since: '0.8.0' },
+  { name: 'user-program-sharing', since: '0.9.0' },
   { name: 'user-program-batches', since: '0.3.0' },
 ];
 /** The last of them, with the client from the package `seqsvr-client`. */
@@ -38,6 +39,7 @@ const LIGHT_PROGRAM = 'light';
 /** Arguments for the exported types that cannot be named without any. */
 const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
   Begin: '<object>',
+  ClosableFeed: '<object>',
   Feed: '<object>',
   FeedOptions: '<object>',
   Page: '<object>',

@@ -15,6 +15,8 @@ const QUICK_GO = { GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buil
 export interface Language {
   readonly name: string;
   readonly tool: string;
+  /** How long a program keeps a fast machine busy before its first answer, if that is long. */
+  readonly startMs?: number;
   /** Builds the programs for `release` in the new `folder` with the library of `checkout`. Returns their commands. */
   readonly build: (checkout: string, folder: string, release: Release) => Promise<Command[]>;
 }
@@ -23,7 +25,7 @@ export interface Language {
 export const LANGUAGES: readonly Language[] = [
   { name: 'Go', tool: 'go', build: buildGo },
   { name: 'Python', tool: 'python3', build: buildPython },
-  { name: 'Java', tool: 'mvn', build: buildJava },
+  { name: 'Java', tool: 'mvn', startMs: 1_000, build: buildJava },
 ];
 
 /** The frozen programs, each with the release that it was written for. Go has no program for callbacks. */
@@ -34,6 +36,7 @@ const FROZEN = [
   { since: '0.6.0', go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
   { since: '0.7.0', go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
   { since: '0.8.0', go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
+  { since: '0.9.0', go: 'program/sharing', python: 'sharing.py', java: 'Sharing' },
 ];
 
 function programsOf(release: Release, language: 'go' | 'python' | 'java'): string[] {

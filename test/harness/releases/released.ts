@@ -105,6 +105,14 @@ export const RELEASES: readonly Release[] = [
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
+  {
+    version: '0.9.0',
+    commit: '1dc35b99b5ca34252017c216562bfd202ef96004',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
+  },
 ];
 
 export const NEWEST_RELEASE = RELEASES.at(-1)!.version;
