@@ -4,7 +4,7 @@ import { parseWrk } from './clients/generators.js';
 import { checkGuards, GUARDS, isGuarded } from './guards.js';
 import { SYSTEMS } from './loads.js';
 import { Inboxes } from './online/inboxes.js';
-import { parseOptions, PARTS } from './options.js';
+import { GUARDED_PARTS, parseOptions, type Part, PARTS } from './options.js';
 import { costsOf, report } from './report.js';
 import { Results } from './results.js';
 import { openLoop } from './wire/open-loop.js';
@@ -43,7 +43,7 @@ describe('bench', () => {
     ]);
   });
 
-  for (const { measure, relation, bound, figure, cell, per } of GUARDS)
+  for (const { measure, bound, figure, cell, per } of GUARDS)
     it(`breaks the guard "${measure}" 1 % beyond its bound, but not 1 % within`, () => {
       const holdsAt = (factor: number) => {
         const results = new Results();
@@ -51,16 +51,24 @@ describe('bench', () => {
         if (typeof per !== 'number') results.add(per, { [figure]: 7 });
         return checkGuards(results).map(({ holds }) => holds);
       };
-      expect([0.99, 1.01].flatMap(holdsAt)).to.deep.equal(relation === '≤' ? [true, false] : [false, true]);
+      expect([0.99, 1.01].flatMap(holdsAt)).to.deep.equal([true, false]);
     });
 
   it('with --guards, measures only guarded loads and counts a guard without a measurement as broken', () => {
-    expect(parseOptions(['--guards'])).to.include({ isGuardRun: true, requiresAllGuards: true });
-    expect(parseOptions(['--guards', '--only', 'http'])).to.deep.include({ parts: ['http'], requiresAllGuards: false });
+    expect(parseOptions(['--guards'])).to.include({ isGuardRun: true, parts: GUARDED_PARTS });
+    expect(parseOptions(['--guards', '--only', 'http'])).to.deep.include({ parts: ['http'], isGuardRun: true });
     expect(() => parseOptions(['--guards', '--small'])).to.throw('must not be combined');
     expect([isGuarded(['HTTP', SYSTEMS.http]), isGuarded(['1 × 1', SYSTEMS.socket])]).to.deep.equal([true, false]);
-    const guards = checkGuards(new Results(), { requiresAll: true });
-    expect(guards.filter(({ holds }) => !holds)).to.have.length(GUARDS.length);
+    const brokenOf = (requiredParts: readonly Part[]) =>
+      checkGuards(new Results(), { requiredParts }).filter(({ holds }) => !holds);
+    expect(brokenOf(GUARDED_PARTS)).to.have.length(GUARDS.length);
+    expect(brokenOf(['http'])).to.have.length(2);
+  });
+
+  it('has no guard on a rate or on elapsed time, which would depend on the machine', () => {
+    const figures = new Set(GUARDS.map(({ figure }) => figure));
+    for (const figure of ['callsPerSecond', 'deliveryMs', 'writeMs', 'startMs', 'p50Ms', 'p99Ms', 'p999Ms'])
+      expect(figures).not.to.include(figure);
   });
 
   it('Inboxes counts a record as unread until each device has a range that covers it after its commit', () => {

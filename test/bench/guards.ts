@@ -1,7 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
+import { SLOWDOWN } from '../harness/slowdown.js';
 import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
-import { DEVICE_COUNTS, onlineLoad } from './online/online.js';
+import { DEVICE_COUNTS, onlineLoad, turnsOf } from './online/online.js';
+import type { GUARDED_PARTS, Part } from './options.js';
+import { BUILDS, PREVIOUS_LOADS } from './previous.js';
 import type { Cell, Figure, Results } from './results.js';
 
 /** A figure of one cell, divided by the same figure of a baseline or by a unit. */
@@ -11,10 +14,13 @@ interface Quantity {
   readonly per: Cell | number;
 }
 
-/** Notices when a change makes something worse. A bound on time is about a quarter beyond the worst run. */
+/**
+ * Notices when a change makes something worse. It limits a count, bytes, or CPU time relative to something in the same
+ * run, so that it holds on any processor. A bound on time is about a quarter beyond the worst run.
+ */
 export interface Guard extends Quantity {
   readonly measure: string;
-  readonly relation: '≤' | '≥';
+  /** The result must not exceed it. */
   readonly bound: number;
 }
 
@@ -43,53 +49,88 @@ const IDLE_HTTP_MAX_MB = Number.parseInt(process.versions.node, 10) >= 24 ? 260 
 
 const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = SYSTEMS;
 
-export const GUARDS: readonly Guard[] = [
-  atMost('Idle: CPU relative to etcd', 5.5, ratio('corePercent', 'rest', [three, etcd])),
-  atMost('1 × 1: server CPU relative to the `node:http2` echo', 2.9, cpu('1 × 1', [one, http2])),
-  atMost('50 × 1: server CPU relative to the `node:http2` echo', 2.6, cpu('50 × 1', [one, http2])),
-  atMost('50 × 1: server CPU relative to Redis with `WAIT`', 0.9, cpu('50 × 1', [one, waiting])),
-  atLeast('1 × 256: rate relative to Redis', 3.2, ratio('callsPerSecond', '1 × 256', [one, redis])),
-  atLeast('`write()` of a key relative to `key().next()`: rate', 0.14, writeRate('key write')),
-  atLeast('`write()` of a uid relative to `key().next()`: rate', 0.19, writeRate('uid write')),
-  atMost('Forwarded `INCR`, `-P 1`: CPU relative to a replicated Redis', 3.8, cpu('INCR -P 1', [gateway, replicated])),
-  atMost('Forwarded `INCR`, `-P 16`: CPU relative to a replicated Redis', 2, cpu('INCR -P 16', [gateway, replicated])),
-  atMost('HTTP at the owner: CPU relative to the `node:http` echo', 3.4, cpu('HTTP', [one, http])),
-  atMost('Forwarded HTTP: CPU relative to the `node:http` echo', 6.3, cpu('HTTP', [gateway, http])),
-  ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) =>
-    atMost(`Longest turn with ten times the sections, ms: ${chore}`, 8, turn('longestMs', chore)),
-  ),
-  // These phases include collections that V8 starts by itself.
-  ...['compaction', 'warming up'].flatMap((phase) => [
-    atMost(`Longest turn with ten times the sections, ms: ${phase}`, 40, turn('longestMs', phase)),
-    atMost(`Longest turn with ten times the sections, ms: ${phase}, without GC`, 8, turn('longestWithoutGcMs', phase)),
+/** The factors by which the CPU time of a call, and the longest turn, may exceed those of the newest release. */
+const PREVIOUS_BOUNDS = { call: 1.3, turn: 2 };
+
+const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> = {
+  rest: [atMost('Idle: CPU relative to etcd', 5.5, ratio('corePercent', 'rest', [three, etcd]))],
+  '1x1': [atMost('1 × 1: server CPU relative to the `node:http2` echo', 2.9, cpu('1 × 1', [one, http2]))],
+  '50x1': [
+    atMost('50 × 1: server CPU relative to the `node:http2` echo', 2.6, cpu('50 × 1', [one, http2])),
+    atMost('50 × 1: server CPU relative to Redis with `WAIT`', 0.9, cpu('50 × 1', [one, waiting])),
+  ],
+  '1x256': [
+    atMost('1 × 256: CPU of client and server relative to Redis', 0.31, ratio('totalUs', '1 × 256', [one, redis])),
+  ],
+  write: [
+    atMost('`write()` of a key: CPU of client and server relative to `key().next()`', 7.1, writeCost('key write')),
+    atMost('`write()` of a uid: CPU of client and server relative to `key().next()`', 5.3, writeCost('uid write')),
+  ],
+  redis: [
+    atMost(
+      'Forwarded `INCR`, `-P 1`: CPU relative to a replicated Redis',
+      3.8,
+      cpu('INCR -P 1', [gateway, replicated]),
+    ),
+    atMost(
+      'Forwarded `INCR`, `-P 16`: CPU relative to a replicated Redis',
+      2,
+      cpu('INCR -P 16', [gateway, replicated]),
+    ),
+  ],
+  http: [
+    atMost('HTTP at the owner: CPU relative to the `node:http` echo', 3.4, cpu('HTTP', [one, http])),
+    atMost('Forwarded HTTP: CPU relative to the `node:http` echo', 6.3, cpu('HTTP', [gateway, http])),
+  ],
+  previous: Object.entries(PREVIOUS_LOADS).flatMap(([load, { shape }]) => [
+    previousGuard(load, 'server'),
+    ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
   ]),
-  ...['Node', 'Go'].flatMap((library) => [
-    onlineGuard(library, 'restart', ['longest delivery, ms', 'deliveryMs', 1_000]),
-    ...['restart', 'crash'].flatMap((event) => [
-      onlineGuard(library, event, ['longest turn less GC, ms', 'longestLessGcMs', 30]),
-      onlineGuard(library, event, ['lost leases and extra elections', 'lapseCount', 0.5]),
+  chores: [
+    ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) => turnGuard(chore, 'longestMs', 8)),
+    // These phases include collections that V8 starts by itself.
+    ...['compaction', 'warming up'].flatMap((phase) => [
+      turnGuard(phase, 'longestMs', 40),
+      turnGuard(phase, 'longestWithoutGcMs', 8),
     ]),
-  ]),
-  atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
-  atMost('10,000 idle HTTP connections, MB', IDLE_HTTP_MAX_MB, bytes(['idle connections', 'HTTP'], 1e6)),
-  ...['Redis', 'HTTP'].map((port) =>
-    atMost(`10,000 idle ${port} connections, MB of heap`, 58, bytes(['heap of connections', port], 1e6)),
+  ],
+  // These events saturate two cores, so their delivery times are only reported. A missed record fails the measurement.
+  'online-turns': ['Node', 'Go'].flatMap((library) =>
+    ['restart', 'crash'].flatMap((event) => onlineGuards(onlineLoad(library, DEVICE_COUNTS[1], event))),
   ),
-  atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, bytes(['counter', 'uid'])),
-  atMost('Bytes for each of 1,000,000 keys', 20, bytes(['counter', 'key'])),
-  ...Object.entries(GROWTH_BOUNDS).flatMap(([dimension, { call, memory }]) => [
+  connections: [
+    atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
+    atMost('10,000 idle HTTP connections, MB', IDLE_HTTP_MAX_MB, bytes(['idle connections', 'HTTP'], 1e6)),
+    ...['Redis', 'HTTP'].map((port) =>
+      atMost(`10,000 idle ${port} connections, MB of heap`, 58, bytes(['heap of connections', port], 1e6)),
+    ),
+  ],
+  memory: [
+    atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, bytes(['counter', 'uid'])),
+    atMost('Bytes for each of 1,000,000 keys', 20, bytes(['counter', 'key'])),
+  ],
+  growth: Object.entries(GROWTH_BOUNDS).flatMap(([dimension, { call, memory }]) => [
     atMost(`Ten times the ${dimension}: server CPU for a call`, call, ratio('cpuMs', dimension, ['large', 'small'])),
     atMost(`Ten times the ${dimension}: memory`, memory, ratio('bytes', dimension, ['large', 'small'])),
   ]),
-];
+};
 
-/** Checks the guards that were measured. With `requiresAll`, the others are returned too, as broken. */
-export function checkGuards(results: Results, { requiresAll = false } = {}): GuardResult[] {
-  return GUARDS.map((guard) => {
-    const { figure, cell, per, relation, bound } = guard;
-    const result = typeof per === 'number' ? results.median(figure, cell) / per : results.ratio(figure, cell, per);
-    return { ...guard, result, holds: relation === '≤' ? result <= bound : result >= bound };
-  }).filter(({ result }) => requiresAll || !Number.isNaN(result));
+export const GUARDS: readonly Guard[] = Object.values(GUARDS_BY_PART).flat();
+
+/** Checks the guards that were measured. Those of `requiredParts` that were not are returned too, as broken. */
+export function checkGuards(
+  results: Results,
+  { requiredParts = [] }: { readonly requiredParts?: readonly Part[] } = {},
+): GuardResult[] {
+  return Object.entries(GUARDS_BY_PART).flatMap(([part, guards]) =>
+    guards
+      .map((guard) => {
+        const { figure, cell, per, bound } = guard;
+        const result = typeof per === 'number' ? results.median(figure, cell) / per : results.ratio(figure, cell, per);
+        return { ...guard, result, holds: result <= bound };
+      })
+      .filter(({ result }) => requiredParts.some((required) => required === part) || !Number.isNaN(result)),
+  );
 }
 
 /** Whether a guard needs this cell, as its subject or its baseline. */
@@ -98,11 +139,7 @@ export function isGuarded(wanted: Cell): boolean {
 }
 
 function atMost(measure: string, bound: number, quantity: Quantity): Guard {
-  return { measure, relation: '≤', bound, ...quantity };
-}
-
-function atLeast(measure: string, bound: number, quantity: Quantity): Guard {
-  return { measure, relation: '≥', bound, ...quantity };
+  return { measure, bound, ...quantity };
 }
 
 function ratio(figure: Figure, load: string, [system, baseline]: readonly [string, string]): Quantity {
@@ -113,19 +150,34 @@ function cpu(load: string, systems: readonly [system: string, baseline: string])
   return ratio('serverUs', load, systems);
 }
 
-function writeRate(load: string): Quantity {
-  return { figure: 'callsPerSecond', cell: [load, one], per: ['key next', one] };
+function writeCost(load: string): Quantity {
+  return { figure: 'totalUs', cell: [load, one], per: ['key next', one] };
 }
 
 function bytes(cell: Cell, unit = 1): Quantity {
   return { figure: 'bytes', cell, per: unit };
 }
 
-function onlineGuard(library: string, event: string, [name, figure, bound]: [string, Figure, number]): Guard {
-  const load = onlineLoad(library, DEVICE_COUNTS[1], event);
-  return atMost(`${load}: ${name}`, bound, { figure, cell: [load, 'turns'], per: 1 });
+function previousGuard(load: string, side: 'server' | 'client'): Guard {
+  return atMost(
+    `${load}: ${side} CPU relative to ${BUILDS[1]}`,
+    PREVIOUS_BOUNDS.call,
+    ratio(`${side}Us`, load, BUILDS),
+  );
 }
 
-function turn(figure: Figure, chore: string): Quantity {
-  return { figure, cell: [chore, 'ten times the sections'], per: 1 };
+function onlineGuards(load: string): Guard[] {
+  const [own, released] = [turnsOf(BUILDS[0]), turnsOf(BUILDS[1])];
+  const turn = ratio('longestLessGcMs', load, [own, released]);
+  return [
+    atMost(`${load}: longest turn less GC relative to ${BUILDS[1]}`, PREVIOUS_BOUNDS.turn, turn),
+    atMost(`${load}: lost leases and extra elections`, 0.5, { figure: 'lapseCount', cell: [load, own], per: 1 }),
+  ];
+}
+
+/** One collection decides such a short turn, so a ratio of two turns would vary widely. The calibration is steadier. */
+function turnGuard(chore: string, figure: 'longestMs' | 'longestWithoutGcMs', boundMs: number): Guard {
+  const what = figure === 'longestMs' ? chore : `${chore}, without GC`;
+  const quantity = { figure, cell: [chore, 'ten times the sections'], per: SLOWDOWN.cpu } as const;
+  return atMost(`Longest turn with ten times the sections, ms of a fast processor: ${what}`, boundMs, quantity);
 }

@@ -49,7 +49,7 @@ export const SYSTEMS = {
 type System = Exclude<keyof typeof SYSTEMS, 'etcd'>;
 
 /** A load on a server. Rows share their servers, which start when first asked for. */
-interface Row {
+export interface Row {
   readonly cell: Cell;
   readonly server: () => Promise<Server>;
   readonly generator: (server: Server) => Generator | Promise<Generator>;
@@ -275,7 +275,10 @@ async function measure(
     callsPerSecond: (callCount * 1_000) / (after.atMs - before.atMs),
     serverUs: perCall('serverUs'),
     ...(gatewayPid !== undefined && { gatewayUs: perCall('gatewayUs') }),
-    ...(generator.pids.length > 0 && { clientUs: perCall('clientUs') }),
+    ...(generator.pids.length > 0 && {
+      clientUs: perCall('clientUs'),
+      totalUs: perCall('serverUs') + perCall('clientUs'),
+    }),
     ...(frames > 0 && { callsPerFrame: (leadInCount + callCount) / frames }),
   };
 }

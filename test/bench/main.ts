@@ -8,13 +8,14 @@ import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureTail } from './chores/tail.js';
 import { measureChoreTurns } from './chores/turns.js';
 import { measureGrowth } from './growth.js';
-import { checkGuards, GUARDS, isGuarded } from './guards.js';
+import { checkGuards, isGuarded } from './guards.js';
 import { measureLayouts } from './layouts.js';
 import { measureLoads, notifyLoads, plainLoads, SYSTEMS, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
 import { measureNewClients } from './online/new-clients.js';
 import { measureOnline, measureOnlineTurns } from './online/online.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
+import { measureBesidePrevious } from './previous.js';
 import { measureRecommended } from './recommended.js';
 import { report } from './report.js';
 import { measureRest } from './rest.js';
@@ -32,6 +33,7 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['rest'], measureRest],
   [['layouts'], measureLayouts],
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
+  [['previous'], measureBesidePrevious],
   [['notify'], (stage) => measureLoads(stage, notifyLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['recommended'], measureRecommended],
@@ -89,16 +91,14 @@ async function main(): Promise<number> {
 
 /** Names the broken guards, and returns the exit code. */
 function reportGuards({ results, options }: Stage): number {
-  const guards = checkGuards(results, { requiresAll: options.requiresAllGuards });
+  const guards = checkGuards(results, { requiredParts: options.isGuardRun ? options.parts : [] });
   const broken = guards.filter(({ holds }) => !holds);
   console.log('');
-  for (const { measure, relation, bound, result } of broken) {
+  for (const { measure, bound, result } of broken) {
     const got = Number.isNaN(result) ? 'no measurement' : result.toPrecision(4);
-    console.log(`BROKEN GUARD: ${measure} must be ${relation} ${bound}, got ${got}`);
+    console.log(`BROKEN GUARD: ${measure} must be at most ${bound}, got ${got}`);
     printFinding('failed test', measure);
   }
-  const others = GUARDS.filter(({ measure }) => !guards.some((guard) => guard.measure === measure));
-  if (options.isGuardRun) for (const { measure } of others) printFinding('not covered', measure);
   console.log(closingLineOf({ passed: guards.length - broken.length, failed: broken.length, skipped: 0 }));
   return broken.length === 0 ? 0 : 1;
 }

@@ -11,6 +11,7 @@ export const PARTS = [
   'notify',
   'redis',
   'http',
+  'previous',
   'tls',
   'recommended',
   'wire',
@@ -30,10 +31,8 @@ export type Part = (typeof PARTS)[number];
 
 export interface BenchOptions {
   readonly parts: readonly Part[];
-  /** Measures only what the guards need. */
+  /** Measures only what the guards of the parts need, and fails unless each of them was measured. */
   readonly isGuardRun: boolean;
-  /** Fails unless every guard was measured. */
-  readonly requiresAllGuards: boolean;
   /** The sizes of cluster that the loads run on. */
   readonly allocs: readonly number[];
   /** Measures only the table that compares the small cluster with a spread one. */
@@ -65,20 +64,21 @@ const ROUNDS_MAX = 20;
 const SECONDS_MAX = 10;
 const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
 const SMALL: readonly Part[] = [...SHAPES, 'redis', 'notify'];
-const UNGUARDED: readonly Part[] = [
-  'layouts',
-  '50x8',
-  'notify',
-  'tls',
-  'recommended',
-  'wire',
-  'turns',
-  'tail',
-  'client-tail',
-  'online',
-  'online-redis',
-  'new-clients',
-];
+export const GUARDED_PARTS = [
+  'rest',
+  '1x1',
+  '50x1',
+  '1x256',
+  'write',
+  'redis',
+  'http',
+  'previous',
+  'chores',
+  'online-turns',
+  'connections',
+  'memory',
+  'growth',
+] as const satisfies readonly Part[];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
@@ -87,6 +87,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      write: write() beside next()
                      notify: a write and its notification, on the small cluster and on a spread one
                      redis, http: those ports, at the owner and through a gateway
+                     previous: the CPU time of calls, beside the newest release
                      tls: the Node client and both ports with TLS
                      recommended: rate and latency of init --hosts --tls, beside replicated Redis with TLS
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
@@ -94,10 +95,11 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      chores: the longest turn of each background task
                      tail, client-tail: the latency of INCR, or of the Node client, during background tasks
                      online, online-redis: a restart and a crash with many devices, in Node and in Go
-                     online-turns: the longest turn meanwhile
+                     online-turns: the longest turn meanwhile, beside the newest release
                      new-clients: the cost of a Node client that makes one call
                      connections, memory, growth: idle connections, a counter, ten times the size
   --guards           all guards, and only the measurements that they need; with --only, those of its parts
+                     (${GUARDED_PARTS.join()})
   --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured
@@ -145,14 +147,12 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
   if (values.guards && (values.small || values.allocs !== undefined))
     throw new Error('--guards must not be combined with --allocs or --small');
-  const guarded = PARTS.filter((part) => !UNGUARDED.includes(part));
   const usual = values.small ? SMALL : values.quick ? SHAPES : PARTS;
-  const parts = values.only?.split(',').map(parsePart) ?? (values.guards ? guarded : usual);
+  const parts = values.only?.split(',').map(parsePart) ?? (values.guards ? GUARDED_PARTS : usual);
   const loadRounds = values.rounds === undefined && !values.quick ? LOAD_ROUNDS : rounds;
   return {
     parts,
     isGuardRun: values.guards,
-    requiresAllGuards: values.guards && values.only === undefined,
     isSmallRun: values.small,
     allocs,
     rounds,

@@ -6,7 +6,8 @@ import { checkGuards } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
 import { NEW_CLIENT_RATES } from './online/new-clients.js';
-import { DEVICE_COUNTS, EVENTS_MS, LIBRARIES, ONLINE_SYSTEMS, onlineLoad } from './online/online.js';
+import { DEVICE_COUNTS, EVENTS_MS, LIBRARIES, onlineLoad, turnsOf } from './online/online.js';
+import { BUILDS, PREVIOUS_LOADS } from './previous.js';
 import { RECOMMENDED_RATE, RECOMMENDED_SHAPES, recommendedLoad } from './recommended.js';
 import { ROLES } from './rest.js';
 import type { Cell, Figure, Results } from './results.js';
@@ -34,11 +35,13 @@ export function report(results: Results): string {
     ['Messages and operations', costTable(results)],
     ['The Redis protocol and HTTP', portTable(results)],
     ['Through a gateway', gatewayTable(results)],
+    ['Calls beside the newest release', previousTable(results)],
     ['Latency', wireTable(results)],
     ['Latency during background tasks', tailTable(results)],
     ['Longest turns', turnTable(results)],
     ['Longest turns of background tasks', choreTable(results)],
     ['Many devices online', onlineTable(results)],
+    ['Many devices online, with a profiler', onlineTurnTable(results)],
     ['New clients', newClientTable(results)],
     ['Memory', memoryTable(results)],
     ['Growth', growthTable(results)],
@@ -249,6 +252,11 @@ function gatewayTable(results: Results): Table {
   };
 }
 
+function previousTable(results: Results): Table {
+  const figures = { 'calls/s': 'callsPerSecond', 'server CPU, µs': 'serverUs', 'client CPU, µs': 'clientUs' } as const;
+  return besideRelease(results, { loads: Object.keys(PREVIOUS_LOADS), figures });
+}
+
 function wireTable(results: Results): Table {
   const row = (rate: number, label: string, system: string): string[] => [
     showFixed(rate, 0),
@@ -321,27 +329,43 @@ function turnTable(results: Results): Table {
 }
 
 function onlineTable(results: Results): Table {
-  const loads = Object.keys(LIBRARIES).flatMap((library) =>
-    DEVICE_COUNTS.flatMap((count) => Object.keys(EVENTS_MS).map((event) => onlineLoad(library, count, event))),
-  );
-  return besideRelease(results, loads, {
+  const figures = {
     'longest write, ms': 'writeMs',
     'longest delivery, ms': 'deliveryMs',
     'server CPU above idle, ms': 'cpuMs',
     'client CPU, ms': 'clientMs',
     'lost leases and extra elections': 'lapseCount',
     'active node, bytes': 'bytes',
-  });
+  } as const;
+  return besideRelease(results, { loads: onlineLoads(), figures });
+}
+
+function onlineTurnTable(results: Results): Table {
+  const figures = { 'longest delivery, ms': 'deliveryMs', 'longest turn less GC, ms': 'longestLessGcMs' } as const;
+  return besideRelease(results, { loads: onlineLoads(), figures, systems: BUILDS.map(turnsOf) });
+}
+
+function onlineLoads(): string[] {
+  return Object.keys(LIBRARIES).flatMap((library) =>
+    DEVICE_COUNTS.flatMap((count) => Object.keys(EVENTS_MS).map((event) => onlineLoad(library, count, event))),
+  );
 }
 
 function newClientTable(results: Results): Table {
   const loads = NEW_CLIENT_RATES.map((rate) => `${rate} new clients/s`);
   const figures = { 'server CPU, µs': 'serverUs', 'client CPU, µs': 'clientUs', 'failed, %': 'failedPercent' } as const;
-  return besideRelease(results, loads, figures);
+  return besideRelease(results, { loads, figures });
 }
 
-function besideRelease(results: Results, loads: readonly string[], figures: Record<string, Figure>): Table {
-  const cells = loads.flatMap((load) => ONLINE_SYSTEMS.map((system): Cell => [load, system]));
+function besideRelease(
+  results: Results,
+  {
+    loads,
+    figures,
+    systems = BUILDS,
+  }: { loads: readonly string[]; figures: Record<string, Figure>; systems?: readonly string[] },
+): Table {
+  const cells = loads.flatMap((load) => systems.map((system): Cell => [load, system]));
   return {
     columns: ['load', 'system', ...Object.keys(figures)],
     labelCount: 2,
@@ -387,7 +411,7 @@ function guardTable(results: Results): Table {
     labelCount: 2,
     rows: checkGuards(results).map((guard) => [
       guard.measure,
-      `${guard.relation} ${showRounded(guard.bound)}`,
+      `≤ ${showRounded(guard.bound)}`,
       showRounded(guard.result),
       guard.holds ? 'yes' : 'no',
     ]),

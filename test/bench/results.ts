@@ -3,10 +3,11 @@ export type Cell = readonly [load: string, system: string];
 
 export type Figure =
   | 'callsPerSecond'
-  /** CPU time for one call, in µs: of all server processes, of the gateway among them, and of the clients. */
+  /** CPU time for one call, in µs: of all server processes, of the gateway among them, of the clients, and of all. */
   | 'serverUs'
   | 'gatewayUs'
   | 'clientUs'
+  | 'totalUs'
   | 'callsPerFrame'
   | 'p50Ms'
   | 'p99Ms'

@@ -5,9 +5,10 @@ import net from 'node:net';
 import type { Duplex } from 'node:stream';
 import { Redis } from 'ioredis';
 import { unreachable } from '../../../src/base/assert.js';
-import { SeqClient } from '../../../src/client/client.js';
 import { readCertificate } from '../../harness/cluster/init-certificates.js';
 import { portOf } from '../../harness/ports.js';
+import { projectRoot } from '../../harness/project-root.js';
+import { clientOf } from '../../harness/releases/released.js';
 import type { Target } from '../servers/server.js';
 import { openExchange } from '../wire/exchange-client.js';
 
@@ -27,6 +28,8 @@ export interface ClientOptions {
   readonly callers: number;
   /** What our client calls. The default is `next` of a key. */
   readonly method?: 'key write' | 'uid write' | undefined;
+  /** The checkout whose client is used. The default is this one. */
+  readonly root?: string | undefined;
 }
 
 export async function connect(options: ClientOptions): Promise<Connection> {
@@ -56,7 +59,9 @@ export async function connect(options: ClientOptions): Promise<Connection> {
 }
 
 /** The key and its counter are built for every call, as a request handler does. */
-async function connectSeqsvr({ target: { addresses, tls, certificate }, method }: ClientOptions): Promise<Connection> {
+async function connectSeqsvr({ target, method, root = projectRoot }: ClientOptions): Promise<Connection> {
+  const { addresses, tls, certificate } = target;
+  const { SeqClient } = await clientOf({ root });
   const client = await SeqClient.connect({
     endpoints: addresses,
     ...(tls && { tls: { ca: readFileSync(tls.caFile, 'utf8') }, token: tls.token }),

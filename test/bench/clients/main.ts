@@ -31,11 +31,11 @@ answerParent(async (order: ClosedOrder | OpenOrder) => {
   return openLoop(() => connections[0]!.call(Math.floor(Math.random() * counterCount)), order.load);
 });
 
-async function connectionsOf({ target, callers, method, clientCount }: Clients): Promise<Connection[]> {
-  const key = JSON.stringify([target, callers, method, clientCount]);
+async function connectionsOf({ target, callers, method, root, clientCount }: Clients): Promise<Connection[]> {
+  const key = JSON.stringify([target, callers, method, root, clientCount]);
   const connections =
     opened.get(key) ??
-    (await Promise.all(Array.from({ length: clientCount }, () => connect({ target, callers, method }))));
+    (await Promise.all(Array.from({ length: clientCount }, () => connect({ target, callers, method, root }))));
   opened.set(key, connections);
   return connections;
 }

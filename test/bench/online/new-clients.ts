@@ -2,9 +2,9 @@ import { TestCluster } from '../../harness/cluster/cluster.js';
 import { NEWEST_RELEASE } from '../../harness/releases/released.js';
 import { Child } from '../child.js';
 import { cpuMicrosOfAll } from '../servers/server.js';
+import { BUILDS } from '../previous.js';
 import type { Stage } from '../stage.js';
 import type { NewClientsOrder } from './new-clients-main.js';
-import { ONLINE_SYSTEMS } from './online.js';
 
 const SCRIPT = new URL('./new-clients-main.js', import.meta.url);
 const COUNT = 1_000;
@@ -13,7 +13,7 @@ export const NEW_CLIENT_RATES = [200, 500];
 /** Measures what a client costs three machines from its start to its end, beside the newest release. */
 export async function measureNewClients(stage: Stage): Promise<void> {
   const sides = [];
-  for (const system of ONLINE_SYSTEMS) {
+  for (const system of BUILDS) {
     const { root, main } = await stage.buildOf(system === NEWEST_RELEASE ? system : undefined);
     const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder, program: main });
     await stage.keep({ stop: () => cluster.dispose() });

@@ -9,6 +9,7 @@ import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { NEWEST_RELEASE } from '../../harness/releases/released.js';
 import { pause } from '../../harness/until.js';
+import { BUILDS } from '../previous.js';
 import type { Figures } from '../results.js';
 import type { Stage } from '../stage.js';
 import { Devices } from './devices.js';
@@ -17,7 +18,6 @@ import { Sender, TIMED_STRIDE } from './sender.js';
 
 /** The second is just under the limit of a node. */
 export const DEVICE_COUNTS = [19_000, 190_000] as const;
-export const ONLINE_SYSTEMS = ['seqsvr', NEWEST_RELEASE] as const;
 /** How long each event is measured. After a crash, the last cursor moves in about 25 s. */
 export const EVENTS_MS = { running: 5_000, restart: 15_000, crash: 28_000 };
 export const LIBRARIES = {
@@ -49,18 +49,24 @@ export function onlineLoad(library: string, deviceCount: number, event: string):
   return `${library}, ${deviceCount.toLocaleString('en')} devices, ${event}`;
 }
 
+/** Names a system that runs with the meter of turns. */
+export function turnsOf(system: string): string {
+  return `${system}, metered`;
+}
+
 /** Measures what devices notice when the active one of three machines stops or crashes, beside the newest release. */
 export async function measureOnline(stage: Stage, library: Scene['library']): Promise<void> {
   for (let round = 0; round < stage.options.longRounds; round++)
     for (const deviceCount of DEVICE_COUNTS)
-      for (const system of ONLINE_SYSTEMS) await play(stage, { library, deviceCount, system, isMetered: false });
+      for (const system of BUILDS) await play(stage, { library, deviceCount, system, isMetered: false });
 }
 
 /** Measures the longest turn of any node in the same events. */
 export async function measureOnlineTurns(stage: Stage): Promise<void> {
   for (let round = 0; round < stage.options.longRounds; round++)
     for (const library of ['Node', 'Go'] as const)
-      await play(stage, { library, deviceCount: DEVICE_COUNTS[1], system: ONLINE_SYSTEMS[0], isMetered: true });
+      for (const system of BUILDS)
+        await play(stage, { library, deviceCount: DEVICE_COUNTS[1], system, isMetered: true });
 }
 
 async function play(stage: Stage, { library, deviceCount, system, isMetered }: Scene): Promise<void> {
@@ -110,7 +116,7 @@ async function play(stage: Stage, { library, deviceCount, system, isMetered }: S
       console.log(readFileSync(cluster.logOf(name), 'utf8').match(LAPSE_LINES)?.join('\n'));
     const figures = (await readTurns?.()) ?? { cpuMs: serverMs - idleShare * EVENTS_MS[event], clientMs, bytes };
     const load = onlineLoad(library, deviceCount, event);
-    stage.record([load, isMetered ? 'turns' : system], { ...delays, ...figures, lapseCount });
+    stage.record([load, isMetered ? turnsOf(system) : system], { ...delays, ...figures, lapseCount });
   }
   await devices.reportEvery(1);
   await sender.sendToAll();

@@ -1,4 +1,5 @@
 import type { SeqClient } from '../../../src/client/client.js';
+import { scaled } from '../../harness/slowdown.js';
 import { pause } from '../../harness/until.js';
 import { violation } from '../../harness/violation.js';
 import type { Figures } from '../results.js';
@@ -12,7 +13,7 @@ const SENDS_PER_PLAIN_NUMBER = 10;
 const COMMIT_MS = 20;
 const GROUP_SIZE = 500;
 /** A record that no range has covered by then counts as missed. */
-const DELIVERY_LIMIT_MS = 90_000;
+const DELIVERY_LIMIT_MS = scaled(90_000);
 
 /** Writes messages. Each method ends when all devices have read them, and throws if one has missed any. */
 export class Sender {
