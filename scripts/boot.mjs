@@ -15,7 +15,8 @@ const TASKS = {
   test: () => runStages('test'),
   'test:full': () => runStages('full'),
   gate: () => runStages('gate'),
-  release: runRelease,
+  release: () => runLongStages('release'),
+  soak: () => runLongStages('soak'),
   'check:image': checkImage,
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
@@ -93,14 +94,14 @@ function runStages(plan) {
   return runHere(built('stages/main'), [plan, ...args]);
 }
 
-/** The gate installs only its own tools, so a release installs the rest before it runs a stage. */
-async function runRelease() {
-  if (process.platform === 'linux' && args.every((arg) => arg === '--again' || !arg.startsWith('-'))) {
+/** The gate installs only its own tools, so a release or a soak installs the rest before it runs a stage. */
+async function runLongStages(plan) {
+  if (process.platform === 'linux' && !args.some((arg) => ['--status', '--list', '--help'].includes(arg))) {
     const code = await exitCodeOf(spawn('bash', ['.ci/install'], { stdio: 'inherit' }));
     if (code !== 0) console.error('.ci/install failed, so the tests that lack a tool are skipped');
   }
   const { nodeOf, spawnStages } = await import('./node-version.mjs');
-  const runner = spawnStages(nodeOf(RELEASE_NODE_MAJOR), ['release', ...args]);
+  const runner = spawnStages(nodeOf(RELEASE_NODE_MAJOR), [plan, ...args]);
   // An interrupted runner still stops its jobs and prints the table, so this process waits for it.
   for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => runner.kill(signal));
   process.exitCode = await exitCodeOf(runner);

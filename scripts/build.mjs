@@ -77,6 +77,8 @@ async function compile() {
   // Read BEFORE compiling, so that a file saved meanwhile is compiled next time.
   const [sources, tests] = [hashOf(PROGRAM), hashOf(TESTS)];
   removeStaleOutputs();
+  // The stages' compiled code would otherwise grow with every build.
+  rmSync(join(dist, '.compile-cache'), { recursive: true, force: true });
   const compiling = () => run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
   await (existsSync(main) ? compiling() : withProgress('compiling (once)', compiling));
   await import('./assets.mjs');

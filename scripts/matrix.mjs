@@ -24,7 +24,6 @@ export async function testMatrix(args) {
   for (const major of given.length > 0 ? given : MAJORS) {
     const node = nodeOf(major);
     const version = spawnSync(node, ['--version'], { encoding: 'utf8' }).stdout.trim();
-    // The release's record takes the version from this line.
     console.log(`\n=== Node ${version}`);
     rows.push({ version, code: await run(node, [plan, ...files]) });
   }

@@ -9,16 +9,40 @@ permissions:
   contents: read
 
 jobs:
-  seeds:
+  soak:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 350
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The compatibility tests build earlier releases from the history.
+          fetch-depth: 0
+          persist-credentials: false
       - uses: actions/setup-node@v5
         with:
           node-version: 24
-      # Each run takes new seeds, beyond the 2,000 of a release.
-      - run: npm run sim -- --seeds 500 --first "$((2000 + GITHUB_RUN_NUMBER * 500))"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.11'
+      - uses: mamba-org/setup-micromamba@v2
+      # The soak installs system packages and creates network namespaces, so it runs as root. Exit code 3 says that
+      # this runner lacks something for a test, which the table names.
+      - run: sudo --preserve-env env "PATH=$PATH" npm run soak -- --minutes 300 || test $? = 3
+      # Commit these files, so that every run fails until the fix.
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: violations
+          path: test/violations
+          if-no-files-found: ignore
 
   audit:
     runs-on: ubuntu-24.04

@@ -11,10 +11,10 @@ export function closingLineOf({ passed, failed, skipped }: Counts): string {
 }
 
 /**
- * What the release record reads from a job's output, besides its counts. `not covered` names something that the job
- * leaves to the other jobs of its stage. The stage fails if all of them do so.
+ * What the runner of the stages reads from a job's output, besides its counts. `not covered` names something that the
+ * job leaves to the other jobs of its stage. The stage fails if all of them do so.
  */
-export type Finding = 'failed test' | 'too slow' | 'skipped' | 'not covered';
+export type Finding = 'failed test' | 'skipped' | 'not covered';
 
 /** Suites that do not use Mocha's reporter call this as soon as they know, so that an interruption loses nothing. */
 export function printFinding(kind: Finding, text: string): void {

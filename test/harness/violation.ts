@@ -1,12 +1,12 @@
 import { showViolations, type Violation } from '../../src/verify/history.js';
 
-/** The release runner looks for this marker in the output of every job. */
+/** The runner of the stages looks for this marker in the output of every job. */
 export const VIOLATION_MARKER = 'GUARANTEE VIOLATED';
 
 /**
- * Marks the report of a repeated number, a broken order, a missed record or a lost write. If a job prints it, its stage
- * fails until a commit is named as the fix. Use it as the message of an assertion, or in a line that only a failure
- * prints.
+ * Marks the report of a repeated number, a broken order, a missed record or a lost write. If a job prints it, the
+ * runner writes a file that fails every run until the fix deletes it. Use it as the message of an assertion, or in a
+ * line that only a failure prints.
  */
 export function violation(text: string): string {
   return `${VIOLATION_MARKER}: ${text}`;

@@ -11,8 +11,8 @@ import { runOnce, type RunReport } from './run.js';
 const USAGE = `npm run jepsen -- [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] \
 [--combined] [--loopback] [--out DIR]
 
-One run, or with --campaign N runs over the nemeses of the list in turn. A run that fails, or proves nothing, \
-makes the exit code 1.
+One run, or with --campaign N runs, whose seeds pick the nemeses of the list in turn.
+A run that fails, or proves nothing, makes the exit code 1.
   --seed       of all choices; a campaign takes the N seeds from here on. Default: from the clock, and printed
   --seconds    how long faults go on in each run. Default 30
   --nemesis    names with commas between, or 'all': ${NEMESES.map(({ name }) => name).join(', ')}. Default all
@@ -47,7 +47,7 @@ async function main(args: readonly string[]): Promise<number> {
   for (let number = 0; number < options.runs && !interruption.signal.aborted; number += 1) {
     if (!options.isInShard(number)) continue;
     const seed = options.seed + number;
-    const nemeses = options.isCampaign ? [able[number % able.length] as Nemesis] : able;
+    const nemeses = options.isCampaign ? [able[seed % able.length] as Nemesis] : able;
     const sizes = new SeededRandom(seed);
     const stores = options.stores ?? (sizes.chance(0.25) ? 5 : 3);
     const allocs = options.allocs ?? 2 + sizes.below(3);

@@ -6,20 +6,24 @@ import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import { countsOf, type Result } from './result.js';
-import type { JobOptions } from './runner.js';
-import type { Job } from './stage.js';
+import type { JobOptions, Task } from './runner.js';
 import { builtFilesOf } from './test-files.js';
 
-/** A job should take about five minutes. This limit also suits a machine that is several times slower. */
-const LIMIT_MINUTES = 45;
+/** A job counts as hung after this many times its estimate, but never before the minimum. */
+const LIMIT_FACTOR = 6;
+const LIMIT_MIN_MINUTES = 45;
 /** The time that a job has to stop its nodes after SIGTERM, before it is killed. */
 const STOP_LIMIT_MS = 30_000;
 /** The CPU time of a job lacks what it used after the last sample. */
 const SAMPLE_CPU_EVERY_MS = 1_000;
 
 /** Runs a job as a child process, whose output goes to the log file. */
-export async function runJobProcess(job: Job, options: JobOptions & { readonly signal: AbortSignal }): Promise<Result> {
-  const { signal, lane, logFile, progressFile } = options;
+export async function runJobProcess(
+  task: Task,
+  options: JobOptions & { readonly signal: AbortSignal },
+): Promise<Result> {
+  const { job, stage } = task;
+  const { signal, hasLowPriority, logFile, progressFile } = options;
   const { needs } = job.type === 'script' ? job : {};
   if (needs !== undefined && !hasTool(needs)) {
     writeFileSync(logFile, `skipped: ${needs} is not installed\n`);
@@ -28,22 +32,24 @@ export async function runJobProcess(job: Job, options: JobOptions & { readonly s
 
   const startMs = performance.now();
   const log = openSync(logFile, 'w');
-  const [command, ...args] = commandOf(job, progressFile);
+  const [command, ...args] = commandOf(task, progressFile);
   const env = {
     ...process.env,
     SEQSVR_TEST_TIMES: `${logFile}.times`,
-    SEQSVR_TEST_LANE: lane,
     SEQSVR_TEST_KEEP_BUILD: projectRoot,
+    SEQSVR_TEST_BUNDLE: `${stage.usesBundle === true}`,
+    ...(stage.usesBundle && { NODE_COMPILE_CACHE: join(projectRoot, 'dist', '.compile-cache') }),
   };
   const child = spawn(command, args, { cwd: projectRoot, stdio: ['ignore', log, log], env });
   closeSync(log);
-  if (lane === 'spare' && child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW);
+  if (hasLowPriority && child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW);
 
   const stop = (): void => {
     child.kill('SIGTERM');
     setTimeout(() => child.kill('SIGKILL'), STOP_LIMIT_MS).unref();
   };
-  const limit = setTimeout(stop, LIMIT_MINUTES * 60_000);
+  const limitMinutes = Math.max(LIMIT_MIN_MINUTES, Math.round(LIMIT_FACTOR * (job.minutes ?? 0)));
+  const limit = setTimeout(stop, limitMinutes * 60_000);
   let cpuSeconds = 0;
   const sampling = setInterval(() => {
     cpuSeconds = Math.max(cpuSeconds, familyCpuSecondsOf(child.pid ?? 0));
@@ -55,7 +61,7 @@ export async function runJobProcess(job: Job, options: JobOptions & { readonly s
   signal.removeEventListener('abort', stop);
 
   if (child.killed && !signal.aborted)
-    writeFileSync(logFile, `\nfailed test: the job was stopped after ${LIMIT_MINUTES} minutes\n`, { flag: 'a' });
+    writeFileSync(logFile, `\nfailed test: the job was stopped after ${limitMinutes} minutes\n`, { flag: 'a' });
   const counts = countsOf(readFileSync(logFile, 'utf8'), { isSuccess: code === 0 && !child.killed });
   return { ...counts, seconds: Math.round(performance.now() - startMs) / 1_000, cpuSeconds };
 }
@@ -66,11 +72,13 @@ export function mochaCommandOf(args: readonly string[]): [string, ...string[]] {
   return [process.execPath, '--enable-source-maps', ...mocha, ...args];
 }
 
-function commandOf(job: Job, progressFile: string): [string, ...string[]] {
-  if (job.type === 'files') return mochaCommandOf(builtFilesOf(job));
+export function commandOf({ job, seed }: Task, progressFile: string): [string, ...string[]] {
+  if (job.type === 'files')
+    return mochaCommandOf([...builtFilesOf(job), ...(job.only === undefined ? [] : ['--fgrep', job.only])]);
   const [script, ...args] = job.args;
+  const seeding = job.seed === undefined ? [] : [job.seed.flag, String(seed + job.seed.offset)];
   const progress = job.isResumable ? ['--progress', progressFile] : [];
-  return [...scriptCommandOf(script), ...args, ...progress];
+  return [...scriptCommandOf(script), ...args, ...seeding, ...progress];
 }
 
 /** Returns what an npm script runs, which must be one Node program. Behind npm's shell it would miss a SIGTERM. */

@@ -5,8 +5,7 @@ import { VIOLATION_MARKER } from '../harness/violation.js';
 /** The line with which every suite ends. A suite that cannot run at all may print `skipped: REASON` instead. */
 const CLOSING_LINE = /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?/gm;
 const SKIPPED_LINE = /^skipped: /m;
-const NODE_LINE = /^=== Node v(\S+)/m;
-/** The record is committed, so it keeps only the beginning of a long line. */
+/** A report shows only the beginning of a long line. */
 const FINDING_LENGTH_MAX = 300;
 
 /** How a job ended. */
@@ -16,7 +15,7 @@ export interface Result extends Counts {
   readonly cpuSeconds: number;
 }
 
-/** What the record keeps of a job's output. */
+/** What a report shows of a job's output. */
 export type Findings = Partial<Record<Finding | 'violation', readonly string[]>>;
 
 export type Verdict = 'passed' | 'FAILED' | 'skipped';
@@ -39,17 +38,12 @@ export function findingsOf(output: string): Findings {
   const shorten = (text: string): string =>
     text.replaceAll(projectRoot, '.').replaceAll(VIOLATION_MARKER, 'violation').slice(0, FINDING_LENGTH_MAX);
   const findings: Findings = {};
-  for (const kind of ['failed test', 'too slow', 'skipped', 'not covered'] as const) {
+  for (const kind of ['failed test', 'skipped', 'not covered'] as const) {
     const lines = [...output.matchAll(new RegExp(`^ *${kind}: (.+)`, 'gm'))].map(([, text = '']) => shorten(text));
     if (lines.length > 0) findings[kind] = [...new Set(lines)];
   }
   const violation = new RegExp(`${VIOLATION_MARKER}:? *(.*)`).exec(output)?.[1];
   return violation === undefined ? findings : { ...findings, violation: [shorten(violation)] };
-}
-
-/** Returns the version of Node that a job of the matrix has announced. Other jobs use the runner's version. */
-export function nodeVersionOf(output: string): string | undefined {
-  return NODE_LINE.exec(output)?.[1];
 }
 
 /** The word for people. Tests that passed are reported as passed, even if others were skipped. */

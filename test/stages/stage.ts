@@ -1,65 +1,74 @@
-/** What a job's result depends on. A job's own settings replace those of its stage. */
-export interface Inputs {
-  /**
-   * What the job reads besides the product, its build, the harness, and the files and folders that its code or the
-   * product names. Give files, and folders with a final slash. A folder does not include its README.md, or the tests of
-   * other jobs. Without this list, the job depends on every file.
-   */
-  readonly reads?: readonly string[];
-  /** The job reads source files or typings as text. Comments, types and other jobs' tests then count too. */
-  readonly readsSource?: boolean;
-  /** The job starts no other program of the project, so it depends only on the modules that it imports. */
-  readonly isOneProcess?: boolean;
-  /** The source file with which a script starts. */
-  readonly program?: string;
-}
-
-/** A named part of `npm test`, the gate or a release. In each list of jobs, the slowest should come first. */
-export interface Stage extends Inputs {
+/** A named part of `npm test`, the gate, a release or the soak. */
+export interface Stage {
   readonly name: string;
   /** These jobs measure latency or keep the cores busy under time limits, so they run one at a time. */
   readonly serial?: readonly Job[];
-  /** These jobs have no time limits, and share the cores. Beside serial jobs they get only spare CPU. */
+  /** These jobs share the cores, and the slowest should come first. Beside serial jobs they get only spare CPU. */
   readonly parallel?: readonly Job[];
-  /** These jobs leave cores idle, so they run side by side, after the others. `cores` is what each uses alone. */
+  /** These jobs leave cores idle. They run last, side by side with those of the other stages. */
   readonly waiting?: readonly (Job & { readonly cores: number })[];
+  /** The tests start nodes and commands from the bundle, because the loading of modules is not their subject. */
+  readonly usesBundle?: boolean;
 }
 
 export type Job = FileJob | ScriptJob;
 
-/** Runs `*.test.ts` files in one Mocha process. */
-export interface FileJob extends Inputs {
-  readonly type: 'files';
+interface JobBase {
   readonly name: string;
+  /** About how long it takes alone on two slow cores. It orders the jobs, and picks those that fit into a soak. */
+  readonly minutes?: number;
+  /** How many cores it uses alone, as the runner prints it. */
+  readonly cores?: number;
+  /** A job of the soak also runs in a release if one of these paths has changed since the newest release. */
+  readonly watches?: readonly string[];
+}
+
+/** Runs `*.test.ts` files in one Mocha process. */
+export interface FileJob extends JobBase {
+  readonly type: 'files';
   /** Files below `test` without `.test.ts`, and folders with a final slash. The longest match gets a file. */
   readonly paths: readonly string[];
+  /** Runs only the tests whose titles contain this text. */
+  readonly only?: string;
 }
 
 /** Runs an npm script. */
-export interface ScriptJob extends Inputs {
+export interface ScriptJob extends JobBase {
   readonly type: 'script';
-  readonly name: string;
   /** The script's name and its arguments. */
   readonly args: readonly [script: string, ...args: string[]];
-  /** The test files that the script runs: whole names below `test`, or the `paths` of jobs that it repeats. */
+  /** The test files that the script runs, by their whole names below `test`. */
   readonly paths?: readonly string[];
   /** A program without which the job is skipped. Most scripts look for their tools themselves. */
   readonly needs?: string;
   /** The script takes `--progress FILE`, and continues from that file after an interruption. */
   readonly isResumable?: boolean;
+  /** The script gets this flag with the run's seed plus the offset. */
+  readonly seed?: { readonly flag: string; readonly offset: number };
 }
 
 export function files(name: string, ...paths: readonly string[]): FileJob {
   return { type: 'files', name, paths: paths.length === 0 ? [name] : paths };
 }
 
-export function script(line: string, options: Omit<ScriptJob, 'type' | 'name' | 'args'> = {}): ScriptJob {
+/** `line` is split at its spaces, and names the job unless the options do. */
+export function script(line: string, options: Partial<Omit<ScriptJob, 'type'>> = {}): ScriptJob {
   const [name = '', ...args] = line.split(' ');
   return { type: 'script', name: line, args: [name, ...args], ...options };
 }
 
 export function jobsOf({ serial = [], parallel = [], waiting = [] }: Stage): readonly Job[] {
   return [...serial, ...parallel, ...waiting];
+}
+
+/** Returns the stages with only the jobs that are kept, and without those that have none left. */
+export function filterJobs(stages: readonly Stage[], isKept: (job: Job, stage: Stage) => boolean): Stage[] {
+  return stages
+    .map((stage) => {
+      const keep = <Each extends Job>(jobs: readonly Each[] = []): Each[] => jobs.filter((job) => isKept(job, stage));
+      return { ...stage, serial: keep(stage.serial), parallel: keep(stage.parallel), waiting: keep(stage.waiting) };
+    })
+    .filter((stage) => jobsOf(stage).length > 0);
 }
 
 /** Returns the first job that runs a test file, which is named by its path below `test`. */

@@ -132,13 +132,13 @@ describe('documents', () => {
   });
 
   it('names every script in the pages for contributors', () => {
-    const contributing = ['CONTRIBUTING.md', 'docs/internals/releasing.md']
+    const contributing = ['CONTRIBUTING.md', 'docs/internals/releasing.md', 'test/README.md']
       .map((page) => readFileSync(page, 'utf8'))
       .join('\n');
     const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
     // `npm start` is README's, and npm itself calls `prepack` and `prepare`.
     for (const script of Object.keys(scripts).filter((name) => !['start', 'test', 'prepack', 'prepare'].includes(name)))
-      expect(contributing, `neither page names npm run ${script}`).to.match(
+      expect(contributing, `no page names npm run ${script}`).to.match(
         new RegExp(`npm run (--silent )?${script}(?![\\w:-])`),
       );
   });

@@ -1,20 +1,19 @@
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Counts } from '../../harness/counts.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import { violation } from '../../harness/violation.js';
+import { Attempts } from '../attempts.js';
 import { runJobProcess } from '../job-process.js';
-import { Ledger } from '../ledger.js';
-import { announceRun } from '../other-runs.js';
 import { notesOf, statusOf, tableOf } from '../report.js';
 import { countsOf, verdictOf } from '../result.js';
-import { type RunnerOptions, runStage } from '../runner.js';
-import { files, type Job, script, type Stage } from '../stage.js';
+import { type Runner, runRandomly, runStages } from '../runner.js';
+import { files, script, type Stage } from '../stage.js';
 
 const PASSED = { passed: 1, failed: 0, skipped: 0, seconds: 60, cpuSeconds: 30 };
-const OPTIONS = { coreCount: 2, signal: new AbortController().signal, print: () => undefined };
+const FAILED = { ...PASSED, failed: 1 };
 const STAGE: Stage = { name: 'stage', serial: [files('a'), files('b'), files('c')] };
 
 describe('countsOf and verdictOf', () => {
@@ -36,222 +35,180 @@ describe('countsOf and verdictOf', () => {
   }
 });
 
-describe('a stage', () => {
+describe('the runner', () => {
   let folder: string;
-  beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-ledger-'))));
+  beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-attempts-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  /** Reads the record as a new process would. */
-  const record = ({ stage = STAGE, code = 'code', all = 'current' } = {}) => ({
-    stage,
-    ledger: new Ledger(folder, { origin: { node: '20' } }),
-    taskOf: ({ name }: Job) => ({ stage: stage.name, job: name, fingerprint: { code, all } }),
+  /** Reads the attempts as a new process would. */
+  const status = (stage = STAGE, options = {}) => statusOf(stage, new Attempts(folder), options);
+  const runnerOf = (runJob: Runner['runJob'], signal = new AbortController().signal): Runner => ({
+    attempts: new Attempts(folder),
+    coreCount: 2,
+    signal,
+    repeatsFailures: true,
+    runJob,
+    onAttempt: () => undefined,
+    print: () => undefined,
   });
 
-  function run(stage: Stage, runJob: RunnerOptions['runJob'], options: Partial<RunnerOptions> = {}) {
-    return runStage(record({ stage }), { ...OPTIONS, runJob, ...options });
-  }
-
   /** Runs the stage, and returns the jobs that began and the summary. The jobs in `results` print the output. */
-  async function attempt(
-    results: Record<string, Counts | 'interrupt'> = {},
-    { output = '', revision = 'current', isForced = false } = {},
-  ) {
+  async function attempt(results: Record<string, Counts | 'interrupt'> = {}, output = '') {
     const [interruption, begun] = [new AbortController(), [] as string[]];
-    await runStage(record({ all: revision }), {
-      ...OPTIONS,
-      isForced,
-      signal: interruption.signal,
-      runJob: async ({ name }, { logFile }) => {
-        begun.push(name);
-        if (name in results) writeFileSync(logFile, output);
-        const result = results[name] ?? PASSED;
-        if (result === 'interrupt') interruption.abort();
-        return { ...PASSED, ...(result !== 'interrupt' && result) };
-      },
-    });
-    return [begun.join(''), statusOf(record({ all: revision })).summary];
+    const runJob: Runner['runJob'] = async ({ job: { name } }, { logFile }) => {
+      begun.push(name);
+      if (name in results) writeFileSync(logFile, output);
+      const result = results[name] ?? PASSED;
+      if (result === 'interrupt') interruption.abort();
+      return { ...PASSED, ...(result !== 'interrupt' && result) };
+    };
+    await runStages([STAGE], 1, runnerOf(runJob, interruption.signal));
+    return [begun.join(''), status().summary];
   }
 
-  it('is not run again once it has passed', async () => {
-    expect(statusOf(record()).verdict).to.equal('not run');
+  it('does not run a job again once it has passed', async () => {
+    expect(status().verdict).to.equal('not run');
     expect(await attempt()).to.deep.equal(['abc', 'passed']);
     expect(await attempt()).to.deep.equal(['', 'passed']);
   });
 
-  it('continues after a failed job, and reruns only that job', async () => {
-    expect(await attempt({ a: { ...PASSED, failed: 1 } })).to.deep.equal(['abc', 'FAILED']);
-    expect(await attempt()).to.deep.equal(['a', 'passed on attempt 2']);
-  });
-
-  it('keeps and names the log of a failed attempt after a rerun has passed, also with --again', async () => {
-    await attempt({ a: { ...PASSED, failed: 1 } }, { output: '  failed test: a node starts' });
+  it('keeps listing a failed attempt after the passes were forgotten', async () => {
+    expect(await attempt({ a: FAILED }, 'failed test: a node starts')).to.deep.equal(['abca', 'FAILED']);
     await attempt();
-    expect(await attempt({}, { isForced: true })).to.deep.equal(['abc', 'passed on attempt 2']);
-    expect(tableOf([statusOf(record())])).to.include('| stage | passed on attempt 2 | 3 ');
-    const { log } = record().ledger.attempts.find(({ job }) => job === 'a')!;
-    expect(notesOf(record())).to.deep.equal([
-      'stage:',
-      `  a failed (Node 20): ${log}`,
-      '    failed test: a node starts',
-    ]);
-    expect(readFileSync(join(folder, log), 'utf8')).to.include('a node starts');
-    expect(notesOf(record({ code: 'edited' }), { withEarlierCode: true })[1]).to.include('a failed (earlier code');
-  });
-
-  it('runs again at another revision of its inputs, but not after a return to the first', async () => {
-    await attempt();
-    expect(await attempt({}, { revision: 'other' })).to.deep.equal(['abc', 'passed']);
-    expect(await attempt()).to.deep.equal(['', 'passed']);
+    new Attempts(folder).forgetPasses(STAGE.serial!, 1);
+    expect(await attempt()).to.deep.equal(['bca', 'passed on attempt 3']);
+    expect(notesOf(status())).to.include('    failed test: a node starts');
   });
 
   for (const [ending, result] of [
-    ['failed', { ...PASSED, failed: 1 }],
+    ['failed', FAILED],
     ['was interrupted', 'interrupt'],
     ['exited with 0', PASSED],
   ] as const) {
-    it(`stays failed through every kind of rerun if a job reported a violation and ${ending}`, async () => {
-      const summary = 'FAILED: violated a guarantee';
-      expect(await attempt({ a: result }, { output: violation('7 was repeated') })).to.include(summary);
-      expect(await attempt()).to.include(summary);
-      expect(await attempt({}, { isForced: true })).to.include(summary);
-      expect(await attempt({}, { revision: 'other' })).to.include(summary);
-      expect(statusOf(record()).verdict).to.equal('FAILED');
-      expect(notesOf(record())[2]).to.equal('    violation: 7 was repeated');
+    it(`fails the stage without a repeat if a job reported a violation and ${ending}`, async () => {
+      expect(await attempt({ c: result }, violation('7 was repeated'))).to.deep.equal([
+        'abc',
+        'FAILED: violated a guarantee',
+      ]);
+      expect(notesOf(status())).to.include('    violation: 7 was repeated');
     });
   }
 
-  it('reports skipped tests and their reasons beside the pass, and repeats that job for a release', async () => {
+  it('reports skipped tests and their reasons beside the pass, and runs that job again the next time', async () => {
     const output = '      skipped: helm is not installed\n'.repeat(16);
-    expect(await attempt({ b: { ...PASSED, skipped: 16 } }, { output })).to.deep.equal(['abc', 'passed, 16 skipped']);
-    expect(notesOf(record())).to.deep.equal(['stage:', '  skipped: helm is not installed']);
-    expect(statusOf(record()).verdict).to.equal('skipped');
+    expect(await attempt({ b: { ...PASSED, skipped: 16 } }, output)).to.deep.equal(['abc', 'passed, 16 skipped']);
+    expect(notesOf(status())).to.deep.equal(['stage:', '  skipped: helm is not installed']);
+    expect(status().verdict).to.equal('skipped');
     expect(await attempt()).to.deep.equal(['b', 'passed']);
-    expect(notesOf(record())).to.deep.equal([]);
+    expect(notesOf(status())).to.deep.equal([]);
   });
 
   it('continues with the job that was interrupted, even if that exited with 0', async () => {
     expect(await attempt({ b: 'interrupt' })).to.deep.equal(['ab', 'unfinished']);
-    expect(await attempt()).to.deep.equal(['bc', 'passed on attempt 2']);
+    expect(await attempt()).to.deep.equal(['bc', 'passed']);
   });
 
-  it('stays failed if the retry is interrupted', async () => {
-    await attempt({ a: { ...PASSED, failed: 1 } });
-    expect(await attempt({ a: 'interrupt' })).to.deep.equal(['a', 'FAILED']);
+  it('counts an interrupted attempt if one of its tests had failed', async () => {
+    expect(await attempt({ b: 'interrupt' }, 'failed test: a node starts')).to.deep.equal(['ab', 'FAILED']);
+    expect(await attempt()).to.deep.equal(['cb', 'passed on attempt 2']);
   });
 
-  it('is unfinished after a killed runner, and keeps what the job had printed', () => {
-    const { ledger, taskOf } = record();
-    writeFileSync(ledger.logFileOf(ledger.begin(taskOf(files('a')))), 'failed test: a node starts');
-    expect(statusOf(record()).verdict).to.equal('unfinished');
-    expect(notesOf(record())[2]).to.include('a node starts');
+  it('fails a stage if all of its jobs have left the same thing to the others, unless they are a sample', async () => {
+    expect(await attempt({ a: PASSED, b: PASSED, c: PASSED }, 'not covered: a lost vote')).to.include('FAILED');
+    expect(notesOf(status())).to.include('  no job covered: a lost vote');
+    expect(status(STAGE, { isSample: true }).verdict).to.equal('passed');
   });
 
-  it('fails if all of its jobs have left the same thing to the others', async () => {
-    const options = { output: 'not covered: a lost vote', isForced: true };
-    expect(await attempt({ a: PASSED, b: PASSED }, options)).to.include('passed');
-    expect(await attempt({ a: PASSED, b: PASSED, c: PASSED }, options)).to.include('FAILED');
-    expect(notesOf(record())).to.include('  no job covered: a lost vote');
-  });
-
-  it('discards the result of a job whose files changed meanwhile, and continues with unaffected jobs', async () => {
-    const begun: string[] = [];
-    const isUnchanged = ({ name }: Job) => name === 'c' || begun.length === 0;
-    await run(STAGE, async ({ name }) => ({ ...PASSED, passed: begun.push(name) }), { isUnchanged });
-    expect(begun).to.deep.equal(['a', 'c']);
-    expect(await attempt()).to.deep.equal(['ab', 'passed']);
+  it('passes a stage if one of its jobs has covered what the others have left', async () => {
+    expect(await attempt({ a: PASSED, b: PASSED }, 'not covered: a lost vote')).to.include('passed');
   });
 
   it('counts the time of overlapping jobs once, and adds their CPU times', () => {
-    const { ledger, taskOf } = record();
-    for (const [name, second] of [
-      ['a', 0],
-      ['b', 30],
-      ['c', 600],
-    ] as const)
-      ledger.end({ ...ledger.begin(taskOf(files(name))), startedAt: new Date(1_000 * second).toISOString() }, PASSED);
-    expect(statusOf(record())).to.include({ seconds: 150, cpuSeconds: 90 });
+    const attempts = new Attempts(folder);
+    for (const [name, second] of Object.entries({ a: 0, b: 30, c: 600 }))
+      attempts.end({ ...attempts.begin(files(name), 1), startedAtMs: 1_000 * second }, PASSED);
+    expect(tableOf([status()])).to.match(/stage +\| passed .*\| 2\.5 +\| 1\.5 /);
   });
 
-  it('has failed if two clones ran a job unaware of each other, and one failed', () => {
-    const [first, second] = [record(), record()];
-    first.ledger.end(first.ledger.begin(first.taskOf(files('a'))), { ...PASSED, failed: 1 });
-    second.ledger.end(second.ledger.begin(second.taskOf(files('a'))), PASSED);
-    expect(statusOf(record()).verdict).to.equal('FAILED');
-  });
-
-  /** Returns the lane of each job that starts, and the jobs that run at that moment. Job `x` prints the output. */
-  async function momentsOf(stage: Stage, { output = '', failed = 0, isShared = false } = {}): Promise<string[]> {
+  /** Returns the jobs that are running whenever one starts, with its priority if that is low. Job `x` fails. */
+  async function momentsOf(...stages: Stage[]): Promise<string[]> {
     const [running, moments] = [new Set<string>(), [] as string[]];
-    await run(
-      stage,
-      async ({ name }, { lane, logFile }) => {
-        moments.push(`${lane} ${[...running.add(name)].sort().join('')}`);
-        await new Promise(setImmediate);
-        running.delete(name);
-        if (name === 'x' && lane === 'waiting') writeFileSync(logFile, output);
-        return { ...PASSED, failed: name === 'x' ? failed : 0 };
-      },
-      { isShared: () => isShared },
-    );
+    const runJob: Runner['runJob'] = async ({ job: { name } }, { hasLowPriority }) => {
+      moments.push(`${hasLowPriority ? 'low ' : ''}${[...running.add(name)].sort().join('')}`);
+      await new Promise(setImmediate);
+      running.delete(name);
+      return name === 'x' ? FAILED : PASSED;
+    };
+    await runStages(stages, 1, runnerOf(runJob));
     return moments;
   }
-  const waitingOf = (jobs: Record<string, number>): Stage => ({
+  const waitingOf = (jobs: Record<string, number>, minutes = 1): Stage => ({
     name: 'stage',
-    waiting: Object.entries(jobs).map(([name, cores]) => ({ ...files(name), cores })),
+    waiting: Object.entries(jobs).map(([name, cores]) => ({ ...files(name), cores, minutes })),
   });
 
   it('runs one serial job at a time, beside a limited number of parallel ones at low priority', async () => {
-    const parallel = ['w', 'x', 'y', 'z'].map((name) => files(name));
+    const parallel = ['p', 'q', 'r', 's'].map((name) => files(name));
     const moments = await momentsOf({ name: 'stage', serial: [files('A'), files('B')], parallel });
-    expect(moments).to.deep.equal(['normal A', 'spare Aw', 'spare Awx', 'spare Awxy', 'normal Bwxy', 'spare Bxyz']);
+    expect(moments).to.deep.equal(['A', 'low Ap', 'low Apq', 'low Apqr', 'Bpqr', 'low Bqrs']);
   });
 
   it('runs waiting jobs together as far as the cores allow, and never beside a serial job', async () => {
-    const moments = await momentsOf({ ...waitingOf({ w: 1.5, x: 1.5, y: 0.5, z: 3 }), serial: [files('A')] });
-    expect(moments).to.deep.equal(['normal A', 'waiting w', 'waiting wy', 'waiting xy', 'waiting z']);
+    const moments = await momentsOf({ ...waitingOf({ v: 1.5, w: 1.5, y: 0.5, z: 3 }), serial: [files('A')] });
+    expect(moments).to.deep.equal(['A', 'v', 'vy', 'wy', 'z']);
   });
 
-  it('repeats a job alone if it missed a limit on latency beside others, and records that', async () => {
-    const stage = waitingOf({ x: 0.5, y: 0.5 });
-    const moments = await momentsOf(stage, { output: 'too slow: a stop' });
-    expect(moments).to.deep.equal(['waiting x', 'waiting xy', 'normal x']);
-    expect(statusOf(record({ stage }))).to.include({ summary: 'passed', passed: 2 });
-    expect(notesOf(record({ stage })).join()).to.match(/x was too slow beside other jobs.*too slow: a stop/);
+  it('runs the waiting jobs of all stages together, the longest first', async () => {
+    const moments = await momentsOf(waitingOf({ v: 1 }), { ...waitingOf({ w: 1 }, 9), serial: [files('A')] });
+    expect(moments).to.deep.equal(['A', 'w', 'vw']);
   });
 
-  it('judges no limit on latency while another worktree runs a release', async () => {
-    const stage = { ...waitingOf({ y: 0.5 }), serial: [files('x')] };
-    expect(await momentsOf(stage, { output: 'too slow: a stop', isShared: true })).to.deep.equal([
-      'waiting x',
-      'waiting y',
-    ]);
-    expect(statusOf(record({ stage })).summary).to.equal('unfinished');
-    expect(await momentsOf(stage)).to.deep.equal(['normal x']);
+  it('repeats a failed waiting job once, alone', async () => {
+    expect(await momentsOf(waitingOf({ x: 0.5, y: 0.5 }))).to.deep.equal(['x', 'xy', 'x']);
   });
 
-  it('notices only the running releases of other worktrees', () => {
-    const isShared = announceRun(folder);
-    const announce = (pid: number) => writeFileSync(join(folder, 'running', String(pid)), '');
-    announce(spawnSync(process.execPath, ['--version']).pid);
-    expect(isShared()).to.equal(false);
-    announce(process.ppid);
-    expect(isShared()).to.equal(true);
-  });
+  describe('with a number of minutes', () => {
+    const MINUTES = { a: 1, b: 2, c: 3, long: 100 };
+    const stage = {
+      name: 'stage',
+      serial: Object.entries(MINUTES).map(([name, minutes]) => ({ ...files(name), minutes })),
+    };
 
-  it('has not passed while a job has only missed its limit on latency', async () => {
-    expect(await attempt({ a: PASSED }, { output: 'too slow: a stop' })).to.deep.equal(['abc', 'unfinished']);
-  });
+    async function soak({ seed = 1, minutes = 20, failing = '' }) {
+      const [random, runs] = [new SeededRandom(seed), [] as { name: string; seed: number }[]];
+      let left = minutes;
+      rmSync(folder, { recursive: true });
+      const runner = runnerOf(async ({ job, seed: jobSeed }) => {
+        runs.push({ name: job.name, seed: jobSeed });
+        left -= job.minutes!;
+        return job.name === failing ? FAILED : PASSED;
+      });
+      await runRandomly([stage], { minutesLeft: () => left, random: (count) => random.below(count) }, runner);
+      return { names: runs.map(({ name }) => name), seeds: runs.map((run) => run.seed), left };
+    }
 
-  it('never repeats a failed waiting job automatically, and runs it alone the next time', async () => {
-    const stage = waitingOf({ x: 0.5, y: 0.5 });
-    expect(await momentsOf(stage, { output: 'too slow: a stop', failed: 1 })).to.have.length(2);
-    expect(await momentsOf(stage)).to.deep.equal(['normal x']);
+    it('fills the time with the jobs that fit, each once before any twice, and each with a new seed', async () => {
+      const { names, seeds, left } = await soak({});
+      for (const first of [0, 3, 6]) expect(names.slice(first, first + 3)).to.have.members(['a', 'b', 'c']);
+      expect([left, new Set(seeds).size]).to.deep.equal([0, names.length]);
+    });
+
+    it('takes the jobs in another order each time', async () => {
+      const firsts = new Set<string | undefined>();
+      for (let seed = 1; seed <= 20; seed++) firsts.add((await soak({ seed, minutes: 3 })).names[0]);
+      expect([...firsts]).to.have.members(['a', 'b', 'c']);
+    });
+
+    it('gives a job that has failed no further turn', async () => {
+      expect((await soak({ failing: 'b' })).names.filter((name) => name === 'b')).to.have.length(1);
+      expect(status({ ...stage, serial: stage.serial.slice(0, 3) }, { isSample: true }).verdict).to.equal('FAILED');
+    });
   });
 
   it('skips a job whose program is not installed', async () => {
-    const options = { ...OPTIONS, lane: 'normal', logFile: join(folder, 'log'), progressFile: '' } as const;
-    const result = await runJobProcess(script('check:image', { needs: 'no-such-program' }), options);
+    const task = { stage: STAGE, job: script('check:image', { needs: 'no-such-program' }), seed: 1 };
+    const options = { hasLowPriority: false, logFile: join(folder, 'log'), progressFile: '' };
+    const result = await runJobProcess(task, { ...options, signal: new AbortController().signal });
     expect(verdictOf(result)).to.equal('skipped');
   });
 });

@@ -1,16 +1,16 @@
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { expect } from 'chai';
 import { RELEASES } from '../../harness/releases/released.js';
-import { scriptCommandOf } from '../job-process.js';
+import { commandOf, scriptCommandOf } from '../job-process.js';
 import { isAt, jobOf, jobsOf } from '../stage.js';
 import { PLANS, STAGES } from '../table.js';
 import { testFiles } from '../test-files.js';
 
 describe('the table of stages', () => {
   const jobs = STAGES.flatMap(jobsOf);
-  const paths = jobs.flatMap((job) => (job.type === 'files' ? job.paths : []));
+  const paths = jobs.flatMap((job) => (job.type === 'files' && job.only === undefined ? job.paths : []));
   const files = testFiles();
 
   it('gives every test file a stage', () => {
@@ -45,8 +45,11 @@ describe('the table of stages', () => {
       ['sim --slow', 300],
     ] as const) {
       let next = 1;
-      for (const line of lines.filter((each) => each.startsWith(`${command} --first`)))
-        next += Number(new RegExp(`--first ${next} --seeds (\\d+) --part`).exec(line)?.[1]);
+      for (const stage of PLANS.soak)
+        for (const job of jobsOf(stage).filter(({ name }) => name.startsWith(`${command} --seeds`))) {
+          const line = commandOf({ stage, job, seed: 1 }, '').join(' ');
+          next += Number(new RegExp(`--seeds (\\d+) --part --first ${next} `).exec(line)?.[1]);
+        }
       expect(next - 1, command).to.equal(seedCount);
     }
     const help = execFileSync(process.execPath, ['dist/test/model-checker/main.js', '--help'], { encoding: 'utf8' });
@@ -65,12 +68,44 @@ describe('the table of stages', () => {
     }
   });
 
+  it('runs each guarded part of the benchmark once', () => {
+    const help = execFileSync(process.execPath, ['dist/test/bench/main.js', '--help'], { encoding: 'utf8' });
+    const parts = jobs.flatMap(({ name }) => /^bench --guards --only (\S+)/.exec(name)?.[1]?.split(',') ?? []);
+    expect(parts).to.have.members(/those of its parts\s+\((.+)\)/.exec(help)![1]!.split(','));
+  });
+
+  it("keeps all of security, the newest release's programs and the data of every format version in the release", () => {
+    const names = PLANS.release.flatMap(jobsOf).map(({ name }) => name);
+    const isRequired = (name: string) => name.startsWith('test:security') || name.includes(RELEASES.at(-1)!.version);
+    expect(names).to.include.members(jobs.map(({ name }) => name).filter(isRequired));
+    const rows = readFileSync('docs/reference/compatibility.md', 'utf8').matchAll(/^\| .+ \| \d+ \| ([\d.]+) \| `/gm);
+    const firstWriters = [...rows]
+      .map(([, version]) => version)
+      .filter((each) => RELEASES.some(({ version }) => version === each));
+    expect(firstWriters).to.include('0.1.0');
+    for (const version of firstWriters) expect(names).to.include(`compat --release ${version} --files data,dev,keys`);
+  });
+
+  it('estimates the minutes of every job of the release and the soak', () => {
+    const unknown = [...PLANS.release, ...PLANS.soak].flatMap(jobsOf).filter(({ minutes }) => minutes === undefined);
+    expect(unknown.map(({ name }) => name)).to.deep.equal([]);
+  });
+
+  it('watches only paths that exist, for stages that the release has', () => {
+    for (const stage of PLANS.soak)
+      for (const path of jobsOf(stage).flatMap(({ watches = [] }) => watches)) {
+        expect(existsSync(path), path).to.equal(true);
+        expect(PLANS.release.map(({ name }) => name)).to.include(stage.name);
+      }
+  });
+
   it('runs every unit in one of the two parts of the matrix', () => {
     expect([...PLANS.textUnits, ...PLANS.otherUnits].flatMap(jobsOf)).to.have.members(PLANS.units.flatMap(jobsOf));
   });
 
-  it('names each stage, job and path once', () => {
-    for (const names of [STAGES.map(({ name }) => name), jobs.map(({ name }) => name), paths])
+  it('names each job and path once, and each stage once in its plan', () => {
+    const stageNames = [PLANS.release, PLANS.soak].map((stages) => [...PLANS.gate, ...stages].map(({ name }) => name));
+    for (const names of [...stageNames, jobs.map(({ name }) => name), paths])
       expect(names).to.have.members([...new Set(names)]);
   });
 
@@ -82,6 +117,6 @@ describe('the table of stages', () => {
 
   it('runs every *.test.ts in either npm test or test:full', () => {
     const both = [...PLANS.test, ...PLANS.full].flatMap(jobsOf);
-    expect(both).to.have.members(jobs.filter(({ type }) => type === 'files'));
+    expect(both).to.have.members(jobs.filter((job) => job.type === 'files' && job.only === undefined));
   });
 });

@@ -1,0 +1,181 @@
+import { NEWEST_RELEASE, type Release, RELEASES } from '../harness/releases/released.js';
+import {
+  clientsJob,
+  compatJobs,
+  DATA_FILES,
+  guardsJob,
+  JEPSEN_SEED,
+  liveJob,
+  proceduresJob,
+  shards,
+  timed,
+  waiting,
+} from './jobs.js';
+import { files, type Job, script, type Stage } from './stage.js';
+
+/** Each of these releases was the first to write some version of a format. */
+const FORMAT_RELEASES = ['0.1.0', '0.2.0', '0.3.0'];
+const KUBERNETES_CASES = ['installs a healthy', 'restores a scheduled', `upgrades from ${NEWEST_RELEASE}`];
+
+export const RUNNER_TEST: Job = { ...files('stages/main'), minutes: 0.5 };
+export const LONG_UNITS = timed(files, {
+  'unit/store/storage/corruption-sweep': 1.5,
+  'unit/store/storage/crash-sweep': 1.5,
+  'unit/cli/dev/dev': 1,
+  'unit/daemon/heap': 1,
+});
+export const SLOW_UNITS: Stage = { name: 'slow-units', parallel: [RUNNER_TEST, ...LONG_UNITS] };
+
+const LIVE: Stage = {
+  name: 'live',
+  usesBundle: true,
+  serial: timed(liveJob, {
+    // These check limits on latency or CPU time.
+    outages: 1.8,
+    'planned-stop': 0.5,
+    // These keep most of two cores busy.
+    primary: 1.6,
+    'gateway-restart': 1.6,
+    import: 1,
+    live: 1.1,
+    backup: 0.8,
+    combined: 0.8,
+    operators: 0.7,
+    'set-life-cycle': 0.5,
+    crowd: 0.2,
+    'full-port': 0.3,
+  }),
+  waiting: waiting(liveJob, {
+    'mark-rules': [8, 0.8],
+    'empty-disk': [4, 0.8],
+    restore: [3, 1],
+    certificates: [2, 0.7],
+    'old-disks': [1.5, 1],
+    'dead-set': [1.4, 0.6],
+    serve: [1.3, 1],
+    surroundings: [1, 1],
+    'inbox-browser': [1.2, 0.9],
+    workers: [0.9, 1],
+    health: [0.7, 1],
+    'replaced-stores': [0.7, 0.8],
+    histories: [0.5, 1],
+    'inbox-sync': [0.6, 1.2],
+    identity: [0.5, 0.9],
+    'local-subscribers': [0.5, 1],
+    'name-servers': [0.5, 0.7],
+    adoption: [0.5, 1.1],
+    'reader-recipes': [0.4, 1],
+    sets: [0.3, 1.1],
+    'key-slots': [0.2, 1.1],
+    fence: [0.2, 0.9],
+    'mark-primaries': [0.2, 1],
+    'forgotten-connections': [0.2, 0.6],
+    'faulty-disk': [0.1, 1],
+  }),
+};
+
+const CLIENTS: Stage = {
+  name: 'clients',
+  usesBundle: true,
+  // It builds with Maven.
+  serial: timed(clientsJob, { clients: 3.3 }),
+  waiting: waiting(clientsJob, {
+    services: [18, 0.9],
+    'feed --only Python': [7.5, 0.4],
+    'feed --only Java': [7, 0.4],
+    'feed --only Go': [3.5, 0.4],
+    'feed --only Node': [3.5, 0.3],
+    python: [7, 0.5],
+    java: [5, 0.5],
+    go: [3, 1],
+    'identity --only Go': [3, 0.7],
+    stacks: [2.8, 0.7],
+    transactions: [2.5, 0.4],
+    libraries: [2.3, 0.7],
+    migrations: [1, 1],
+    primary: [0.6, 1],
+    patterns: [0.4, 1],
+    'java-recipes': [0.4, 1],
+    node: [0.3, 1],
+    differences: [0.1, 0.8],
+  }),
+};
+
+const NEWEST_COMPAT = compatJobs(RELEASES.at(-1)!);
+
+/** What runs before every release, besides the gate. It should take about two hours on two slow cores. */
+export const RELEASE: readonly Stage[] = [
+  SLOW_UNITS,
+  { name: 'fuzz', parallel: timed(files, { 'fuzz/': 0.5 }) },
+  {
+    name: 'simulator',
+    serial: [script('sim --seeds 300', { seed: { flag: '--first', offset: 0 }, isResumable: true, minutes: 6 })],
+  },
+  { name: 'matrix', serial: timed(script, { 'test:matrix 26 --no-text': 3 }) },
+  { name: 'security', serial: shards('test:security', 4, { isResumable: true, minutes: 5 }) },
+  {
+    name: 'guards',
+    serial: timed(guardsJob, { 'previous --rounds 9 --seconds 1': 4, 'connections,memory': 1 }),
+    waiting: waiting(guardsJob, { chores: [4, 0.4] }),
+  },
+  { name: 'jepsen', usesBundle: true, serial: [script('jepsen --campaign 6', { seed: JEPSEN_SEED, minutes: 4.5 })] },
+  { name: 'readers', usesBundle: true, serial: timed(script, { 'readers --only load,control': 2.5 }) },
+  { name: 'machines', serial: timed(files, { 'machines/three-machines': 6.5, 'machines/image': 1.8 }) },
+  {
+    name: 'platforms',
+    serial: timed(files, { 'platforms/macos': 0.8 }),
+    waiting: [
+      {
+        ...files('platforms/windows: the quick start', 'platforms/windows'),
+        only: 'quick start',
+        minutes: 5,
+        cores: 1,
+      },
+    ],
+  },
+  {
+    name: 'usage',
+    serial: timed(files, { 'package/': 5, 'console/': 0.8, 'bench/': 0.1 }),
+    waiting: waiting(files, { 'cli/': [2.8, 1], 'plain-grpc/': [2.7, 0.5] }),
+  },
+  {
+    name: 'deploy',
+    usesBundle: true,
+    serial: timed(files, { 'deploy/backup': 0.1, 'deploy/procedures': 0.2, 'deploy/runbooks-live': 0.8 }),
+  },
+  {
+    name: 'procedures',
+    usesBundle: true,
+    serial: timed(proceduresJob, {
+      [String.raw`--grep ^\d+\.\d+\.\d+: --invert`]: 1.8,
+      [`--fgrep ${NEWEST_RELEASE}:`]: 1.3,
+    }),
+  },
+  {
+    name: 'compat',
+    usesBundle: true,
+    serial: [
+      ...NEWEST_COMPAT.serial,
+      ...RELEASES.filter(({ version }) => FORMAT_RELEASES.includes(version)).flatMap(dataJobOf),
+    ],
+    waiting: NEWEST_COMPAT.waiting,
+  },
+  LIVE,
+  CLIENTS,
+  { name: 'stores', usesBundle: true, serial: timed(clientsJob, { stores: 3.3 }) },
+  {
+    name: 'kubernetes',
+    waiting: [
+      {
+        ...script('test:kubernetes', { name: 'test:kubernetes: install, restore and upgrade', isResumable: true }),
+        args: ['test:kubernetes', ...KUBERNETES_CASES.flatMap((text) => ['--only', text])],
+        minutes: 7,
+        cores: 1,
+      },
+    ],
+  },
+];
+
+function dataJobOf(release: Release): Job[] {
+  return compatJobs(release).serial.filter(({ name }) => name.endsWith(DATA_FILES));
+}
