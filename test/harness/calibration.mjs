@@ -17,10 +17,10 @@ async function measure() {
   await replies();
   const [startMs, startUsage] = [performance.now(), process.cpuUsage()];
   for (const worker of workers) worker.postMessage('go');
-  await replies();
+  const longestMs = Math.max(...(await replies()).flat());
   const { user, system } = process.cpuUsage(startUsage);
   const wallUs = ((performance.now() - startMs) * 1_000) / MEASURED_TRIPS;
-  console.log(JSON.stringify({ wallUs, cpuUs: (user + system) / (THREAD_COUNT * MEASURED_TRIPS) }));
+  console.log(JSON.stringify({ wallUs, cpuUs: (user + system) / (THREAD_COUNT * MEASURED_TRIPS), longestMs }));
   await Promise.all(workers.map((worker) => worker.terminate()));
 }
 
@@ -29,11 +29,14 @@ async function echo() {
   await once(server, 'listening');
   const socket = connect({ host: '127.0.0.1', port: server.address().port, noDelay: true });
   const travel = async (count) => {
+    let longestMs = 0;
     for (let trip = 0; trip < count; trip++) {
+      const startMs = performance.now();
       socket.write(MESSAGE);
       await once(socket, 'data');
+      longestMs = Math.max(longestMs, performance.now() - startMs);
     }
-    parentPort.postMessage('done');
+    parentPort.postMessage(longestMs);
   };
   await travel(WARM_UP_TRIPS);
   await once(parentPort, 'message');

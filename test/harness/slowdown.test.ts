@@ -3,20 +3,22 @@ import { scaled, SLOWDOWN, slowdownOf } from './slowdown.js';
 
 describe('limits for slower machines', () => {
   it('keeps a limit as it is on a fast machine', () => {
-    expect(scaled(20, { slowdown: slowdownOf({ wallUs: 1, cpuUs: 1 }) })).to.equal(20);
+    expect(scaled(20, { slowdown: slowdownOf({ wallUs: 1, cpuUs: 1, longestMs: 5 }) })).to.equal(20);
   });
 
-  it('doubles the slowdown of elapsed time, but not that of CPU time, under a quota of half the CPU', () => {
-    const [whole, half] = [slowdownOf({ wallUs: 50, cpuUs: 50 }), slowdownOf({ wallUs: 100, cpuUs: 50 })];
-    expect(half).to.deep.equal({ wall: 2 * whole.wall, cpu: whole.cpu });
+  it('under a quota of half the CPU, doubles a limit and adds the pause, but does not scale CPU time', () => {
+    const whole = slowdownOf({ wallUs: 60, cpuUs: 60, longestMs: 5 });
+    const half = slowdownOf({ wallUs: 120, cpuUs: 60, longestMs: 50 });
+    expect(scaled(20, { slowdown: half })).to.equal(2 * scaled(20, { slowdown: whole }) + 50);
+    expect(half.cpu).to.equal(whole.cpu);
   });
 
   it('keeps a limit of a second below the default write timeout, however slow the machine is', () => {
-    expect(scaled(1_000, { slowdown: slowdownOf({ wallUs: 1e6, cpuUs: 1e6 }) })).to.be.below(10_000);
+    expect(scaled(1_000, { slowdown: slowdownOf({ wallUs: 1e6, cpuUs: 1e6, longestMs: 1e6 }) })).to.be.below(10_000);
   });
 
   it("scales only what a limit allows beyond the product's timer, and never past atMostMs", () => {
-    const slowdown = { wall: 3, cpu: 1 };
+    const slowdown = { wall: 3, cpu: 1, pauseMs: 0 };
     expect(scaled(3_300, { timerMs: 3_000, slowdown })).to.equal(3_900);
     expect(scaled(1_500, { atMostMs: 2_600, slowdown })).to.equal(2_600);
   });

@@ -2,20 +2,24 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { projectRoot } from './project-root.js';
 
-/** How many times slower this machine is than the one for which the tests state their limits. Both are at least 1. */
+/** How much slower this machine is than the one for which the tests state their limits. Factors are at least 1. */
 export interface Slowdown {
   /** Of elapsed time. It includes a CPU quota, and the load of other programs. */
   readonly wall: number;
   /** Of CPU time, which depends only on the processor. */
   readonly cpu: number;
+  /** How long a CPU quota stops all processes at a time, which delays even the cheapest call. Without one it is 0. */
+  readonly pauseMs: number;
 }
 
-/** A job's child processes take its measurement from here. `{"wall":1,"cpu":1}` runs a test with unscaled limits. */
+/** A job's child processes take its measurement from here. */
 const VARIABLE = 'SEQSVR_TEST_SLOWDOWN';
 /** A machine whose round trips take at most this long gets the limits as stated. A 2 GHz Xeon takes about 50. */
 const REFERENCE_TRIP_US = 30;
 /** Beyond this, a limit of a second would no longer notice a reader that waits for the write timeout. */
 const SLOWDOWN_MAX = 8;
+/** A shorter pause is a garbage collection or a turn of the scheduler. A longer one exceeds a quota's usual period. */
+const PAUSE_MS = { min: 25, max: 100 };
 const CALIBRATION_LIMIT_MS = 60_000;
 
 /**
@@ -31,13 +35,14 @@ export const SLOWDOWN: Slowdown = JSON.parse((process.env[VARIABLE] ??= JSON.str
  * the limit below the timer that a faulty product would wait for, so that the test can still fail.
  */
 export function scaled(limitMs: number, { timerMs = 0, atMostMs = Infinity, slowdown = SLOWDOWN } = {}): number {
-  return Math.round(Math.min(atMostMs, timerMs + (limitMs - timerMs) * slowdown.wall));
+  return Math.round(Math.min(atMostMs, timerMs + (limitMs - timerMs) * slowdown.wall + slowdown.pauseMs));
 }
 
 /** Returns the slowdown that the output of calibration.mjs shows. */
-export function slowdownOf({ wallUs, cpuUs }: { readonly wallUs: number; readonly cpuUs: number }): Slowdown {
+export function slowdownOf({ wallUs, cpuUs, longestMs }: Record<'wallUs' | 'cpuUs' | 'longestMs', number>): Slowdown {
   const factorOf = (tripUs: number): number => Math.min(SLOWDOWN_MAX, Math.max(1, tripUs / REFERENCE_TRIP_US));
-  return { wall: factorOf(wallUs), cpu: factorOf(cpuUs) };
+  const pauseMs = longestMs < PAUSE_MS.min ? 0 : Math.min(longestMs, PAUSE_MS.max);
+  return { wall: factorOf(wallUs), cpu: factorOf(cpuUs), pauseMs };
 }
 
 function calibrate(): Slowdown {

@@ -17,7 +17,9 @@ const NEIGHBOUR_FACTOR = 3;
 const NEIGHBOURS = 'careless-neighbour';
 const VICTIMS: Readonly<Record<string, Victim>> = { alloc: 'alloc-1', gateway: 'gateway-1' };
 const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a p99 of ${BOUNDS[victim].p99Ms} ms`;
-const SCALING = `This machine's limits on time are ${SLOWDOWN.wall.toFixed(1)} times those of a fast one.`;
+const SCALING =
+  `The limits on time are ${SLOWDOWN.wall.toFixed(1)} times those of a fast machine, ` +
+  `plus ${SLOWDOWN.pauseMs.toFixed(0)} ms.`;
 const USAGE = `usage: npm run test:security -- [options]
 
 Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
