@@ -123,7 +123,7 @@ final class Sharing {
     feed.follow(inbox, 0, page -> feed.close(), ended::completeExceptionally);
     equal(SeqError.codeOf(errorOf(ended)), "CLOSED");
     equal(SeqError.codeOf(errorOf(waiting)), "CLOSED");
-    equal(SeqError.codeOf(errorOf(feed.syncAsync(inbox, 0))), "CLOSED");
+    equal(SeqError.codeOf(errorOf(feed.syncAsync(inbox, 1, WAIT))), "CLOSED");
     send(inbox);
     equal(brief(await(feedOf(Sharing::read).syncAsync(inbox, 1))), "[2] 2 false");
   }
