@@ -49,8 +49,11 @@ const IDLE_HTTP_MAX_MB = Number.parseInt(process.versions.node, 10) >= 24 ? 260 
 
 const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = SYSTEMS;
 
-/** The factors by which the CPU time of a call, and the longest turn, may exceed those of the newest release. */
-const PREVIOUS_BOUNDS = { call: 1.3, turn: 2 };
+/**
+ * The factors by which the CPU time of a call, and the longest turn, may exceed those of the newest release. Two
+ * processes with the same client can differ by a third for their whole life, because V8 has compiled them differently.
+ */
+const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, turn: 2 };
 
 const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> = {
   rest: [atMost('Idle: CPU relative to etcd', 5.5, ratio('corePercent', 'rest', [three, etcd]))],
@@ -161,7 +164,7 @@ function bytes(cell: Cell, unit = 1): Quantity {
 function previousGuard(load: string, side: 'server' | 'client'): Guard {
   return atMost(
     `${load}: ${side} CPU relative to ${BUILDS[1]}`,
-    PREVIOUS_BOUNDS.call,
+    PREVIOUS_BOUNDS[side],
     ratio(`${side}Us`, load, BUILDS),
   );
 }
