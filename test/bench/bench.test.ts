@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { measureIdleTurns } from './chores/turns.js';
 import { closedLoop } from './clients/closed-loop.js';
 import { parseWrk } from './clients/generators.js';
 import { checkGuards, GUARDS, isGuarded } from './guards.js';
@@ -69,6 +70,19 @@ describe('bench', () => {
     const figures = new Set(GUARDS.map(({ figure }) => figure));
     for (const figure of ['callsPerSecond', 'deliveryMs', 'writeMs', 'startMs', 'p50Ms', 'p99Ms', 'p999Ms'])
       expect(figures).not.to.include(figure);
+  });
+
+  it('counts one late collection as warming up, but a long turn in every period as that of a timer', async () => {
+    const longestOf = async (...periodsMs: number[]) => {
+      const { warming, timers } = await measureIdleTurns(async () => ({
+        longestMs: periodsMs.shift()!,
+        longestWithoutGcMs: 1,
+      }));
+      return [warming.longestMs, timers.longestMs];
+    };
+    expect(await longestOf(30, 2)).to.deep.equal([30, 2]);
+    expect(await longestOf(30, 100, 2)).to.deep.equal([100, 2]);
+    expect(await longestOf(30, 100, 100, 100)).to.deep.equal([100, 100]);
   });
 
   it('Inboxes counts a record as unread until each device has a range that covers it after its commit', () => {

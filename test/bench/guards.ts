@@ -55,6 +55,9 @@ const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = S
  */
 const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, turn: 2 };
 
+/** The longest turn of a background task on a fast processor, unless it includes a full garbage collection. */
+export const CHORE_TURN_MAX_MS = 8;
+
 const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> = {
   rest: [atMost('Idle: CPU relative to etcd', 5.5, ratio('corePercent', 'rest', [three, etcd]))],
   '1x1': [atMost('1 × 1: server CPU relative to the `node:http2` echo', 2.9, cpu('1 × 1', [one, http2]))],
@@ -90,11 +93,13 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
     ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
   ]),
   chores: [
-    ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) => turnGuard(chore, 'longestMs', 8)),
+    ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) =>
+      turnGuard(chore, 'longestMs', CHORE_TURN_MAX_MS),
+    ),
     // These phases include collections that V8 starts by itself.
     ...['compaction', 'warming up'].flatMap((phase) => [
       turnGuard(phase, 'longestMs', 40),
-      turnGuard(phase, 'longestWithoutGcMs', 8),
+      turnGuard(phase, 'longestWithoutGcMs', CHORE_TURN_MAX_MS),
     ]),
   ],
   // These events saturate two cores, so their delivery times are only reported. A missed record fails the measurement.

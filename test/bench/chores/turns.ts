@@ -2,8 +2,9 @@ import { SeqClient } from '../../../src/client/client.js';
 import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
 import { COMPACT_CHUNKS_MAX } from '../../../src/store/storage/log.js';
 import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
+import { SLOWDOWN } from '../../harness/slowdown.js';
 import { pause } from '../../harness/until.js';
-import { isGuarded } from '../guards.js';
+import { CHORE_TURN_MAX_MS, isGuarded } from '../guards.js';
 import { takeBatches } from '../memory.js';
 import { UIDS_PER_SECTION, withSections } from '../servers/seqsvr.js';
 import type { Stage } from '../stage.js';
@@ -27,12 +28,16 @@ const MARGIN_MS = 30;
 const TIMERS_MS = 62_000;
 /** V8 shrinks a heap that has grown, at most 110 s after its last full collection. Only then is a node warm. */
 const WARMING_MS = 115_000;
+/** On a slow machine, a node counts as idle later, and collects later. A timer's turn is in every such period. */
+const TIMER_PERIODS_MAX = 3;
 /** A store with such a short log compacts as many entries at a time, in writes of the usual size. */
 const KEPT_ENTRIES = 2 * COMPACT_CHUNKS_MAX;
 /** This range nearly empties a section's first window, so that a raise follows at once. */
 const RAISING_RANGE = 9_000;
 /** Gives each raise its own log entry. */
 const RAISE_EVERY_MS = 15;
+
+type LongestTurns = Readonly<Record<'longestMs' | 'longestWithoutGcMs', number>>;
 
 export const CHORE_LAYOUTS = {
   'one node': startOneNode,
@@ -52,20 +57,22 @@ export async function measureChoreTurns(stage: Stage): Promise<void> {
     const deployment = await start(stage, { program: await stage.mainOf(), env: meteredPlace({ isTraced }).env });
     await fill(deployment);
     let index = 0;
-    const measure = async (chore: string, act: () => Promise<void>): Promise<void> => {
+    const turnsOf = async (act: () => Promise<void>): Promise<LongestTurns> => {
       for (const { pid } of deployment.processes) process.kill(pid, 'SIGUSR2');
       await pause(isTraced ? ROUND_PAUSE_MS : MARGIN_MS);
       await act().then(() => pause(MARGIN_MS));
       for (const { pid } of deployment.processes) process.kill(pid, 'SIGUSR2');
       const all = await Promise.all(deployment.processes.map(({ readLog }) => turnsIn(readLog, index)));
       index += 1;
-      stage.record([chore, layout], {
-        longestMs: Math.max(...all.map(({ longestCpuMs }) => longestCpuMs)),
-        longestWithoutGcMs: Math.max(...all.map(({ longestWithoutGcMs }) => longestWithoutGcMs)),
-      });
       for (const { cpuMs, calls = [] } of isTraced ? all.flatMap(({ longest }) => longest.slice(0, 3)) : [])
         console.log([`  ${cpuMs.toFixed(1)} ms`, ...calls].join('\n    '));
+      return {
+        longestMs: Math.max(...all.map(({ longestCpuMs }) => longestCpuMs)),
+        longestWithoutGcMs: Math.max(...all.map(({ longestWithoutGcMs }) => longestWithoutGcMs)),
+      };
     };
+    const measure = async (chore: string, act: () => Promise<void>) =>
+      stage.record([chore, layout], await turnsOf(act));
     for (let round = -WARM_UP_ROUNDS; round < rounds; round++) {
       for (const chore of CHORES) {
         const act = () => causeChore(stage, deployment, chore);
@@ -78,9 +85,26 @@ export async function measureChoreTurns(stage: Stage): Promise<void> {
       await causeCompaction(client, 0);
       for (let round = 1; round <= rounds; round++) await measure('compaction', () => causeCompaction(client, round));
     }
-    await measure('warming up', () => pause(WARMING_MS));
-    await measure('timers', () => pause(TIMERS_MS));
+    const { warming, timers } = await measureIdleTurns((ms) => turnsOf(() => pause(ms)));
+    stage.record(['warming up', layout], warming);
+    stage.record(['timers', layout], timers);
     await stage.clear();
+  }
+}
+
+/** A period of timers with a long turn counts as warming up, unless the following ones have such a turn too. */
+export async function measureIdleTurns(
+  turnsDuring: (ms: number) => Promise<LongestTurns>,
+): Promise<Record<'warming' | 'timers', LongestTurns>> {
+  let warming = await turnsDuring(WARMING_MS);
+  for (let period = 1; ; period++) {
+    const timers = await turnsDuring(TIMERS_MS);
+    if (timers.longestMs <= CHORE_TURN_MAX_MS * SLOWDOWN.cpu || period === TIMER_PERIODS_MAX)
+      return { warming, timers };
+    warming = {
+      longestMs: Math.max(warming.longestMs, timers.longestMs),
+      longestWithoutGcMs: Math.max(warming.longestWithoutGcMs, timers.longestWithoutGcMs),
+    };
   }
 }
 
