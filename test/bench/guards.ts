@@ -24,6 +24,12 @@ export interface Guard extends Quantity {
   readonly bound: number;
 }
 
+interface TurnLimit {
+  readonly figure?: 'longestMs' | 'longestWithoutGcMs';
+  readonly boundMs?: number;
+  readonly slowdown?: number;
+}
+
 export interface GuardResult extends Guard {
   /** NaN if it was not measured. */
   readonly result: number;
@@ -93,13 +99,11 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
     ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
   ]),
   chores: [
-    ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) =>
-      turnGuard(chore, 'longestMs', CHORE_TURN_MAX_MS),
-    ),
-    // These phases include collections that V8 starts by itself.
+    ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) => turnGuard(chore)),
+    // These phases include collections that V8 starts by itself. Without a spare core, each takes longer.
     ...['compaction', 'warming up'].flatMap((phase) => [
-      turnGuard(phase, 'longestMs', 40),
-      turnGuard(phase, 'longestWithoutGcMs', CHORE_TURN_MAX_MS),
+      turnGuard(phase, { boundMs: 40, slowdown: SLOWDOWN.wall }),
+      turnGuard(phase, { figure: 'longestWithoutGcMs' }),
     ]),
   ],
   // These events saturate two cores, so their delivery times are only reported. A missed record fails the measurement.
@@ -184,8 +188,11 @@ function onlineGuards(load: string): Guard[] {
 }
 
 /** One collection decides such a short turn, so a ratio of two turns would vary widely. The calibration is steadier. */
-function turnGuard(chore: string, figure: 'longestMs' | 'longestWithoutGcMs', boundMs: number): Guard {
+function turnGuard(
+  chore: string,
+  { figure = 'longestMs', boundMs = CHORE_TURN_MAX_MS, slowdown = SLOWDOWN.cpu }: TurnLimit = {},
+): Guard {
   const what = figure === 'longestMs' ? chore : `${chore}, without GC`;
-  const quantity = { figure, cell: [chore, 'ten times the sections'], per: SLOWDOWN.cpu } as const;
+  const quantity = { figure, cell: [chore, 'ten times the sections'], per: slowdown } as const;
   return atMost(`Longest turn with ten times the sections, ms of a fast processor: ${what}`, boundMs, quantity);
 }
