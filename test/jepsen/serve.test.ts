@@ -11,7 +11,7 @@ import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { AdminServiceService as Admin } from '../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService as Route } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { runProgram, TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
+import { MODULES_PROGRAM, PROGRAM } from '../harness/cluster/node-process.js';
 import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.js';
 import { ca, leaf } from '../harness/fixtures/certificates.js';
 import { RespClient } from '../harness/interfaces/resp.js';
@@ -301,7 +301,7 @@ describe('seqsvr serve', function () {
     for (const { name, base, flags, variable } of containers) {
       const env = { SEQSVR_PORT: variable, SEQSVR_HOST: '0.0.0.0', SEQSVR_INSECURE: 'true' };
       const prefix = [...network.prefixOf(name), 'unshare', '--pid', '--mount-proc', '--kill-child'];
-      const node = await serve(flags, { prefix, env });
+      const node = await serve(flags, { prefix, env, program: MODULES_PROGRAM });
       for (const [offset, forward] of forwards) forward.target = `${network.hostOf(name)}:${base + offset}`;
       client ??= await clientOf(published(0));
       seqs.push(await client.key('orders').next());

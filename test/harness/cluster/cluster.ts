@@ -12,7 +12,7 @@ import { tableFromWire } from '../../../src/rpc/codec/model.js';
 import { AdminServiceService, type AllocStatus, type StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type CertificateFiles, certificateIn, openChannels } from './init-certificates.js';
-import { NodeProcess, PROGRAM } from './node-process.js';
+import { MODULES_PROGRAM, NodeProcess, PROGRAM } from './node-process.js';
 import { freeBasePort, freePorts } from '../ports.js';
 import type { ProxyRoute } from '../network/proxy.js';
 import { pause, until } from '../until.js';
@@ -451,7 +451,7 @@ export class TestCluster {
   static async startWorkers(
     options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder' | 'placeOf'> & { readonly workers: number },
   ): Promise<TestCluster> {
-    const cluster = new TestCluster({ ...options, allocs: 1 });
+    const cluster = new TestCluster({ ...options, allocs: 1, program: MODULES_PROGRAM });
     try {
       await cluster.#layOut({ ...options, allocConfig: { workers: options.workers } });
       const [host, port] = cluster.addressOf('alloc-1').split(':');

@@ -6,9 +6,11 @@ import { IS_WINDOWS } from '../platform.js';
 import { projectRoot } from '../project-root.js';
 import { until } from '../until.js';
 
-/** A stage that does not test the modules sets this variable, and starts the bundle, which takes less CPU time. */
-const USES_BUNDLE = process.env['SEQSVR_TEST_BUNDLE'] === 'true';
-export const PROGRAM = join(projectRoot, USES_BUNDLE ? 'dist/bundle/main.js' : 'dist/src/cli/main.js');
+/** What `seqsvr start` and the image run. A supervisor's workers and the image's health check need this path. */
+export const MODULES_PROGRAM = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
+/** A stage that does not test the modules sets the variable, and starts the bundle, which takes less CPU time. */
+export const PROGRAM =
+  process.env['SEQSVR_TEST_BUNDLE'] === 'true' ? join(projectRoot, 'dist', 'bundle', 'main.js') : MODULES_PROGRAM;
 const READY_LIMIT_MS = 30_000;
 /** The wait beyond the stop timeout, at which the process ends itself. */
 const EXIT_MARGIN_MS = 5_000;
