@@ -78,6 +78,7 @@ func (config Config) New(rdb *redis.Client) (*Client, error) {
 		return nil, err
 	}
 	if rdb != nil { // A Client that is never called needs none.
+		skipMaintenanceHandshake(rdb)
 		c.nodes.listed[0].address = rdb.Options().Addr
 		c.nodes.listed[0].connectThrough(rdb)
 	}

@@ -20,6 +20,9 @@ const LIMIT_MS = 900_000;
 const LIBRARY = join(LIBRARIES, 'go');
 const APPLICATION = join(HERE, 'go/application');
 const GO_REDIS = 'github.com/redis/go-redis/v9';
+/** The race detector needs cgo. */
+const WITH_RACE = { ...QUICK_GO, CGO_ENABLED: '1' };
+const GO_TEST = ['go', 'test', '-race', '-vet=off'] as const;
 /** The go command fetches a toolchain that is not the installed one. */
 const VERSIONS = [
   { go: '1.26.8', goRedis: goRedisOf(LIBRARY) },
@@ -49,7 +52,7 @@ describe('the Go library', function () {
     try {
       postgres = await startPostgresServer(program, folder);
       const env = {
-        ...QUICK_GO,
+        ...WITH_RACE,
         PGHOST: '127.0.0.1',
         PGPORT: String(postgres.port),
         PGUSER: postgres.user,
@@ -57,7 +60,7 @@ describe('the Go library', function () {
         SEQSVR_HOST: '127.0.0.1',
         SEQSVR_PORT: String(portOf(cluster.addressOf('gateway-1', 'redisListen'))),
       };
-      await run(['go', 'test', '-vet=off', '-count=1', '.'], { cwd: APPLICATION, env }).catch((error: unknown) =>
+      await run([...GO_TEST, '-count=1', '.'], { cwd: APPLICATION, env }).catch((error: unknown) =>
         expect.fail(messageOf(error).replace('the device missed', violation)),
       );
     } finally {
@@ -68,7 +71,7 @@ describe('the Go library', function () {
 
   for (const { go, goRedis } of VERSIONS) {
     describe(`on Go ${go} with go-redis ${goRedis} (long)`, () => {
-      const env = { ...QUICK_GO, GOTOOLCHAIN: `go${go}` };
+      const env = { ...WITH_RACE, GOTOOLCHAIN: `go${go}` };
       let copy: ReturnType<typeof makeScratch>;
       let cluster: TestCluster | undefined;
 
@@ -86,7 +89,7 @@ describe('the Go library', function () {
         copy.dispose();
       });
 
-      it('passes its unit tests', () => run(['go', 'test', '-vet=off', '.'], { cwd: copy.folder, env }));
+      it('passes its unit tests', () => run([...GO_TEST, '.'], { cwd: copy.folder, env }));
 
       it("runs the README's fixture", async () => {
         const [fixture] = /^node := exec[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8'))!;
@@ -97,7 +100,7 @@ describe('the Go library', function () {
           func TestReadme(t *testing.T) { ${fixture} is(t, errorOf(client.Next(t.Context(), inbox)), nil) }`,
         );
         const PATH = `${join(projectRoot, 'bin')}:${process.env['PATH']}`;
-        await run(['go', 'test', '-vet=off', '-run', 'Readme', '.'], { cwd: copy.folder, env: { ...env, PATH } });
+        await run([...GO_TEST, '-run', 'Readme', '.'], { cwd: copy.folder, env: { ...env, PATH } });
       });
 
       it('passes its tests against a cluster', async () => {
@@ -106,7 +109,7 @@ describe('the Go library', function () {
           SEQSVR_URL: `redis://${cluster.addressOf('gateway-1', 'redisListen')}`,
           OWNER_PID: String(cluster.pidOf('alloc-1')),
         };
-        await run(['go', 'test', '-vet=off', './live'], { cwd: copy.folder, env: { ...env, ...nodes } });
+        await run([...GO_TEST, './live'], { cwd: copy.folder, env: { ...env, ...nodes } });
       });
     });
   }
