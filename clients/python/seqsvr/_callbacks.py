@@ -7,7 +7,8 @@ import functools
 import inspect
 import multiprocessing
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator, Iterator
+from collections.abc import Awaitable, Callable, Collection, Generator, Iterator, Reversible
+from itertools import islice
 from multiprocessing.pool import AsyncResult
 from typing import Any, TypeGuard
 
@@ -17,6 +18,8 @@ NESTING_MAX = 3
 """How many levels of returned lists, tuples, sets and dicts are searched for unfinished work."""
 _OTHER_COLLECTIONS = (dict, deque, frozenset, type({0: 0}.values()))
 """These, and a dict's keys, are searched only for work that has started."""
+END_ITEMS_MAX = 1_000
+"""They may be whole tables, so the search needs a future among this many items at either end."""
 
 Resolve = Callable[[object, float], Awaitable[object]]
 """Returns the value of a future or the like, and any other object unchanged."""
@@ -97,9 +100,15 @@ async def resolve_async(part: object, limit_s: float) -> object:
 
 def is_cassandra_future(part: object) -> TypeGuard[Any]:
     """ScyllaDB's driver has the same class. `Resolve` waits for it, and returns it unchanged."""
+    kind: type = type(part)
+    return _is_cassandra_class(kind)
+
+
+@functools.lru_cache
+def _is_cassandra_class(kind: type) -> bool:
     return any(
         it.__name__ == "ResponseFuture" and it.__module__ == "cassandra.cluster"
-        for it in type(part).__mro__
+        for it in kind.__mro__
     )
 
 
@@ -121,8 +130,23 @@ def _has_started(part: object) -> bool:
     return isinstance(part, AsyncResult) or is_cassandra_future(part)
 
 
+@functools.lru_cache
+def _is_future_class(kind: type) -> bool:
+    if issubclass(kind, concurrent.futures.Future | AsyncResult) or _is_cassandra_class(kind):
+        return True
+    return hasattr(kind, "_asyncio_future_blocking")  # This is how asyncio.isfuture knows one.
+
+
+def _has_futures(items: Collection[object]) -> bool:
+    """Looks only at the ends."""
+    kinds = set(map(type, islice(items, END_ITEMS_MAX)))
+    if len(items) > END_ITEMS_MAX and isinstance(items, Reversible):
+        kinds.update(map(type, islice(reversed(items), END_ITEMS_MAX)))
+    return any(map(_is_future_class, kinds))
+
+
 def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
-    if depth < NESTING_MAX and isinstance(result, _OTHER_COLLECTIONS):
+    if depth < NESTING_MAX and isinstance(result, _OTHER_COLLECTIONS) and _has_futures(result):
         yield from filter(_has_started, list(result))
     if depth < NESTING_MAX and isinstance(result, list | tuple | set | dict):
         for item in list(result.values() if isinstance(result, dict) else result):

@@ -68,6 +68,26 @@ def test_write_waits_for_a_future_of_cassandra(gateway, write, wrap):
     assert gateway.ended() == {1: "settled"}
 
 
+@pytest.mark.parametrize("at", [0, 5_000])
+def test_write_waits_for_a_future_at_either_end_of_a_large_collection(write, at):
+    items = deque(range(5_000))
+    items.insert(at, future := ResponseFuture())
+    write(lambda seq: items)
+    assert future.has_ended
+
+
+def test_write_does_not_walk_a_large_table_that_its_store_returns(write):
+    visited = []
+
+    class Table(deque):
+        def __iter__(self):
+            return (visited.append(row) or row for row in super().__iter__())
+
+    table = Table(range(200_000))
+    assert write(lambda seq: table) == 1
+    assert len(visited) <= 2_000
+
+
 def test_write_waits_for_all_futures_and_then_raises_the_first_failure(gateway, write):
     futures = [ResponseFuture(OSError("refused")), ResponseFuture(KeyError()), ResponseFuture()]
     with pytest.raises(OSError, match="refused"):

@@ -6,6 +6,11 @@ const RULE = 'store must commit the record before it returns or resolves';
 
 /** How many levels of returned arrays, sets and maps are searched for promises. */
 const NESTING_MAX = 3;
+/** A collection with more items than this and no promise is searched only once. */
+const SEARCHED_AGAIN_MAX = 1_000;
+
+/** The application's own tables, such as the Map that `db.set(id, row)` returns from every write. */
+const tables = new WeakSet<object>();
 
 type Warn = (message: string) => void;
 
@@ -15,7 +20,7 @@ type Warn = (message: string) => void;
  */
 export function pendingWorkOf(result: unknown, warn: Warn): Promise<void> | undefined {
   const items: readonly unknown[] = Array.isArray(result) ? result : [result];
-  if (items.some((item) => hasMethod(item, 'then') || itemsOf(item).length > 0)) return awaitAll(items, warn);
+  if (items.some((item) => hasMethod(item, 'then') || holdsPromise(item, 1))) return awaitAll(items, warn);
   for (const item of items) checkHasRun(item, warn);
   return undefined;
 }
@@ -33,15 +38,34 @@ async function awaitAll(items: readonly unknown[], warn: Warn): Promise<void> {
  */
 async function finish(item: unknown, depth: number): Promise<unknown> {
   const value = await item;
-  const inner = depth < NESTING_MAX ? itemsOf(value).filter((each) => isPromise(each) || itemsOf(each).length > 0) : [];
+  if (!isCollection(value) || !holdsPromise(value, depth)) return value;
+  const inner = [...value.values()].filter((each) => holdsPromise(each, depth + 1));
   for (const outcome of await Promise.allSettled(inner.map((each) => finish(each, depth + 1))))
     if (outcome.status === 'rejected') throw outcome.reason;
   return value;
 }
 
-function itemsOf(value: unknown): readonly unknown[] {
-  if (Array.isArray(value)) return value;
-  return value instanceof Set || value instanceof Map ? [...value.values()] : [];
+function holdsPromise(value: unknown, depth: number): boolean {
+  return countPlainItems(value, depth) === undefined;
+}
+
+/** Returns how many nested items it has searched, or `undefined` at the first promise. */
+function countPlainItems(value: unknown, depth: number): number | undefined {
+  if (typeof value !== 'object') return 0;
+  if (isPromise(value)) return undefined;
+  if (depth >= NESTING_MAX || !isCollection(value) || tables.has(value)) return 0;
+  let count = 0;
+  for (const item of value.values()) {
+    const innerCount = countPlainItems(item, depth + 1);
+    if (innerCount === undefined) return undefined;
+    count += 1 + innerCount;
+  }
+  if (count > SEARCHED_AGAIN_MAX) tables.add(value);
+  return count;
+}
+
+function isCollection(value: unknown): value is unknown[] | Set<unknown> | Map<unknown, unknown> {
+  return Array.isArray(value) || value instanceof Set || value instanceof Map;
 }
 
 function checkHasRun(value: unknown, warn: Warn): void {

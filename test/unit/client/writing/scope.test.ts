@@ -95,6 +95,7 @@ describe('client/writing/scope', () => {
     'nested arrays': (work) => [[1, [work]]],
     'a set': (work) => new Set([work]),
     'a map of arrays': (work) => new Map([['ada', [work]]]),
+    'a large map of other values': (work) => new Map([...Array.from({ length: 5_000 }).entries(), [-1, work]]),
     'an array that a promise resolves with': (work) => [Promise.resolve([work])],
   }))
     it(`awaits a promise in ${kind} from store, and fails with it`, async () => {

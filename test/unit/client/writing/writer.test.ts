@@ -108,6 +108,22 @@ describe('client/writing/writer', () => {
         expect(await cluster.after(writeMany([1], () => result))).to.be.an('array');
     });
 
+    for (const [what, keyCount, wrap] of [
+      ['a large Map', 2_000, (table) => table],
+      ['a Map of many long lists', 200, (table) => table],
+      ['a large Map in an array', 2_000, (table) => [table]],
+      ['a large Map in a new one', 2_000, (table) => new Map([['messages', table]])],
+      ['a promise of a large Map in an array', 2_000, (table) => [Promise.resolve(table)]],
+    ] satisfies [string, number, (table: object) => unknown][])
+      it(`searches ${what} only once if it holds no promise`, async () => {
+        let searchCount = 0;
+        const table = new Map(Array.from({ length: keyCount }, (_, inbox) => [inbox, Array.from({ length: 10 })]));
+        table.values = () => ((searchCount += 1), Map.prototype.values.call(table));
+        for (let count = 0; count < 3; count++)
+          expect(await cluster.after(writeMany([1], () => wrap(table)))).to.be.an('array');
+        expect(searchCount).to.equal(1);
+      });
+
     it('settles only after every promise of a returned array', async () => {
       const call = writeMany([1, 2], (seqs) => seqs.map((seq) => sleep(cluster.clock, 100 * Number(seq))));
       expect([await cluster.after(call, 199), sentOf('settle')]).to.deep.equal(['pending', []]);

@@ -1,9 +1,12 @@
 package seqsvr;
 
+import static java.lang.System.Logger.Level.DEBUG;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
+import java.util.ConcurrentModificationException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CancellationException;
@@ -22,10 +25,16 @@ import seqsvr.SeqClient.RolledBack;
 final class StoreResult {
   private static final int NESTING_MAX = 3;
 
+  /** A future may yield a whole table, so the search ends after this many other items in a row. */
+  private static final int PLAIN_ITEMS_MAX = 2_000;
+
   private record Running(Future<?> future, int depth) {}
 
   private final List<Running> running = new ArrayList<>();
   private final List<Exception> failures = new ArrayList<>();
+
+  /** How many items of a future's value have been searched since the last future. */
+  private int plainCount;
 
   static void await(Object result, long limitMs) throws ExecutionException, InterruptedException {
     var work = new StoreResult();
@@ -40,12 +49,25 @@ final class StoreResult {
   /** A future's value may be anything, so only the futures in it count. */
   private void collect(Object part, int depth, boolean isValue) {
     Future<?> future = depth > NESTING_MAX ? null : futureOf(part, isValue);
-    Object[] items = depth >= NESTING_MAX ? null : itemsOf(part, isValue);
+    Collection<?> items = depth >= NESTING_MAX ? null : itemsOf(part, isValue);
+    plainCount = future == null ? plainCount + 1 : 0;
     if (future != null) running.add(new Running(future, depth));
-    else if (items != null) for (Object item : items) collect(item, depth + 1, isValue);
+    else if (items != null && isValue) search(items, depth + 1);
+    else if (items != null) for (Object item : items.toArray()) collect(item, depth + 1, false);
     else if (!isValue) {
       String got = part == null ? null : part.getClass().getName();
       failures.add(Errors.invalid("the store must return futures or publishers, got " + got));
+    }
+  }
+
+  private void search(Collection<?> items, int depth) {
+    try {
+      for (Object item : items) {
+        if (plainCount > PLAIN_ITEMS_MAX) return;
+        collect(item, depth, true);
+      }
+    } catch (ConcurrentModificationException error) {
+      SeqClient.LOG.log(DEBUG, "a store's future yielded a table that other writers change", error);
     }
   }
 
@@ -58,12 +80,12 @@ final class StoreResult {
     return part instanceof Publisher<?> it ? Flux.from(it).then().toFuture() : null;
   }
 
-  private static Object[] itemsOf(Object part, boolean isValue) {
-    if (part instanceof Object[] items) return items;
+  private static Collection<?> itemsOf(Object part, boolean isValue) {
+    if (part instanceof Object[] items) return Arrays.asList(items);
     // Reading a lazy collection of an ORM would run a query, or throw.
     if (part == null || (isValue && !part.getClass().getName().startsWith("java."))) return null;
-    if (part instanceof Map<?, ?> it) return it.values().toArray();
-    return part instanceof Collection<?> it ? it.toArray() : null;
+    if (part instanceof Map<?, ?> it) return it.values();
+    return part instanceof Collection<?> it ? it : null;
   }
 
   private void awaitAll(Deadline deadline)
@@ -72,6 +94,7 @@ final class StoreResult {
     for (int at = 0; at < running.size(); at++) {
       Running next = running.get(at);
       try {
+        plainCount = 0;
         collect(next.future.get(deadline.leftNs(), NANOSECONDS), next.depth + 1, true);
       } catch (ExecutionException | CancellationException error) {
         failures.add(error);

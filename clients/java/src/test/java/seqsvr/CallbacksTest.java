@@ -11,9 +11,12 @@ import io.lettuce.core.RedisException;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.AbstractList;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ForkJoinPool;
@@ -157,6 +160,36 @@ class CallbacksTest extends ClientFixture {
     for (Object value : List.of(lazy, Mono.error(new IOException())))
       client.writeAndAwait(A, seq -> completedFuture(value));
     assertEnded(2, 0);
+  }
+
+  @Test
+  void largeTableThatAFutureYieldsIsNotSearchedToItsEnd() throws Exception {
+    var table = new ArrayList<Object>(Collections.nCopies(200_000, "row"));
+    table.add(failedFuture(new IOException("an earlier write")));
+    assertEquals(1, client.writeAndAwait(A, seq -> completedFuture(table)));
+  }
+
+  @Test
+  void tableThatAFutureYieldsMayChangeWhileItIsSearched() throws Exception {
+    var table = new TreeMap<Integer, Object>();
+    var changesTable =
+        new CompletableFuture<Void>() {
+          @Override
+          public CompletableFuture<Void> toCompletableFuture() {
+            table.put(3, "another writer's row");
+            return completedFuture(null);
+          }
+        };
+    table.putAll(Map.of(1, changesTable, 2, "row"));
+    assertEquals(1, client.writeAndAwait(A, seq -> completedFuture(table)));
+  }
+
+  @Test
+  void futureMayYieldAnyNumberOfFurtherFutures() {
+    var futures = new ArrayList<Object>(Collections.nCopies(5_000, List.of(1, completedFuture(1))));
+    futures.add(failedFuture(new IOException()));
+    assertThrows(
+        ExecutionException.class, () -> client.writeAndAwait(A, seq -> completedFuture(futures)));
   }
 
   /** Like Guava's futures, it is no CompletionStage. */
