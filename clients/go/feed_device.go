@@ -148,14 +148,16 @@ func (d *device[ID, Row]) read() (Page[Row], error) {
 }
 
 // scan collects at least limit rows, or all up to safe. A store may cut its answers by size, so a short result is the
-// end only if it is empty or has reached safe.
-func (d *device[ID, Row]) scan(limit int) (rows []Row, err error) {
+// end only if it is empty or has reached safe. A further read adds no row above safe, which may be an edit of a
+// collected one. leftOut is the first number whose rows may be missing, or 0 at the end of the table.
+func (d *device[ID, Row]) scan(limit int) (rows []Row, leftOut int64, err error) {
 	after := d.cursor
 	isSame := func(one, other Row) bool { return d.seqOf(one) == d.seqOf(other) }
+	isUnsafe := func(row Row) bool { return d.seqOf(row) > d.safe }
 	for lastAt := 0; len(rows) == 0 || (len(rows) < limit && after < d.safe); {
 		result, err := d.feed.read(d.ctx, d.id, rowsRequest{d.key, after, limit})
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		if len(result) == 0 {
 			break
@@ -165,12 +167,18 @@ func (d *device[ID, Row]) scan(limit int) (rows []Row, err error) {
 			break
 		}
 		if err = d.check(result, after, limit); err != nil {
-			return nil, err
+			return nil, 0, err
+		}
+		if at := slices.IndexFunc(result, isUnsafe); at >= 0 && len(rows) > 0 {
+			return append(rows, result[:at]...), d.seqOf(result[at]), nil
 		}
 		lastAt, rows, after = len(rows), append(rows, result...), d.seqOf(result[len(result)-1])
 	}
 	if len(rows) > 0 && after > d.latest {
 		d.feed.check.confirm(d.ctx, d.id, d.counter, after)
 	}
-	return rows, nil
+	if len(rows) >= limit {
+		leftOut = after // The limit may have split the last number.
+	}
+	return rows, leftOut, nil
 }

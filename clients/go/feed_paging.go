@@ -38,14 +38,14 @@ type paging[Row any] struct {
 func (p *paging[Row]) acceptsEarlyRows() bool { return p.isEarly && len(p.sent) < earlyRowsMax }
 
 // page scans until it has a complete number to send, and moves the cursor no further than safe.
-func (p *paging[Row]) page(safe int64, scan func(limit int) ([]Row, error)) (Page[Row], error) {
+func (p *paging[Row]) page(safe int64, scan func(limit int) ([]Row, int64, error)) (Page[Row], error) {
 	// The extra row shows whether the last number of a full page is complete.
 	for limit := len(p.sent) + p.size + 1; ; limit = min(limit*limitGrowth, rowsPerNumberMax+1) {
-		result, err := scan(limit)
+		result, cutOff, err := scan(limit)
 		if err != nil {
 			return Page[Row]{}, err
 		}
-		rows, leftOut := p.take(result, len(result) >= limit, safe)
+		rows, leftOut := p.take(result, cutOff, safe)
 		isRestDue := leftOut > 0 && (leftOut <= safe || p.acceptsEarlyRows())
 		if len(rows) == 0 && isRestDue && (leftOut <= safe || limit <= earlyRowsMax) {
 			if limit > rowsPerNumberMax {
@@ -64,15 +64,15 @@ func (p *paging[Row]) page(safe int64, scan func(limit int) ([]Row, error)) (Pag
 	}
 }
 
-// take returns the rows to send, and the first number that it has left out, or 0 at the end of the table.
-func (p *paging[Row]) take(result []Row, isCutOff bool, safe int64) (rows []Row, leftOut int64) {
+// take returns the rows to send, and the first number that it or the scan has left out, or 0 at the end of the table.
+func (p *paging[Row]) take(result []Row, cutOff, safe int64) (rows []Row, leftOut int64) {
 	rows = []Row{}
 	for count := 0; len(result) > 0; result = result[count:] {
 		seq := p.seqOf(result[0])
+		if seq == cutOff {
+			break
+		}
 		if count = slices.IndexFunc(result, func(row Row) bool { return p.seqOf(row) != seq }); count < 0 {
-			if isCutOff {
-				return rows, seq
-			}
 			count = len(result)
 		}
 		at, isSent := slices.BinarySearch(p.sent, seq)
@@ -86,7 +86,7 @@ func (p *paging[Row]) take(result []Row, isCutOff bool, safe int64) (rows []Row,
 		}
 		rows = append(rows, result[:count]...)
 	}
-	return rows, 0
+	return rows, cutOff
 }
 
 func (p *paging[Row]) check(result []Row, after int64, limit int) error {

@@ -63,12 +63,12 @@ export class Paging<Row> {
   }
 
   /** Makes a page from a complete scan. Returns `undefined` if that needs a higher limit. Throws INVALID_ARGUMENT. */
-  cut({ groups, isFull: isCutOff, terms: { safe } }: Scan<Row>): Page<Row> | undefined {
-    // The limit may have cut off rows of the last number.
-    let firstLeftOut = isCutOff ? groups.at(-1)?.seq : undefined;
+  cut(scan: Scan<Row>): Page<Row> | undefined {
+    const { safe } = scan.terms;
+    let { firstLeftOut } = scan;
     const rows: Row[] = [];
     const sent = this.#sent.length > 0 ? new Set(this.#sent) : undefined;
-    for (const { seq, rows: added } of groups) {
+    for (const { seq, rows: added } of scan.groups) {
       if (seq === firstLeftOut) break;
       const isEarly = seq > safe;
       if (isEarly && sent?.has(seq)) continue;

@@ -19,7 +19,7 @@ interface ScanTerms<Row> {
 
 /**
  * Checks and collects the rows for one page. A store may cut its answers by size, so a short result is the end only if
- * it is empty or has reached `safe`.
+ * it is empty or has reached `safe`. A further read adds no row above `safe`, which may be an edit of a collected one.
  */
 export class Scan<Row> {
   readonly terms: ScanTerms<Row>;
@@ -27,6 +27,8 @@ export class Scan<Row> {
   readonly groups: RowGroup<Row>[] = [];
   #rowCount = 0;
   #lastSeqs: readonly bigint[] = [];
+  /** The first number above `safe` that a further read has returned. */
+  #unsafeSeq: bigint | undefined;
 
   constructor(terms: ScanTerms<Row>) {
     this.terms = terms;
@@ -37,27 +39,32 @@ export class Scan<Row> {
     return this.groups.at(-1)?.seq ?? this.terms.cursor;
   }
 
-  /** Whether the limit may have left out rows, also some of the last number. */
-  get isFull(): boolean {
-    return this.#rowCount >= this.terms.limit;
+  /** The first number whose rows may be missing, or `undefined` at the end. The limit may have split the last one. */
+  get firstLeftOut(): bigint | undefined {
+    return this.#unsafeSeq ?? (this.#rowCount >= this.terms.limit ? this.after : undefined);
   }
 
   /** Adds the result of a read above `after`, unless it repeats the previous one. Throws INVALID_ARGUMENT. */
   add(result: readonly Row[]): 'complete' | 'incomplete' | 'repeated' {
     const { after } = this;
+    const isFurtherRead = this.groups.length > 0;
     const seqs = this.#seqsOf(result);
     if (seqs.length === 0) return 'complete';
     if (seqs.length === this.#lastSeqs.length && seqs.every((seq, at) => seq === this.#lastSeqs[at])) return 'repeated';
     for (const [at, seq] of seqs.entries()) {
       const [row, last] = [result[at] as Row, this.groups.at(-1)];
       if (seq <= after) throw invalid(`a read must return only rows above ${after}, got ${seq}`);
+      if (isFurtherRead && seq > this.terms.safe) {
+        this.#unsafeSeq = seq;
+        break;
+      }
       if (last === undefined || seq > last.seq) this.groups.push({ seq, rows: [row] });
       else if (seq === last.seq) last.rows.push(row);
       else throw invalid(`a read must order its rows by number, got ${seq} after ${last.seq}`);
     }
     this.#rowCount += seqs.length;
     this.#lastSeqs = seqs;
-    return this.isFull || this.after >= this.terms.safe ? 'complete' : 'incomplete';
+    return this.firstLeftOut !== undefined || this.after >= this.terms.safe ? 'complete' : 'incomplete';
   }
 
   #seqsOf(result: readonly Row[]): bigint[] {

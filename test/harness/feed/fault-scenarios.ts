@@ -24,6 +24,45 @@ const SHORT_RESULTS: Scenarios = {
     expect(table.reads.map(({ after }) => String(after))).to.deep.equal(['0', '0', row]);
   },
 
+  async 'leaves a row that is edited while it reads on for the next page'({ a, table, open, write }) {
+    for (const [shared, call] of [
+      [false, 'sync'],
+      [true, 'sync'],
+      [false, 'follow'],
+      [true, 'follow'],
+    ] as const) {
+      const [id, readCount] = [`${a}/${shared}/${call}`, table.reads.length];
+      const [seq, gap] = [await write(id, 'row'), await write(id)];
+      let edit = '';
+      table.onRead = async (rows) => {
+        if (table.reads.length === readCount + 1) edit = await write(id, 'row');
+        return rows;
+      };
+      const feed = await open({ shared });
+      const follow = call === 'follow' ? feed.follow(id, '0') : undefined;
+      const first = await (follow?.next() ?? feed.sync(id, '0'));
+      expect(first).to.deep.equal({ rows: [`${seq}:row:`], cursor: gap, more: true });
+      expect((await (follow?.next() ?? feed.sync(id, gap)))?.rows).to.deep.equal([`${edit}:row:`]);
+      follow?.hangUp();
+    }
+  },
+
+  async 'sends the early rows that it has met while reading on, without further news'(scene) {
+    const { a, table, write, until } = scene;
+    const [, , gap] = [await write(a, 'first'), await write(a, 'second'), await write(a)];
+    await scene.begin(a, 'slow');
+    await write(a, 'early');
+    table.onRead = (rows, { after }) => (after === 0n ? rows.slice(0, 1) : rows);
+    const feed = await scene.open({ hasMark: false });
+    const page = await feed.sync(a, '0');
+    expect([namesOf(page), page.cursor, page.more]).to.deep.equal([['first', 'second'], gap, true]);
+    const copy = Copy.following(feed.follow(a, '0'));
+    await until(() => copy.rows.has('early'));
+    expect([copy.arrivals, copy.cursor]).to.deep.equal([['first', 'second', 'early'], gap]);
+    const ordered = await (await scene.open({ hasMark: false, early: false })).sync(a, '0');
+    expect(ordered).to.deep.equal({ ...page, more: false });
+  },
+
   async 'gives each further read a new turn and timeout'({ a, b, table, open, write, until, pause }) {
     for (const name of 'abcd') await write(a, name);
     table.onRead = (rows, { id }) => pause(id === a ? 500 : 0).then(() => rows.slice(0, 1));

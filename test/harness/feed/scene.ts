@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
 import { type Clock, sleep } from '../../../src/base/clock.js';
 import type { Page } from '../../../src/client/client.js';
+import { violation } from '../violation.js';
 import { MemoryTable, type RowText } from './memory-table.js';
 
 const POLL_EVERY_MS = 10;
@@ -66,7 +67,8 @@ export class Scene {
   readonly nowMs = () => this.#backend.clock.nowMs();
   readonly pause = (ms: number) => sleep(this.#backend.clock, ms);
   readonly reserve = (id: string) => this.#backend.reserve(id);
-  readonly open = (settings: Partial<Settings> = {}) => this.#backend.open(this.table, { ...DEFAULTS, ...settings });
+  readonly open = (settings: Partial<Settings> = {}) =>
+    this.#backend.open(this.table, { ...DEFAULTS, ...settings }).then(withCheckedPages);
 
   /** Begins a correct transaction that stores rows under one number. Returns its commit, which returns the number. */
   readonly begin = async (id: string, ...names: string[]): Promise<() => Promise<string>> => {
@@ -91,6 +93,29 @@ export class Scene {
     const endMs = this.nowMs() + UNTIL_LIMIT_MS;
     for (let outcome; (outcome = await outcomeOf(call())) !== 'ok'; await this.pause(POLL_EVERY_MS))
       if (this.nowMs() > endMs) expect.fail(`still ${outcome} after ${UNTIL_LIMIT_MS} ms: ${call.toString()}`);
+  };
+}
+
+/** A device may save a page with one batched upsert, which fails if it names a row twice. */
+function withCheckedPages(feed: TestedFeed): TestedFeed {
+  const check = <Result extends Page<RowText> | undefined>(page: Result): Result => {
+    const names = page === undefined ? [] : namesOf(page);
+    expect(new Set(names).size, violation(`a page has a row twice: ${page?.rows.join(' ')}`)).to.equal(names.length);
+    return page;
+  };
+  return {
+    get reported() {
+      return feed.reported;
+    },
+    get warnings() {
+      return feed.warnings;
+    },
+    sync: (id, cursor, terms) => feed.sync(id, cursor, terms).then(check),
+    follow(id, cursor, caller) {
+      const follow = feed.follow(id, cursor, caller);
+      return { next: () => follow.next().then(check), hangUp: () => follow.hangUp() };
+    },
+    close: () => feed.close(),
   };
 }
 

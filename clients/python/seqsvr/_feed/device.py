@@ -27,7 +27,7 @@ from .counters import CONFIRM_EVERY_S
 from .paging import Groups, Page, Paging, parse_seq
 from .reads import Read
 from .runtime import Job, Outcome
-from .table import Cursor, Id, Table, check_seconds, encode_id
+from .table import Cursor, Id, Table, check_seconds, copy_id, encode_id
 
 HOLD_BACK_S = 1
 """A waiting sync holds an unmoved cursor back, because the device would ask again immediately."""
@@ -41,7 +41,7 @@ class Device:
     ) -> None:
         self.runtime = table.get_runtime()
         self._table = table
-        self._id = id
+        self._id = copy_id(id) if table.shared else id
         with checking("id"):
             self._key = encode_id(id)
         self._context = context
@@ -237,16 +237,20 @@ class Device:
 
     async def _read(self) -> Page:
         while True:
-            groups = await self._scan()
+            groups, left_out = await self._scan()
             if (last := next(reversed(groups), 0)) > self._latest:
                 await self._confirm(last)
             self._table.check_open()
-            if page := self._paging.cut(groups, self._safe):
+            if page := self._paging.cut(groups, left_out, self._safe):
                 self._has_hint = False
                 return page
 
-    async def _scan(self) -> Groups:
-        """A store may cut its answers by size, so a short one ends the page only at `safe`."""
+    async def _scan(self) -> tuple[Groups, int]:
+        """Returns the rows for a page, and the first number whose rows may be missing, or 0.
+
+        A store may cut its answers by size, so a short one ends the page only at `safe`. A further
+        read adds no row above `safe`, which may be an edit of a collected one.
+        """
         groups: Groups = {}
         after, row_count, last_sizes = self._paging.cursor, 0, None
         while result := await self._query(after):
@@ -257,12 +261,16 @@ class Device:
                 break
             if (first := next(iter(result))) <= after:
                 raise ArgumentError(f"read must return only rows above {after}, got {first}")
+            if groups and (unsafe := next((seq for seq in result if seq > self._safe), 0)):
+                return groups | {seq: rows for seq, rows in result.items() if seq < unsafe}, unsafe
             groups |= result
             after, last_sizes = next(reversed(result)), sizes
             row_count += sum(sizes.values())
-            if row_count >= self._paging.limit or after >= self._safe:
+            if row_count >= self._paging.limit:
+                return groups, after  # The limit may have split the last number.
+            if after >= self._safe:
                 break
-        return groups
+        return groups, 0
 
     async def _query(self, after: int) -> Groups:
         self._check_running()

@@ -53,13 +53,13 @@ class Paging:
     def accepts_early_rows(self) -> bool:
         return self._early and len(self._sent) < EARLY_ROWS_MAX
 
-    def cut(self, groups: Groups, safe: int) -> Page | None:
+    def cut(self, groups: Groups, left_out: int, safe: int) -> Page | None:
         """Moves the cursor up to `safe`, which must have been known BEFORE the read began.
 
+        `left_out` is the first number whose rows may be missing, or 0 at the end of the table.
         Returns None if the read must be repeated with the new limit.
         """
-        # The limit may have cut off rows of the last number. 0 means that no number is left out.
-        left_out = groups.popitem()[0] if sum(map(len, groups.values())) >= self.limit else 0
+        groups.pop(left_out, None)
         rows: list[Row] = []
         sent = set(self._sent)
         for seq, added in groups.items():

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 from uuid import UUID
 
+from .. import _sqlalchemy
 from .._callbacks import check_callback, finish
 from .._errors import ArgumentError, ClosedError, log
 from .._transport.commands import Commands, Counter, plain
@@ -64,6 +65,8 @@ class Table:
         for name in "early", "shared":
             if not isinstance(value := getattr(self, name), bool):
                 raise ArgumentError(f"{name} must be True or False, got {value!r}")
+        if self.shared:
+            _sqlalchemy.listen()
         self.closed: Latch[None] = Latch()
         self.counters = Counters(self.commands, self.check_open)
         self.turns = PerProcess(lambda: Turns(self.concurrency, self.timeout_s))
@@ -136,6 +139,13 @@ class Table:
 def check_seconds(name: str, value: object, *, least: float) -> None:
     if not isinstance(value, int | float) or not least <= value <= WAIT_MAX_S:
         raise ArgumentError(f"{name} must be {least} to {WAIT_MAX_S}, got {value!r}")
+
+
+def copy_id(id: Id) -> Id:
+    """A shared read can outlast the caller that began it, which may then reuse its buffer."""
+    if isinstance(id, memoryview):
+        return memoryview(bytes(id))
+    return bytearray(id) if isinstance(id, bytearray) else id
 
 
 def encode_id(id: Id) -> str:

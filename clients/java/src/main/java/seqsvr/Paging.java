@@ -71,7 +71,7 @@ final class Paging<Row> {
   /** Adds the rows to send. Returns the first number left out, or 0 at the end of the table. */
   private long take(Scan<Row> scan, List<Row> rows) {
     long safe = scan.safe;
-    long cutOff = scan.isFull() ? scan.groups.pollLastEntry().getKey() : 0;
+    scan.groups.remove(scan.leftOut);
     var known = new HashSet<>(sent);
     for (var group : scan.groups.entrySet()) {
       long seq = group.getKey();
@@ -82,6 +82,6 @@ final class Paging<Row> {
       if (seq > safe) sent.addAll(Collections.nCopies(count, seq));
       rows.addAll(group.getValue());
     }
-    return cutOff;
+    return scan.leftOut;
   }
 }

@@ -8,7 +8,8 @@ import java.util.function.ToLongFunction;
 
 /**
  * Checks and collects the rows for one page. A store may cut its answers by size, so a short result
- * is the end only if it is empty or has reached {@code safe}.
+ * is the end only if it is empty or has reached {@code safe}. A further read adds no row above
+ * {@code safe}, which may be an edit of a collected one.
  */
 final class Scan<Row> {
   enum State {
@@ -38,6 +39,9 @@ final class Scan<Row> {
   /** The highest number so far, above which the next read begins. */
   long after;
 
+  /** The first number whose rows may be missing, or 0 at the end of the table. */
+  long leftOut;
+
   private int rowCount;
   private long[] lastSeqs;
 
@@ -47,27 +51,28 @@ final class Scan<Row> {
     this.safe = safe;
   }
 
-  /** Returns whether the limit may have left out rows, also some of the last number. */
-  boolean isFull() {
-    return rowCount >= limit;
-  }
-
   /** Adds the result of a read above {@code after}, unless it repeats the previous one. */
   State add(Result<Row> result) {
     if (result.seqs.length == 0) return State.COMPLETE;
     if (Arrays.equals(result.seqs, lastSeqs)) return State.REPEATED;
     long start = after;
+    boolean isFurtherRead = !groups.isEmpty();
     for (int at = 0; at < result.seqs.length; at++) {
       long seq = result.seqs[at];
       if (seq <= start)
         throw Errors.invalid("read must return rows above " + start + ", got " + seq);
       if (seq < after)
         throw Errors.invalid("read must order its rows, got " + seq + " after " + after);
+      if (isFurtherRead && seq > safe) {
+        leftOut = seq;
+        return State.COMPLETE;
+      }
       groups.computeIfAbsent(seq, unused -> new ArrayList<>()).add(result.rows.get(at));
       after = seq;
     }
     rowCount += result.seqs.length;
     lastSeqs = result.seqs;
-    return isFull() || after >= safe ? State.COMPLETE : State.INCOMPLETE;
+    if (rowCount >= limit) leftOut = after; // The limit may have split the last number.
+    return leftOut > 0 || after >= safe ? State.COMPLETE : State.INCOMPLETE;
   }
 }
