@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -148,7 +149,10 @@ func (f *Feed[ID, Row]) serve(d *device[ID, Row], call func() error) error {
 }
 
 func (f *Feed[ID, Row]) read(ctx context.Context, id ID, request rowsRequest) (rows []Row, err error) {
-	call := func(ctx context.Context) ([]Row, error) { return f.options.Read(ctx, id, request.after, request.limit) }
+	call := func(ctx context.Context) ([]Row, error) {
+		rows, err := f.options.Read(ctx, id, request.after, request.limit)
+		return slices.Clone(rows), err // The read that gets this turn next may reuse the slice.
+	}
 	if f.shared != nil {
 		return f.shared.read(ctx, request, call)
 	}
@@ -170,6 +174,7 @@ func (f *Feed[ID, Row]) raiseWhileOpen(ctx context.Context, batch string) (strin
 }
 
 func (f *Feed[ID, Row]) newDevice(ctx context.Context, id ID, cursor any) (*device[ID, Row], error) {
+	id = cloneID(id)
 	key, idErr := encodeID(reflect.ValueOf(id))
 	after, cursorErr := parseCursor(cursor)
 	if err := cmp.Or(withArgument("id", idErr), withArgument("cursor", cursorErr)); err != nil {
@@ -213,6 +218,18 @@ func (f *Feed[ID, Row]) warn(what string, cause any) {
 	if f.warnings.take(warnEvery) {
 		warn(what, cause)
 	}
+}
+
+// cloneID lets a caller reuse its buffer, although a shared read or a raise outlasts it. Some web frameworks also
+// return strings that point into such a buffer.
+func cloneID[ID FeedID](id ID) ID {
+	switch value := reflect.ValueOf(&id).Elem(); value.Kind() {
+	case reflect.Slice:
+		value.SetBytes(slices.Clone(value.Bytes()))
+	case reflect.String:
+		value.SetString(strings.Clone(value.String()))
+	}
+	return id
 }
 
 // encodeID returns an id as the JSON that the mark's procedure reads.

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+	"unsafe"
 
 	"seqsvr"
 )
@@ -148,4 +151,67 @@ func TestClosingAFeedEndsASyncThatWaitsForTheOwner(t *testing.T) {
 		is(t, err, seqsvr.ErrClosed)
 		equal(t, []any{seqsvr.Code(err), time.Since(start)}, []any{"CLOSED", time.Second})
 	})
+}
+
+func TestASharedReadKeepsItsIDWhenItsFirstCallerReusesTheBuffer(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		options, ids := feedOptions[[]byte](g, nil), make(chan string, 1)
+		options.Shared, options.RaiseMarks, options.Concurrency = true, nil, 1
+		options.Read = func(_ context.Context, id []byte, _ int64, _ int) ([]int64, error) {
+			if string(id) == "blocker" {
+				time.Sleep(5 * time.Second)
+			} else {
+				ids <- string(id)
+			}
+			return nil, nil
+		}
+		feed, err := seqsvr.NewFeed(g.client, options)
+		is(t, err, nil)
+		go feed.Sync(t.Context(), []byte("blocker"), 0, 0)
+		time.Sleep(time.Second)
+		time.AfterFunc(time.Second, func() { feed.Sync(t.Context(), []byte("ada"), 0, 0) })
+		buffer := []byte("ada")
+		is(t, errorOf(feed.Sync(within(t, 2*time.Second), buffer, 0, 0)), context.DeadlineExceeded)
+		copy(buffer, "bob")
+		equal(t, <-ids, "ada")
+	})
+}
+
+func TestASharedReadKeepsNoStringThatPointsIntoTheBufferOfARequest(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		options, buffer, kept := feedOptions[string](g, nil), []byte("ada"), ""
+		options.Shared, options.RaiseMarks = true, nil
+		options.Read = func(_ context.Context, id string, _ int64, _ int) ([]int64, error) { kept = id; return nil, nil }
+		feed, err := seqsvr.NewFeed(g.client, options)
+		is(t, err, nil)
+		is(t, errorOf(feed.Sync(t.Context(), unsafe.String(&buffer[0], len(buffer)), 0, 0)), nil)
+		copy(buffer, "bob")
+		equal(t, kept, "ada")
+	})
+}
+
+func TestAReadThatRunsAloneMayReuseItsSlice(t *testing.T) {
+	for _, isShared := range []bool{false, true} {
+		test(t, func(t *testing.T, g *gateway) {
+			options, buffer := feedOptions[int64](g, nil), make([]int64, 1)
+			options.Shared, options.RaiseMarks, options.Concurrency = isShared, nil, 1
+			options.Read = func(_ context.Context, id, _ int64, _ int) ([]int64, error) {
+				buffer[0] = id
+				time.Sleep(time.Millisecond)
+				return buffer, nil
+			}
+			options.Seq = func(int64) int64 { time.Sleep(time.Microsecond); return 5 }
+			feed, err := seqsvr.NewFeed(g.client, options)
+			is(t, err, nil)
+			var devices sync.WaitGroup
+			for id := range int64(4) {
+				devices.Go(func() {
+					if page, err := feed.Sync(t.Context(), id, 0, 0); !slices.Equal(page.Rows, []int64{id}) {
+						t.Errorf("device %d got %v, %v", id, page.Rows, err)
+					}
+				})
+			}
+			devices.Wait()
+		})
+	}
 }

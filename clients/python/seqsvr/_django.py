@@ -73,6 +73,22 @@ def close_connections() -> None:
         database.close()
 
 
+def hand_over_connections() -> list[Database]:
+    """Returns the connections of this thread without a snapshot, for `adopt_connections`."""
+    for database in _databases():
+        if not database.allow_thread_sharing:
+            database.inc_thread_sharing()
+        if _is_manual(database):
+            database.close()
+    return _databases()
+
+
+def adopt_connections(databases: list[Database]) -> None:
+    """Their former thread must wait, or end."""
+    for database in databases:
+        sys.modules["django.db"].connections[database.alias] = database
+
+
 def call_first_at_commit(database: Database, hook: object) -> None:
     """Ours goes first, because a slow hook would make it late and a failing one skips it."""
     database.on_commit(hook)

@@ -255,6 +255,22 @@ def test_shared_read_releases_the_connection_of_its_thread(client):
     assert released == [True]
 
 
+def test_shared_reads_reuse_a_persistent_connection(client, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", None)
+    monkeypatch.setattr("seqsvr._feed.threads.IDLE_MAX_S", 5)
+    used = []
+
+    def read(*_):
+        connection.ensure_connection()
+        used.append(connection.connection)
+        return []
+
+    feed = client.feed(read, shared=True)
+    for _ in range(3):
+        feed.sync("a")
+    assert used == [used[0]] * 3
+
+
 async def test_asyncio_follow_releases_the_connection_of_the_async_orm(gateway):
     released = []
 

@@ -147,6 +147,27 @@ def test_shared_read_runs_in_neither_the_thread_nor_the_context_of_its_caller(cl
     assert seen == [(None, False)]
 
 
+def test_shared_read_finds_no_thread_local_value_of_an_earlier_callback(client):
+    local, seen = threading.local(), []
+
+    def note(result):
+        seen.append(vars(local).copy())
+        local.session = "an old snapshot"
+        return result
+
+    feed = client.feed(lambda *request: note(read(*request)), lambda _: note("1"), shared=True)
+    assert [feed.sync("a") for _ in range(3)] == [PAGE] * 3
+    assert seen[1::2] == [{}] * 3  # Each read follows a raise.
+
+
+@pytest.mark.parametrize("wrap", [lambda buffer: buffer, memoryview])
+def test_shared_read_has_its_own_copy_of_a_mutable_id(client, wrap):
+    id, ids = wrap(bytearray(b"ada")), []
+    client.feed(lambda id, *_: ids.append(id) or [], counter=lambda _: "a", shared=True).sync(id)
+    id[:] = b"bob"
+    assert (ids, type(ids[0])) == ([b"ada"], type(id))
+
+
 def test_message_to_the_long_polls_of_many_threads_makes_one_raise_and_one_read(gateway, client):
     gateway.script["SEQ.STABLE"], gateway.state, calls = [], "0 0", []
     feed = client.feed(

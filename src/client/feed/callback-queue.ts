@@ -1,8 +1,8 @@
-import { AsyncResource } from 'node:async_hooks';
 import type { CancelSignal } from '../../base/cancellation.js';
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { busyError } from '../errors.js';
+import { runInEmptyContext } from './empty-context.js';
 
 /** The maximum number of requests in one call. Each raise takes an entry in PostgreSQL's lock table. */
 export const BATCH_MAX = 100;
@@ -15,9 +15,6 @@ export const ABANDONED_MAX = 100;
 const ABANDONED_PER_PLACE = 10;
 
 const POOL_ADVICE = 'give its query a timeout, and check that waiting requests hold no connections of its pool';
-
-/** Shared calls must not inherit the tenant or the transaction of the caller that happens to start them. */
-const NO_CONTEXT = new AsyncResource('seqsvr.feed');
 
 interface QueueOptions<Request, Answer> {
   /** The application's name for the callback. */
@@ -158,7 +155,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
       const batch = this.#take();
       if (batch.size === 0) return;
       this.#last = { startedAtMs: clock.nowMs(), keyCount: batch.size };
-      void NO_CONTEXT.runInAsyncScope(() => this.#serve(batch));
+      void runInEmptyContext(() => this.#serve(batch));
     }
   }
 

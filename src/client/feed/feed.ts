@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks';
+import { isUint8Array } from 'node:util/types';
 import { Canceller, eitherOf } from '../../base/cancellation.js';
 import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../base/errors.js';
 import { parseKey } from '../../model/keys.js';
@@ -156,13 +157,14 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
     const target = targetOf(given);
     this.#checkSpelling(id, target);
     const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
+    const ownId = shared ? copyOf(id) : id;
     return new DeviceReader(this.#parts, {
-      id,
+      id: ownId,
       key,
       signal,
       target,
       cursor: parse('cursor', () => parseCursor(cursor ?? 0n, 'a cursor')),
-      read: (after, limit, ended) => this.#reads.run({ id, key, after, limit, context }, ended),
+      read: (after, limit, ended) => this.#reads.run({ id: ownId, key, after, limit, context }, ended),
     });
   }
 
@@ -208,6 +210,12 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
     this.#warnedAtMs = clock.nowMs();
     onWarning?.(message);
   }
+}
+
+/** A shared read can outlast the caller that began it, which may then reuse its buffer. */
+function copyOf<Id>(id: Id): Id {
+  // A Buffer's own slice() would not copy.
+  return isUint8Array(id) ? (Uint8Array.prototype.slice.call(id) as Id) : id;
 }
 
 function parse<Value>(argument: FeedArgument, parseIt: () => Value): Value {

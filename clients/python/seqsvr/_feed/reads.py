@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import cast
 
-from .. import _flask
+from .. import _flask, _sqlalchemy
 from .._callbacks import is_cassandra_future
 from .._errors import AbortedError, ArgumentError
 from .._waiting import Latch
@@ -20,6 +20,10 @@ from .table import Id, Table
 OPEN_SESSION = (
     "a feed reads while Flask-SQLAlchemy's db.session has a transaction open, whose snapshot can "
     "hide rows: give read a session of its own, and call db.session.close() before sync or follow"
+)
+LEFT_OPEN = (
+    "a shared read has left a transaction of SQLAlchemy open, which keeps its connection, and "
+    "whose snapshot can hide rows from later reads: close the session before read returns"
 )
 
 
@@ -84,6 +88,20 @@ class Read:
             raise ArgumentError(f"read must return at most its limit of {self.limit} rows")
         return group(rows, table.seq or seq_of)
 
+    async def _query_shared(self) -> Groups:
+        """No request ends a scoped session here, and a dropped one keeps its connection."""
+        _sqlalchemy.record_transactions()
+        if self.table.can_await:  # The session may belong to a thread of the application.
+            groups = await self.query()
+            if _sqlalchemy.open_transactions():
+                self.table.warn_once("left open", LEFT_OPEN)
+            return groups
+        try:
+            return await self.query()
+        finally:
+            for transaction in _sqlalchemy.open_transactions():
+                transaction.close()  # Unlike a rollback, this leaves the rows loaded.
+
     async def _serve(self, name: object, outcome: Outcome[Groups]) -> Groups:
         waiting = self.table.waiting_reads
 
@@ -93,7 +111,7 @@ class Read:
             self.table.check_open()
             if not outcome.wakers:
                 raise AbortedError("all devices have left before their read began")
-            return self.runtime.start(self.query, owns_connection=True)
+            return self.runtime.start_shared(self._query_shared)
 
         try:
             await self.runtime.wait(Latch(), 0)  # The devices that woke together join first.

@@ -16,7 +16,7 @@ from .._transport.blocking_io import run
 from .._transport.commands import Commands
 from .._transport.io import T, Work
 from .._waiting import Latch
-from .threads import Scheduler, Threads
+from .threads import Scheduler, Threads, call_on_new_thread
 
 THREADS_MAX = 1_000
 """Further calls wait. Only slow calls of `deliver` or `on_error` need this many threads."""
@@ -53,6 +53,10 @@ class Runtime(ABC):
 
         With `owns_connection`, it is a query whose Django connection no request will release.
         """
+
+    def start_shared(self, job: Job[object]) -> Future:
+        """Starts a shared read from spawned work, in a task or thread that runs nothing else."""
+        return self.start(job, owns_connection=True)
 
     async def send(self, job: Job[T], limit_s: float = math.inf) -> T:
         """Runs a job that sends commands, from spawned work. `limit_s` covers a busy pool."""
@@ -115,6 +119,9 @@ class ThreadRuntime(Runtime):
         threads = self._queries if owns_connection else self._deliveries
         context = copy_context()
         return threads.submit(lambda: context.run(run, job()))
+
+    def start_shared(self, job: Job[object]) -> Future:
+        return self._queries.submit(lambda: call_on_new_thread(lambda: run(job())))
 
     async def send(self, job: Job[T], limit_s: float = math.inf) -> T:
         future = self._commands.submit(lambda: run(job()))

@@ -149,7 +149,33 @@ class Threads:
         finish()
 
 
-def _start_thread(run: Callable[[int], None]) -> None:
+def call_on_new_thread(call: Callable[[], object]) -> object:
+    """Waits for a call that finds no thread-local value of another, and leaves none behind.
+
+    Only Django's connections are kept, because a new thread would defeat CONN_MAX_AGE.
+    """
+    future: Future[object] = Future()
+    databases = _django.hand_over_connections()
+
+    def serve(_pid: int) -> None:
+        try:
+            _django.adopt_connections(databases)
+            try:
+                result = call()
+            finally:
+                databases[:] = _django.hand_over_connections()
+            future.set_result(result)
+        except BaseException as error:
+            future.set_exception(error)
+
+    _start_thread(serve).join()
+    _django.adopt_connections(databases)
+    return future.result()
+
+
+def _start_thread(run: Callable[[int], None]) -> threading.Thread:
     """Passes the process id, because the threads of gevent survive a fork and must then stop."""
     args = [run, os.getpid()]
-    threading.Thread(target=Context().run, args=args, name="seqsvr-feed", daemon=True).start()
+    thread = threading.Thread(target=Context().run, args=args, name="seqsvr-feed", daemon=True)
+    thread.start()
+    return thread

@@ -1,3 +1,5 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import type { FeedId, FeedOptions } from '../../../../src/client/client.js';
 import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.js';
@@ -5,7 +7,18 @@ import { CONFIRM_EVERY_MS } from '../../../../src/client/feed/counter-check.js';
 import { PAUSE_MAX_MS, UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.js';
 import { runRandomTraffic } from '../../../harness/feed/random-traffic.js';
 import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.js';
-import { Copy, failDatabase, namesOf, outcomeOf, type Scene, times } from '../../../harness/feed/scene.js';
+import {
+  Copy,
+  failDatabase,
+  Gate,
+  namesOf,
+  outcomeOf,
+  QUIET_MS,
+  type Scene,
+  times,
+} from '../../../harness/feed/scene.js';
+import { run as runProgram } from '../../../harness/processes/run.js';
+import { projectRoot } from '../../../harness/project-root.js';
 import { VirtualOwner } from './virtual-owner.js';
 
 const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? 64);
@@ -41,6 +54,51 @@ describe('client/feed', () => {
       expect(() => owner.client.feed(options as never)).to.throw(message);
     expect(() => owner.client.feed({ read }).follow(42 as never)).to.throw('the option counter, got 42');
     expect(() => feedOf({ read }).follow({} as never)).to.throw('an id must be a string');
+  });
+
+  scenario('gives a shared read its own copy of an id in bytes', async ({ table, until, pause }) => {
+    const [gate, ids] = [new Gate(), [] as FeedId[]];
+    const feed = feedOf({
+      shared: true,
+      concurrency: 1,
+      counter: () => owner.counterOf('inbox'),
+      read: (id) => (ids.push(id), table.read({ id: 'inbox', after: 0n, limit: 1, caller: '' })),
+    });
+    table.onRead = (rows) => gate.opened.then(() => rows);
+    const blocker = feed.sync('blocker');
+    await until(() => ids.length === 1);
+    const [buffer, left] = [Buffer.from('ada'), new AbortController()];
+    const calls = [outcomeOf(feed.sync(buffer, 0, { signal: left.signal })), feed.sync(Buffer.from('ada'))];
+    await pause(QUIET_MS);
+    left.abort();
+    buffer.write('bob');
+    gate.open();
+    await Promise.all([blocker, ...calls]);
+    expect(ids.map(String)).to.deep.equal(['blocker', 'ada']);
+  });
+
+  scenario('keeps no context of an earlier shared read', async ({ a }) => {
+    const [sessions, seen] = [new AsyncLocalStorage<string>(), [] as unknown[]];
+    const feed = feedOf({ shared: true, read: () => (seen.push(sessions.getStore()), sessions.enterWith('old'), []) });
+    for (let count = 0; count < 2; count++) await feed.sync(a);
+    sessions.disable();
+    expect(seen).to.deep.equal([undefined, undefined]);
+  });
+
+  it('keeps no context of the request that first imported the library', async () => {
+    const program = `
+      const { AsyncLocalStorage } = require('node:async_hooks');
+      const tenants = new AsyncLocalStorage();
+      tenants.run('acme', () => {
+        const { CallbackQueue } = require(process.argv[1] + '/client/feed/callback-queue.js');
+        const { systemClock: clock } = require(process.argv[1] + '/base/clock.js');
+        const call = async () => [tenants.getStore() ?? 'nobody'];
+        const queue = new CallbackQueue({ name: 'read', clock, concurrency: 1, batchMax: 1, timeoutMs: 60000, call });
+        queue.run({ key: 'a' }, new AbortController().signal).then(console.log);
+      });`;
+    expect((await runProgram([process.execPath, '-e', program, join(projectRoot, 'dist/src')])).trim()).to.equal(
+      'nobody',
+    );
   });
 
   scenario('accepts integers as cursors, and no cursor from a new device', async ({ a, write }) => {
