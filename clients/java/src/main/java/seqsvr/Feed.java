@@ -35,6 +35,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private static final int CONCURRENCY_MAX = 1_000;
   private static final long WARN_EVERY_MS = 1_000;
   private static final Pattern CURSOR = Pattern.compile("\\d{1,19}");
+  private static final UnaryOperator<Runnable> NO_CONTEXT = UnaryOperator.identity();
 
   /**
    * A device replaces its rows by id, saves them together with the cursor, and asks again
@@ -82,7 +83,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private boolean isEarly = true;
   private int concurrency = 8;
   private long timeoutMs = 10_000;
-  private UnaryOperator<Runnable> context = UnaryOperator.identity();
+  private UnaryOperator<Runnable> context = NO_CONTEXT;
   private BiConsumer<Id, Throwable> onError = this::warn;
   private Deadline nextWarning = Deadline.inMs(0);
   private FeedRuntime<Row> runtime;
@@ -116,9 +117,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * With true, declares that a read does not depend on who asks, so NEVER set it under row-level
    * security. Devices that wait for the same rows then share one read and its row objects. That
-   * read runs on a thread of the feed without the {@link #context}, and fails with TIMEOUT after
-   * the {@link #timeout}. In a Spring test's transaction, reads stay unshared. The default is
-   * false.
+   * read runs on a new thread without the {@link #context}, and fails with TIMEOUT after the {@link
+   * #timeout}. In a Spring test's transaction, reads stay unshared. The default is false.
    */
   public Feed<Id, Row> shared(boolean isOn) {
     return configure(() -> isShared = isOn);
@@ -143,7 +143,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * Carries thread-local values to the unshared reads of {@link #follow} and {@link #syncAsync},
    * which otherwise have none. The decorator, such as Spring's TaskDecorator, is applied once on
-   * the caller's thread.
+   * the caller's thread. A {@link #shared} feed does not use it, and warns.
    */
   public Feed<Id, Row> context(UnaryOperator<Runnable> decorator) {
     return configure(() -> context = Objects.requireNonNull(decorator));
@@ -183,7 +183,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * Does {@link #sync(Object, Object, Duration)}, but returns at once and holds no thread while it
    * waits. Every error fails the future, and cancelling it ends the wait. Its dependent stages may
-   * block. Reads run on a thread of the feed, and fail with TIMEOUT after the {@link #timeout}.
+   * block. Reads run on a thread of the feed, with the {@link #context}, and fail with TIMEOUT
+   * after the {@link #timeout}.
    *
    * <p>In a Spring test's transaction it blocks like sync, because only this thread sees the rows.
    */
@@ -201,7 +202,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * Delivers a page whenever a connected device has new rows or a new cursor, and outlasts outages
    * of the database. {@code onEnd} gets the error that ends it: one of {@code deliver}, one that
-   * this class names, or one of {@link Follower#add}.
+   * this class names, one of {@link Follower#add}, or CLOSED if the feed or its client is closed.
+   * It keeps the process alive, unless a daemon thread calls this.
    */
   public Subscription follow(
       Id id, Object cursor, Deliver<Row> deliver, Consumer<RuntimeException> onEnd) {
@@ -221,7 +223,9 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   synchronized FeedRuntime<Row> runtime() {
-    if (runtime == null) runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs);
+    if (runtime != null) return runtime;
+    if (isShared && context != NO_CONTEXT) warnings.warnOfUnusedContext();
+    runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs);
     return runtime;
   }
 

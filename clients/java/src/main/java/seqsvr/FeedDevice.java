@@ -64,7 +64,7 @@ abstract class FeedDevice<Id, Row> {
 
   FeedDevice(Feed<Id, Row> feed, Id id, Object cursor) {
     this.feed = feed;
-    this.id = id;
+    this.id = feed.isShared ? copyOf(id) : id;
     paging = feed.pagingFrom(cursor);
     key = Feed.toJson(id);
     counter = feed.counterOf(id);
@@ -119,6 +119,7 @@ abstract class FeedDevice<Id, Row> {
     if (isListening) return;
     if (runtime.isClosed) throw FeedRuntime.closed();
     isListening = true;
+    runtime.keepAlive.add(this);
     runtime.watches.join(this);
   }
 
@@ -181,7 +182,7 @@ abstract class FeedDevice<Id, Row> {
     if (isShared)
       return runtime.reads.run(
           new Turns.Terms(key, List.of(after, limit), false),
-          () -> supplyAsync(() -> feed.query(id, after, limit), runtime.threads));
+          () -> supplyAsync(() -> feed.query(id, after, limit), FeedRuntime.NEW_THREAD));
     return runtime.reads.run(
         new Turns.Terms(key, this, reading.awaitsOverrun),
         () -> supplyAsync(() -> readInContext(after, limit), reading.executor));
@@ -206,6 +207,13 @@ abstract class FeedDevice<Id, Row> {
     if (runtime.marks != null) runtime.marks.removeListener(key, wake);
     runtime.watches.leave(this);
     runtime.waiting.remove(this);
+    runtime.keepAlive.remove(this);
     onEnd(error);
+  }
+
+  /** A shared read can outlast the caller that began it, which may then reuse its buffer. */
+  @SuppressWarnings("unchecked")
+  private static <Id> Id copyOf(Id id) {
+    return id instanceof byte[] bytes ? (Id) bytes.clone() : id;
   }
 }

@@ -39,7 +39,20 @@ final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscr
 
   void run(UnaryOperator<Runnable> context) {
     if (runtime.isClosed) throw FeedRuntime.closed();
-    start(new Reading(runtime.threads, context, true), this::begin);
+    runtime.keepAlive.add(this); // The caller may be the last thread, and end before any step.
+    try {
+      start(new Reading(runtime.threads, context, true), this::begin);
+    } catch (RuntimeException | Error error) {
+      runtime.keepAlive.remove(this);
+      throw error;
+    }
+    feed.client.follows.add(this);
+    ended.whenComplete((none, error) -> feed.client.follows.remove(this));
+  }
+
+  void endWithClient() {
+    ended.completeExceptionally(new Errors.Failed("CLOSED", "the client is closed", null));
+    runtime.loop.execute(runtime.watches::dropIfIdle);
   }
 
   @Override

@@ -23,9 +23,13 @@ final class FeedRuntime<Row> {
   /** An unused thread or connection ends after this time. */
   static final long IDLE_MAX_MS = 2_000;
 
-  final EventLoop loop = new EventLoop();
+  /** Runs shared reads, which must find no session or tenant in a thread-local value. */
+  static final Executor NEW_THREAD = task -> newThread(task).start();
 
-  /** Runs reads and raises, whose Turns limit how many there are. */
+  final EventLoop loop = new EventLoop();
+  final KeepAlive keepAlive = new KeepAlive();
+
+  /** Runs unshared reads and raises, whose Turns limit how many there are. */
   final Executor threads =
       new ThreadPoolExecutor(
           0,
@@ -78,6 +82,7 @@ final class FeedRuntime<Row> {
 
   void close() {
     isClosed = true;
+    keepAlive.close();
     watches.disconnect(); // The caller may close the client next.
     loop.execute(
         () -> {

@@ -39,7 +39,15 @@ final class FeedWarnings {
     if (!REQUEST_THREAD.matcher(Thread.currentThread().getName()).matches()) return;
     warnOnce(
         "sync waits on a request thread, so waiting devices can block all other requests: return"
-            + " the future of syncAsync instead");
+            + " the future of syncAsync instead. If read needs a thread-local value, such as a"
+            + " tenant, carry it with Feed.context");
+  }
+
+  void warnOfUnusedContext() {
+    warnOnce(
+        "a shared feed never uses its context, so read has no tenant, and cursors can pass rows"
+            + " that it does not see: remove shared(true) under row-level security, or else"
+            + " context");
   }
 
   private void warnOnce(String format, Object... values) {

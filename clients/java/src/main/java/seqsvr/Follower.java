@@ -20,7 +20,6 @@ import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.function.Consumer;
@@ -101,7 +100,9 @@ public final class Follower implements AutoCloseable {
   private final Dispatcher dispatcher;
 
   /** Its only thread owns the fields below, and the scheduling of every Reader. */
-  private final ScheduledThreadPoolExecutor loop;
+  private final ScheduledThreadPoolExecutor loop =
+      new ScheduledThreadPoolExecutor(
+          1, task -> new Thread(task, "seqsvr-follower"), new ThreadPoolExecutor.DiscardPolicy());
 
   private final Map<String, Channel> channels = new HashMap<>();
   private Connection<StatefulRedisPubSubConnection<String, String>> connection;
@@ -135,17 +136,6 @@ public final class Follower implements AutoCloseable {
 
   /** {@code workers} runs the callbacks, one at a time for each reader. It may be bounded. */
   public Follower(SeqClient client, Executor workers) {
-    this(client, workers, Thread.currentThread().isDaemon());
-  }
-
-  Follower(SeqClient client, Executor workers, boolean isDaemon) {
-    ThreadFactory threads =
-        task -> {
-          var thread = new Thread(task, "seqsvr-follower");
-          thread.setDaemon(isDaemon);
-          return thread;
-        };
-    this.loop = new ScheduledThreadPoolExecutor(1, threads, new ThreadPoolExecutor.DiscardPolicy());
     this.client = client;
     this.dispatcher = new Dispatcher(Objects.requireNonNull(workers, "workers must not be null"));
     loop.scheduleWithFixedDelay(() -> guard(this::tick), 0, TICK_MS, MILLISECONDS);

@@ -10,6 +10,8 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
@@ -157,6 +159,10 @@ public final class SeqClient implements AutoCloseable {
   final Gateway gateway;
   final Clock clock;
   final WriteLimiter limiter;
+
+  /** The running follows of the owner and all its copies. */
+  final Set<FeedPush<?, ?>> follows;
+
   final boolean isIndependent;
   final Scope scope;
   final Visibility visibility;
@@ -193,6 +199,7 @@ public final class SeqClient implements AutoCloseable {
     this.visibility = null;
     this.timeoutMs = DEFAULT_TIMEOUT_MS;
     this.owner = this;
+    this.follows = ConcurrentHashMap.newKeySet();
     CLEANER.register(this, gateway::discard);
   }
 
@@ -211,6 +218,7 @@ public final class SeqClient implements AutoCloseable {
     this.visibility = visibility;
     this.timeoutMs = timeoutMs;
     this.owner = gateway == shared.gateway ? shared.owner : this;
+    this.follows = owner == this ? ConcurrentHashMap.newKeySet() : owner.follows;
     if (owner == this) CLEANER.register(this, gateway::discard);
   }
 
@@ -426,9 +434,15 @@ public final class SeqClient implements AutoCloseable {
     return new ReserveCall(this, groupOf(counters), deadline()).run();
   }
 
-  /** Closes the idle connections, ends the health checks, and leaves the Redis client open. */
+  /**
+   * Ends the follows of its feeds with the code CLOSED, closes the idle connections, ends the
+   * health checks, and leaves the Redis client open. A copy on the same connections, such as that
+   * of {@link #withTimeout}, ends only its own follows, and the original also those of its copies.
+   */
   @Override
   public void close() {
+    for (var follow : follows)
+      if (this == owner || this == follow.feed.client) follow.endWithClient();
     gateway.close();
   }
 

@@ -37,7 +37,7 @@ final class Watches {
 
   void join(FeedDevice<?, ?> device) {
     idleTimer.cancel(false);
-    if (follower == null) follower = new Follower(client, loop, device.isCallerDaemon);
+    if (follower == null) follower = new Follower(client, loop);
     Counter counter = device.counter;
     Watch watch = watches.computeIfAbsent(counter, unused -> new Watch());
     watch.devices.add(device);
@@ -60,6 +60,13 @@ final class Watches {
     if (open != null) open.close();
   }
 
+  /** Closes the connection unless a device needs it. The next device opens another. */
+  void dropIfIdle() {
+    if (!watches.isEmpty()) return;
+    disconnect();
+    follower = null;
+  }
+
   private void fail(Counter counter, Watch watch, RuntimeException error) {
     remove(counter, watch);
     var failure = Errors.withArgument("id", error);
@@ -69,11 +76,6 @@ final class Watches {
   /** The connection outlasts the gap between two long polls. */
   private void remove(Counter counter, Watch watch) {
     if (!watches.remove(counter, watch) || !watches.isEmpty()) return;
-    Runnable drop =
-        () -> {
-          disconnect();
-          follower = null;
-        };
-    idleTimer = loop.at(Deadline.inMs(FeedRuntime.IDLE_MAX_MS), drop);
+    idleTimer = loop.at(Deadline.inMs(FeedRuntime.IDLE_MAX_MS), this::dropIfIdle);
   }
 }

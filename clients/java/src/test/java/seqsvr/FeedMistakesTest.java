@@ -88,6 +88,18 @@ class FeedMistakesTest extends ClientFixture {
     for (int count = 0; count < 2; count++) feed.sync("a", 0, wait);
     assertEquals(1, warnings.size());
     assertWarned("syncAsync");
+    assertWarned("Feed.context");
+  }
+
+  @Test
+  void warnsOnceOfAContextThatASharedFeedNeverUses() throws Exception {
+    emptyFeed().shared(true).sync("a", 0);
+    emptyFeed().shared(true).context(task -> task).shared(false).sync("a", 0);
+    assertEquals(List.of(), warnings);
+    var feed = emptyFeed().context(task -> task).shared(true);
+    for (int count = 0; count < 2; count++) feed.syncAsync("a", 0).get();
+    assertEquals(1, warnings.size());
+    assertWarned("row-level security");
   }
 
   private Feed<Object, Long> emptyFeed() {

@@ -71,6 +71,60 @@ class FeedTest extends ClientFixture {
   }
 
   @Test
+  void aSharedReadFindsNoThreadLocalValueOfAnEarlierOne() throws Exception {
+    var session = ThreadLocal.withInitial(AtomicInteger::new);
+    Feed.Read<String, Integer> read = (id, after, limit) -> List.of(session.get().addAndGet(1));
+    var feed = client.feed(read, row -> 1).shared(true);
+    for (int count = 0; count < 20; count++) assertEquals(List.of(1), feed.sync("a", 0).rows());
+  }
+
+  @Test
+  void aSharedReadHasItsOwnCopyOfAnIdInBytes() throws Exception {
+    Feed.Read<byte[], byte[]> read = (id, after, limit) -> List.of(id);
+    byte[] buffer = {1};
+    var page = client.feed(read, row -> 1).counter(id -> A).shared(true).sync(buffer, 0);
+    buffer[0] = 2;
+    assertEquals(1, page.rows().get(0)[0]);
+  }
+
+  @Test
+  void aFollowKeepsTheProcessAliveAtOnceUnlessADaemonHasBegunIt() throws Exception {
+    until(() -> keepAliveCount() == 0);
+    var gate = new CompletableFuture<Void>();
+    try (var feed = emptyFeed()) {
+      feed.runtime().loop.execute(gate::join); // The feed's own threads must not be needed.
+      for (boolean isDaemon : List.of(true, false)) {
+        var caller = new Thread(() -> feed.follow("a", 0, page -> {}, error -> {}));
+        caller.setDaemon(isDaemon);
+        caller.start();
+        caller.join();
+        assertEquals(isDaemon ? 0 : 1, keepAliveCount());
+      }
+    } finally {
+      gate.complete(null);
+    }
+    until(() -> keepAliveCount() == 0);
+  }
+
+  @Test
+  void aFollowEndsWithItsClientButNotWithAnotherCopyOfThat() throws Exception {
+    var pages = new LinkedBlockingQueue<String>();
+    var ends = new LinkedBlockingQueue<String>();
+    var copy = client.withTimeout(Duration.ofSeconds(30));
+    for (SeqClient each : List.of(client, client.independent(), copy))
+      each.feed((id, after, limit) -> List.<Long>of(), Long::longValue)
+          .follow("a", 0, page -> pages.add(page.cursor()), it -> ends.add(SeqError.codeOf(it)));
+    until(() -> pages.size() == 3);
+    copy.close();
+    assertEquals("CLOSED", ends.take());
+    until(() -> gateway.openCount() == 2);
+    assertEquals(0, ends.size());
+    client.close();
+    assertEquals(List.of("CLOSED", "CLOSED"), List.of(ends.take(), ends.take()));
+    until(() -> gateway.openCount() == 0 && keepAliveCount() == 0);
+  }
+
+  @Test
   void readsForEveryPollAfterEarlyWasRefusedOnce() throws Exception {
     gateway.script("SEQ.STABLE", NO_EARLY);
     var feed = emptyFeed();
@@ -202,6 +256,12 @@ class FeedTest extends ClientFixture {
     } finally {
       spring.afterTestMethod(new ApplicationsTest(), method, null);
     }
+  }
+
+  private static long keepAliveCount() {
+    return Thread.getAllStackTraces().keySet().stream()
+        .filter(thread -> thread.getName().startsWith("seqsvr") && !thread.isDaemon())
+        .count();
   }
 
   private Feed<Object, Long> emptyFeed() {
