@@ -180,7 +180,9 @@ func (s server) membership(statement string) handler {
 		if err != nil {
 			return fmt.Errorf("%w: %v", errInvalid, err)
 		}
-		_, err = s.db.Exec(r.Context(), statement, r.PathValue("group"), user)
+		ctx, cancel := context.WithTimeout(r.Context(), replyTimeout)
+		defer cancel()
+		_, err = s.db.Exec(ctx, statement, r.PathValue("group"), user)
 		return err
 	}
 }

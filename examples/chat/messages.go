@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -17,6 +18,8 @@ const (
 	// The database ends a statement after queryTimeout. Its caller gives up on a lost reply a second later.
 	queryTimeout = 8 * time.Second
 	replyTimeout = queryTimeout + time.Second
+	// probeEvery paces the keepalives and limits the pings that find the connections to a vanished database.
+	probeEvery = 2 * time.Second
 
 	// The lock lets several backends start at once.
 	schema = `SELECT pg_advisory_xact_lock(1);
@@ -77,6 +80,9 @@ func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
 		return nil, err
 	}
 	config.ConnConfig.RuntimeParams["statement_timeout"] = fmt.Sprint(queryTimeout.Milliseconds())
+	probes := net.KeepAliveConfig{Enable: true, Idle: probeEvery, Interval: probeEvery, Count: 3}
+	config.ConnConfig.DialFunc = (&net.Dialer{KeepAliveConfig: probes}).DialContext
+	config.ConnConfig.ConnectTimeout, config.PingTimeout = queryTimeout, probeEvery
 	db, err := pgxpool.NewWithConfig(ctx, config)
 	if err == nil {
 		_, err = db.Exec(ctx, schema)
@@ -122,6 +128,8 @@ func recipientsOf(ctx context.Context, db *pgxpool.Pool, it draft) ([]int64, err
 	if it.Group == "" {
 		return slices.Compact([]int64{it.From, it.To}), nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
 	rows, _ := db.Query(ctx, `SELECT user_id FROM members WHERE chat_group = $1`, it.Group)
 	users, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err == nil && (!slices.Contains(users, it.From) || len(users) > membersMax) {

@@ -39,7 +39,7 @@ func newSeqsvrInboxes(stopping context.Context, urls string, db *pgxpool.Pool, h
 		return nil, err
 	}
 	options := seqsvr.FeedOptions[int64, message]{
-		Shared: true,
+		Shared: true, // Remove this under row-level security, or if Read depends on who asks.
 		Read: func(ctx context.Context, user, after int64, limit int) ([]message, error) {
 			return readMessages(ctx, db, user, after, limit)
 		},

@@ -8,10 +8,13 @@ QUERY_TIMEOUT_S = 8
 TIMEOUTS = {
     "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
     "connect_timeout": QUERY_TIMEOUT_S,
-    "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,  # psycopg has no timeout for a reply.
+    # psycopg has no timeout for a reply. These notice a machine that has vanished.
+    "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,
+    "keepalives_idle": 2,
+    "keepalives_interval": 2,
 }
 # Overflow connections would be opened again for every burst of devices.
-POOL = {"pool_size": 15, "max_overflow": 0, "pool_timeout": QUERY_TIMEOUT_S}
+POOL = {"pool_size": 15, "max_overflow": 0, "pool_timeout": QUERY_TIMEOUT_S, "pool_pre_ping": True}
 URL = "postgresql+psycopg://"  # The driver reads PGHOST and the like.
 
 engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)

@@ -61,7 +61,7 @@ feed = client.feed(
     read,
     raise_marks if os.environ.get("MARK") else None,
     counter=lambda inbox: f"inbox/{inbox}",
-    shared=True,
+    shared=True,  # Remove this under row-level security, or if read depends on who asks.
 )
 
 

@@ -28,13 +28,17 @@ else:
     RAISE_MARKS = text("CALL seqsvr_mark.try_raise_inboxes(:batch)")
     TIMEOUTS = {
         "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
-        "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,  # psycopg has no timeout for a reply.
+        # psycopg has no timeout for a reply. These notice a machine that has vanished.
+        "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,
+        "keepalives_idle": 2,
+        "keepalives_interval": 2,
     }
 
 db = SQLAlchemy(
     engine_options={
         "connect_args": {"connect_timeout": QUERY_TIMEOUT_S, **TIMEOUTS},
         "pool_timeout": QUERY_TIMEOUT_S,
+        "pool_pre_ping": True,
         "pool_size": 15,
         "max_overflow": 0,  # Overflow connections would be opened again for every burst of devices.
     }

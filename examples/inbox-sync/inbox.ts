@@ -30,7 +30,7 @@ export interface Inboxes {
 /** Inboxes that miss nothing. */
 export function inboxesOf(client: SeqClient, store: Store): Inboxes {
   const feed = client.feed({
-    shared: true,
+    shared: true, // Remove this under row-level security, or if read depends on who asks.
     read: (uid: bigint, after, limit) => store.read(uid, { after, limit }),
     raiseMarks: store.raiseMarks,
     counter: (uid) => client.uid(uid),

@@ -1,7 +1,7 @@
 import logging
 
 from django.core.exceptions import ValidationError
-from django.db import OperationalError
+from django.db import OperationalError, connection
 from django.http import HttpRequest, HttpResponseBase, JsonResponse
 from django.utils.deprecation import MiddlewareMixin
 
@@ -25,6 +25,7 @@ class SeqErrorMiddleware(MiddlewareMixin):
             return JsonResponse({"detail": " ".join(error.messages)}, status=422)
         if isinstance(error, OperationalError):  # A timeout, an outage, or the mark's rejection.
             log.warning("the database failed: %s", error)
+            connection.pool.check()  # Otherwise each dead connection would fail another request.
             return JsonResponse({"detail": "the database failed"}, status=503, headers=RETRY)
         if not isinstance(error, seqsvr.SeqError):
             return None

@@ -34,7 +34,7 @@ feed = client.feed(
     read,
     raise_marks if settings.SEQSVR_HAS_MARK else None,
     counter=lambda inbox: f"inbox/{inbox}",
-    shared=True,
+    shared=True,  # Remove this under row-level security, or if read depends on who asks.
 )
 
 

@@ -15,7 +15,10 @@ DATABASES = {
             "pool": {"max_size": 20, "timeout": QUERY_TIMEOUT_S},
             "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
             "connect_timeout": QUERY_TIMEOUT_S,
-            "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,  # psycopg has no timeout for a reply.
+            # psycopg has no timeout for a reply. These notice a machine that has vanished.
+            "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,
+            "keepalives_idle": 2,
+            "keepalives_interval": 2,
         },
     }
 }

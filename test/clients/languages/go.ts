@@ -64,7 +64,14 @@ export function go(): Language {
         products: ['PostgreSQL'],
         build: async () =>
           void (await run(['go', 'build', '-o', binary('chat'), '.'], { cwd: join(EXAMPLES, 'chat'), env: QUICK_GO })),
-        launch: async (env) => [binary('chat'), '-mark', `-listen=127.0.0.1:${env['PORT']}`],
+        // This is the default pool of a machine with 16 cores. A larger one has more dead connections after a failover.
+        launch: async (env) => [
+          'env',
+          `DATABASE_URL=${env['DATABASE_URL']}?pool_max_conns=16`,
+          binary('chat'),
+          '-mark',
+          `-listen=127.0.0.1:${env['PORT']}`,
+        ],
       },
     ],
     applications: ['pgx', 'GORM'].map((name) => ({

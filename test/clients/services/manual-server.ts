@@ -42,6 +42,9 @@ async function handle(request: IncomingMessage, response: ServerResponse): Promi
   }
 }
 
-const server = createServer((request, response) => void handle(request, response));
+const server = createServer((request, response) => {
+  const unavailable = () => response.writeHead(503, { 'cache-control': 'no-store', 'retry-after': '1' }).end();
+  handle(request, response).catch(unavailable);
+});
 server.listen(Number(process.env['PORT']), '127.0.0.1');
 process.once('SIGTERM', () => void recipes.stop(server).then(() => process.exit()));

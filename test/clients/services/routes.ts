@@ -33,6 +33,8 @@ export interface Routes {
   readonly select: string;
   /** Takes a user's access away. */
   readonly block: string;
+  /** The table that the access check of every request reads. */
+  readonly usersTable: string;
 }
 
 const BY_NAME = { newUser: () => randomUUID(), respell: (user: string) => user.toUpperCase() };
@@ -55,6 +57,7 @@ export const INBOX_ROUTES: Routes = {
   },
   select: 'SELECT id, body FROM messages WHERE inbox = ? AND NOT is_deleted',
   block: 'UPDATE users SET is_active = false WHERE name = ?',
+  usersTable: 'users',
 };
 
 /** Django's column `id` is its own primary key. */
@@ -91,6 +94,7 @@ export const INBOX_SYNC_ROUTES: Routes = {
   },
   select: "SELECT id, COALESCE(edited_text, text) AS body FROM inbox_entries WHERE uid = ? AND type = 'text'",
   block: 'UPDATE inbox_users SET is_active = false WHERE uid = ?',
+  usersTable: 'inbox_users',
 };
 
 function toSelf(method: string, user: string, message: object): Call {
@@ -116,4 +120,5 @@ export const CHAT_ROUTES: Routes = {
   },
   select: 'SELECT id, body FROM messages WHERE user_id = ? AND NOT is_deleted',
   block: 'UPDATE users SET is_active = false WHERE id = ?',
+  usersTable: 'users',
 };

@@ -1,6 +1,8 @@
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { type IncomingHttpHeaders, type IncomingMessage, request } from 'node:http';
-import { type AddressInfo, connect, createServer, type Server } from 'node:net';
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { join } from 'node:path';
 import { text as readText } from 'node:stream/consumers';
 import { expect } from 'chai';
 import { messageOf } from '../../../src/base/errors.js';
@@ -10,7 +12,7 @@ import { Database } from '../../harness/processes/mark-database.js';
 import type { Env } from '../../harness/processes/run.js';
 import type { SqlServer } from '../../harness/processes/sql-server.js';
 import { until } from '../../harness/until.js';
-import type { Service } from '../languages/language.js';
+import { HERE, type Service } from '../languages/language.js';
 import type { Call, Routes } from './routes.js';
 
 const START_LIMIT_MS = 180_000;
@@ -32,6 +34,10 @@ export class RunningService {
   /** How many connections the service has opened to its database, including those that it has closed. */
   connectionCount = 0;
   url = '';
+  /** The relay's connection to the database, by its connection to the service. */
+  readonly #links = new Map<Socket, Socket>();
+  /** They stay open, because closing one would tell the service. */
+  readonly #vanished: Socket[] = [];
   #relay: Server | undefined;
   #process: GuardedProcess | undefined;
 
@@ -105,6 +111,24 @@ export class RunningService {
     return new Map(rows.map(({ id, body }) => [String(id), String(body)]));
   }
 
+  /**
+   * Plays a database machine that loses power, and whose standby takes over its address at once. The open connections
+   * get no further answer, acknowledgement or reset.
+   */
+  async vanishDatabase(): Promise<void> {
+    const links = [...this.#links];
+    const sockets = links.map(([near]) => near);
+    this.#links.clear();
+    this.#vanished.push(...sockets);
+    for (const [near, far] of links) far.unpipe(near);
+    const descriptors = sockets.map((_, at) => String(3 + at));
+    const filter = spawn('python3', [join(HERE, 'python/drop_packets.py'), ...descriptors], {
+      stdio: ['ignore', 'inherit', 'inherit', ...sockets],
+    });
+    expect(await once(filter, 'exit'), 'the exit of the packet filter').to.deep.equal([0, null]);
+    for (const [, far] of links) far.destroy();
+  }
+
   /** Sends SIGTERM, and waits for the exit. */
   async stop(): Promise<void> {
     await this.#process?.stop();
@@ -113,6 +137,7 @@ export class RunningService {
   async dispose(): Promise<void> {
     await this.stop();
     this.#relay?.close();
+    for (const socket of this.#vanished) socket.destroy();
     await this.database[Symbol.asyncDispose]();
   }
 
@@ -120,7 +145,8 @@ export class RunningService {
     this.#relay = createServer({ noDelay: true }, (near) => {
       this.connectionCount += 1;
       const far = connect({ port: this.database.address.port, host: '127.0.0.1', noDelay: true });
-      const end = () => [near, far].forEach((socket) => socket.destroy());
+      const end = () => this.#links.delete(near) && [near, far].forEach((socket) => socket.destroy());
+      this.#links.set(near, far);
       near.on('data', () => (this.packetCount += 1));
       for (const socket of [near, far]) socket.on('error', end).on('close', end);
       near.pipe(far).pipe(near);

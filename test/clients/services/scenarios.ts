@@ -22,6 +22,11 @@ const POOLED_CONNECTIONS_MAX = 40;
 /** InnoDB refreshes its list of transactions only if nobody has read it for 100 ms. */
 const TRANSACTION_LIST_PAUSE_MS = 150;
 const STOP_LIMIT_MS = 3_000;
+/** The manual promises it. The services wait only for their timeouts, so a slow machine adds little. */
+const RECOVERY_LIMIT_MS = 30_000;
+/** More than the connections of any service. */
+const CROWD_DEVICE_COUNT = 60;
+const POLLS_AFTER_RECOVERY = 6;
 
 export interface Stage {
   readonly running: RunningService;
@@ -140,23 +145,18 @@ const READING: Scenarios = {
   async 'ends a query that the database blocks, and recovers'({ running, user }) {
     const { database, routes } = running;
     await running.succeed(routes.send(user, 'first', 'hello'));
-    const [locker, device] = [database.connect(), new Device(running, user)];
+    const device = new Device(running, user);
     const blocked = database.isPostgres
       ? "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
       : "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%lock%'";
     const isBlocked = async () => (await database.admin.query(blocked)).length > 0;
-    await locker.query(
-      database.isPostgres ? `BEGIN; LOCK TABLE ${routes.mark.table}` : `LOCK TABLES ${routes.mark.table} WRITE`,
-    );
-    try {
+    await whileLocked(running, routes.mark.table, async () => {
       const poll = running.get(routes.poll(user, '0'));
       await until('the read waits for the lock', PROMPT_MS, async () => (await isBlocked()) || undefined);
       await until('the read ends in the database', QUERY_LIMIT_MS, async () => !(await isBlocked()) || undefined);
       const { status, headers } = await poll;
       expect([status, Number(headers['retry-after']) > 0]).to.deep.equal([503, true]);
-    } finally {
-      await locker.query(database.isPostgres ? 'COMMIT' : 'UNLOCK TABLES');
-    }
+    });
     expect([await device.poll(), device.messages.size]).to.deep.equal([200, 1]);
   },
 
@@ -227,6 +227,11 @@ const STREAMING: Scenarios = {
     for (const stream of streams) stream.close();
     await until('the follows end', GONE_LIMIT_MS, async () => (await watchCount()) === 0 || undefined);
   },
+};
+
+const FAILOVERS: Scenarios = {
+  'recovers within 30 s if its database vanishes during queries': (stage) => failOver(stage, { isBusy: true }),
+  'recovers within 30 s if its database vanishes while it is idle': (stage) => failOver(stage, { isBusy: false }),
 };
 
 const ENDING: Scenarios = {
@@ -328,7 +333,58 @@ const ENDING: Scenarios = {
 
 /** The rules of docs/endpoints.md, in the order in which they must run. */
 export function scenariosFor({ hasStream }: { readonly hasStream: boolean }): Scenarios {
-  return { ...READING, ...(hasStream && STREAMING), ...ENDING };
+  return { ...READING, ...(hasStream && STREAMING), ...FAILOVERS, ...ENDING };
+}
+
+/** A crowd opens all connections of the pools. If the service is busy, they vanish while its queries wait. */
+async function failOver({ running, user }: Stage, { isBusy }: { readonly isBusy: boolean }): Promise<void> {
+  const { routes } = running;
+  await running.succeed(routes.send(user, 'first', 'hello'));
+  const poll = () => new Device(running, user).poll();
+  const crowd = await whileLocked(running, routes.usersTable, async () => {
+    const polls = times(CROWD_DEVICE_COUNT, poll);
+    await pause(2_000);
+    if (isBusy) await running.vanishDatabase();
+    return polls;
+  });
+  if (!isBusy) await Promise.all(crowd).then(() => running.vanishDatabase());
+  const vanishedAtMs = performance.now();
+  const sinceMs = () => Math.round(performance.now() - vanishedAtMs);
+  /** Returns when the device first got a page. */
+  const runDevice = async (first: Promise<number>): Promise<number> => {
+    let recoveredMs = (await first) === 200 ? sinceMs() : Number.POSITIVE_INFINITY;
+    for (let leftCount = POLLS_AFTER_RECOVERY, hasFailed = false; leftCount > 0; await pause(500)) {
+      const isLate = sinceMs() > RECOVERY_LIMIT_MS;
+      const status = await poll();
+      expect(status).to.be.oneOf([200, 503]);
+      if (status === 200) recoveredMs = Math.min(recoveredMs, sinceMs());
+      if (!isLate) continue;
+      // One of Django's workers may get its first request only now, and then fails it to find the dead connections.
+      expect(hasFailed && status !== 200, `polls still fail after ${sinceMs()} ms`).to.equal(false);
+      hasFailed ||= status !== 200;
+      leftCount -= 1;
+    }
+    return recoveredMs;
+  };
+  const recoveredMs = Math.max(...(await Promise.all((isBusy ? crowd : [poll()]).map(runDevice))));
+  console.log(`        all devices had a page after ${recoveredMs} ms`);
+  expect(recoveredMs).to.be.below(RECOVERY_LIMIT_MS);
+  await running.succeed(routes.send(user, 'second', 'hello'));
+}
+
+async function whileLocked<Result>(
+  running: RunningService,
+  table: string,
+  work: () => Promise<Result>,
+): Promise<Result> {
+  const { database } = running;
+  const locker = database.connect();
+  await locker.query(database.isPostgres ? `BEGIN; LOCK TABLE ${table}` : `LOCK TABLES ${table} WRITE`);
+  try {
+    return await work();
+  } finally {
+    await locker.query(database.isPostgres ? 'COMMIT' : 'UNLOCK TABLES');
+  }
 }
 
 async function expectEqual(running: RunningService, user: string, devices: readonly Device[]): Promise<void> {

@@ -50,6 +50,7 @@ public class InboxApplication {
       @Value("${seqsvr.mark}") String mark,
       @Value("${seqsvr.raise-marks}") String raiseMarks) {
     Feed<String, Message> feed = client.feed(messages::read, message -> message.seq);
+    // Under row-level security, or if a read depends on who asks, replace shared with context.
     feed.counter(InboxService::counterOf).shared(true);
     if (mark.isEmpty()) return feed;
     return feed.raiseMarks(batch -> jdbc.sql(raiseMarks).param(batch).query(String.class).single());
