@@ -190,7 +190,7 @@ class Client:
 
         `read` runs in the caller's context, unless `shared` declares that it does not depend on who
         asks: NEVER set that under row-level security. Devices that wait for the same rows then
-        share one read and its row objects, on a background thread and in an empty context.
+        share one read and its row objects, on a new thread and in an empty context.
 
         An id is a value of the counter column: a str, an int, bytes or a UUID. It is also the
         counter, unless `counter(id)` returns one. For a table with the mark, `raise_marks(batch)`
