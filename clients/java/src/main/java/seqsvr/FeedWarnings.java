@@ -46,8 +46,8 @@ final class FeedWarnings {
   void warnOfUnusedContext() {
     warnOnce(
         "a shared feed never uses its context, so read has no tenant, and cursors can pass rows"
-            + " that it does not see: remove shared(true) under row-level security, or else"
-            + " context");
+            + " that it does not see: remove shared(true) under row-level security, and otherwise"
+            + " remove the context");
   }
 
   private void warnOnce(String format, Object... values) {
