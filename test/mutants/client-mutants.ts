@@ -564,9 +564,9 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('feed-splits-a-number', {
     rule: 'a page ends between two numbers',
-    file: 'client/feed/paging.ts',
-    from: 'groups.at(-1)?.seq',
-    to: 'groups.at(-1).seq + 1n',
+    file: 'client/feed/scan.ts',
+    from: '? this.after : undefined',
+    to: '? this.after + 1n : undefined',
     test: ['client/feed/feed.test.ts', 'seeds, half of them with readMany'],
   }),
   mutant('feed-sends-early-rows-only-once', {
@@ -625,6 +625,13 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: 'this.after >= this.terms.safe',
     to: 'true',
     test: ['client/feed/feed.test.ts', 'seeds, half of them with readMany'],
+  }),
+  mutant('feed-reads-on-above-the-cursor', {
+    rule: 'a further read adds only rows up to the next cursor',
+    file: 'client/feed/scan.ts',
+    from: 'isFurtherRead && seq > this.terms.safe',
+    to: 'false',
+    test: ['client/feed/feed.test.ts', 'edited while it reads on'],
   }),
   mutant('feed-is-idle-beside-early-rows', {
     rule: 'a poll is idle only if its cursor equals the latest number',

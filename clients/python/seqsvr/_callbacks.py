@@ -132,7 +132,7 @@ def _has_started(part: object) -> bool:
 
 @functools.lru_cache
 def _is_future_class(kind: type) -> bool:
-    if issubclass(kind, concurrent.futures.Future | AsyncResult) or _is_cassandra_class(kind):
+    if _is_cassandra_class(kind) or issubclass(kind, concurrent.futures.Future | AsyncResult):
         return True
     return hasattr(kind, "_asyncio_future_blocking")  # This is how asyncio.isfuture knows one.
 
