@@ -73,8 +73,8 @@ public final class FeedDriver {
             .timeout(Duration.ofMillis(Long.parseLong(words[5])))
             .early(words[6].equals("true"))
             .shared(words[8].equals("true"))
-            .context(FeedDriver::withCaller)
             .onError((key, error) -> say(key));
+    if (words[8].equals("false")) feed.context(FeedDriver::withCaller);
     if (words[7].equals("true"))
       feed.raiseMarks(batch -> String.join("", ask(words[2], "raise " + batch)));
     say("ok");
