@@ -6,6 +6,7 @@ import { openNodeFeed } from '../harness/feed/node-feed.js';
 import { FEED_SCENARIOS } from '../harness/feed/scenarios.js';
 import { type Backend, Scene } from '../harness/feed/scene.js';
 import { skip } from '../harness/skip.js';
+import { scaled } from '../harness/slowdown.js';
 import { DrivenFeed } from './feed/driver.js';
 import { LANGUAGES } from './languages.js';
 import { Library } from './library.js';
@@ -68,7 +69,7 @@ describe('feed', function () {
   function declareScenarios(name: string, open: Backend['open']): void {
     const awaitsSlowReads = AWAIT_SLOW_READS.includes(name);
     for (const [title, run] of Object.entries(FEED_SCENARIOS))
-      it(title, () => run(new Scene({ clock: systemClock, awaitsSlowReads, open, reserve }))).timeout(
+      it(title, () => run(new Scene({ clock: systemClock, scaled, awaitsSlowReads, open, reserve }))).timeout(
         SCENARIO_LIMIT_MS,
       );
   }

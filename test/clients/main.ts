@@ -5,32 +5,35 @@ import Mocha from 'mocha';
 import { messageOf } from '../../src/base/errors.js';
 import { projectRoot } from '../harness/project-root.js';
 
-const USAGE = `npm run test:clients -- [--short | --only TEXT] [--suite NAME]
+const USAGE = `npm run test:clients -- [--short | --only TEXT | --except TEXT] [--suite NAME]
 
 Runs real Redis libraries, and our libraries and examples in Go, Java and Python, against real clusters.
 A language is skipped if its toolchain or registry is absent.
-  --short  all but the cases marked "(long)"
-  --only   the cases whose titles contain this text
-  --suite  only the file NAME.suite.ts
-  --help   this`;
+  --short   all but the cases marked "(long)"
+  --only    the cases whose titles contain this text
+  --except  all but those cases
+  --suite   only the file NAME.suite.ts
+  --help    this`;
 const LONG = '(long)';
 
 async function main(args: readonly string[]): Promise<number> {
-  const flag = { type: 'boolean', default: false } as const;
+  const [flag, text] = [{ type: 'boolean', default: false }, { type: 'string' }] as const;
   const { values } = parseArgs({
     args: [...args],
-    options: { short: flag, only: { type: 'string' }, suite: { type: 'string' }, help: flag },
+    options: { short: flag, only: text, except: text, suite: text, help: flag },
   });
   if (values.help) {
     console.log(USAGE);
     return 0;
   }
-  if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
+  if ([values.short, values.only, values.except].filter(Boolean).length > 1)
+    throw new Error('give only one of --short, --only and --except');
+  const except = values.short ? LONG : values.except;
   const { default: reporter } = (await import(join(projectRoot, 'test', 'harness', 'reporter.mjs'))) as {
     default: Mocha.ReporterConstructor;
   };
   const mocha = new Mocha({ reporter, failZero: true });
-  if (values.short) mocha.fgrep(LONG).invert();
+  if (except !== undefined) mocha.fgrep(except).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
   // identity.suite.ts starts its cases ahead of their tests, so it must know which are selected.
   process.env['SEQSVR_CLIENTS_ONLY'] = values.only ?? '';

@@ -70,7 +70,7 @@ export function compatJobs(release: Release): { readonly serial: Job[]; readonly
     waiting: waiting(jobOf, {
       'surface-chart,surface-commands,surface-config': [2, 0.8],
       'across,backup,hosts,mark': [4, 1],
-      ...(isAtLeast(release, '0.4.0') && { libraries: [5, 1] }),
+      ...(isAtLeast(release, '0.4.0') && { libraries: [5.5, 1] }),
     }),
   };
 }

@@ -80,14 +80,14 @@ const CLIENTS: Stage = {
   // It builds with Maven.
   serial: timed(clientsJob, { clients: 3.3 }),
   waiting: waiting(clientsJob, {
-    services: [18, 0.9],
+    'services --except vanishes': [16, 0.9],
     'feed --only Python': [7.5, 0.4],
     'feed --only Java': [7, 0.4],
     'feed --only Go': [3.5, 0.4],
     'feed --only Node': [3.5, 0.3],
     python: [7, 0.5],
     java: [5, 0.5],
-    go: [3, 1],
+    go: [5, 1],
     'identity --only Go': [3, 0.7],
     stacks: [2.8, 0.7],
     transactions: [2.5, 0.4],

@@ -82,6 +82,7 @@ const STAGES: readonly Stage[] = [
       'connections --only Go': 2.7,
     }),
     waiting: waiting(clientsJob, {
+      'services --only vanishes': [14, 0.4],
       'identity --only Python': [6, 1],
       'identity --only Node': [4, 1],
       'identity --only Java': [4, 1],

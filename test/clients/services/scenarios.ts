@@ -2,6 +2,7 @@ import { setMaxListeners } from 'node:events';
 import { expect } from 'chai';
 import type { Browser } from 'playwright-core';
 import { times } from '../../harness/feed/scene.js';
+import { scaled } from '../../harness/slowdown.js';
 import { pause, until } from '../../harness/until.js';
 import { violation } from '../../harness/violation.js';
 import { Device } from './device.js';
@@ -21,9 +22,9 @@ const WAITING_DEVICE_COUNT = 1_000;
 const POOLED_CONNECTIONS_MAX = 40;
 /** InnoDB refreshes its list of transactions only if nobody has read it for 100 ms. */
 const TRANSACTION_LIST_PAUSE_MS = 150;
-const STOP_LIMIT_MS = 3_000;
+const STOP_LIMIT_MS = scaled(3_000, { timerMs: 1_000 });
 /** The manual promises it. The services wait only for their timeouts, so a slow machine adds little. */
-const RECOVERY_LIMIT_MS = 30_000;
+const RECOVERY_LIMIT_MS = scaled(30_000, { timerMs: 29_000 });
 /** More than the connections of any service. */
 const CROWD_DEVICE_COUNT = 60;
 const POLLS_AFTER_RECOVERY = 6;

@@ -257,7 +257,7 @@ const CLOSING: Scenarios = {
     const startMs = nowMs();
     await feed.close();
     expect(await outcomes).to.deep.equal(['CLOSED', 'CLOSED', 'CLOSED']);
-    expect(nowMs() - startMs).to.be.below(3_000);
+    expect(nowMs() - startMs).to.be.below(scene.scaled(3_000, { atMostMs: 9_000 }));
     const later = [feed.sync(a, cursor, { waitMs: 20_000 }), feed.follow(a, '0').next()];
     expect([await Promise.all(later.map(outcomeOf)), feed.reported]).to.deep.equal([['CLOSED', 'CLOSED'], []]);
     gate.open();

@@ -131,16 +131,17 @@ const EARLY_ROWS: Scenarios = {
     await until(() => copy.rows.size === table.rowsOf(a).length);
   },
 
-  async 'holds early rows back for a second in a waiting sync'({ a, table, open, begin, write, nowMs }) {
+  async 'holds early rows back for a second in a waiting sync'({ a, table, open, begin, write, nowMs, scaled }) {
     await begin(a, 'slow');
     await write(a, 'early');
     const [feed, startMs] = [await open(), nowMs()];
     const page = await feed.sync(a, '0', { waitMs: 8_000 });
-    expect(nowMs() - startMs).to.be.within(950, 3_000);
+    expect(nowMs() - startMs).to.be.within(950, scaled(3_000, { timerMs: 1_000, atMostMs: 7_000 }));
     expect([namesOf(page), page.cursor, table.reads.length]).to.deep.equal([['early'], '0', 1]);
   },
 
-  async 'waits in a sync until there is a row, or until its time is over'({ a, b, open, begin, write, pause, nowMs }) {
+  async 'waits in a sync until there is a row, or until its time is over'(scene) {
+    const { a, b, open, begin, write, pause, nowMs, scaled } = scene;
     await begin(a, 'slow');
     const [feed, startMs] = [await open(), nowMs()];
     const [early, stable] = [a, b].map((id) => feed.sync(id, '0', { waitMs: 20_000 }));
@@ -149,7 +150,7 @@ const EARLY_ROWS: Scenarios = {
     await pause(QUIET_MS);
     const [, seq] = [await write(a, 'early'), await write(b, 'stable')];
     expect([namesOf(await early), (await stable)?.cursor]).to.deep.equal([['early'], seq]);
-    expect(nowMs() - startMs).to.be.below(8_000);
+    expect(nowMs() - startMs).to.be.below(scaled(8_000, { timerMs: 3_000, atMostMs: 19_000 }));
   },
 };
 
@@ -327,7 +328,7 @@ const CALLERS: Scenarios = {
     await pause(QUIET_MS);
     const startMs = nowMs();
     await Promise.all([feed.sync(b, '0'), feed.follow(b, '0').next()]);
-    expect(nowMs() - startMs).to.be.below(2_500);
+    expect(nowMs() - startMs).to.be.below(scene.scaled(2_500, { atMostMs: 4_000 }));
   },
 
   async 'holds and reads nothing for a device that has stopped reading'({ a, table, open, write, pause }) {

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
 import { type Clock, sleep } from '../../../src/base/clock.js';
 import type { Page } from '../../../src/client/client.js';
+import type { scaled } from '../slowdown.js';
 import { violation } from '../violation.js';
 import { MemoryTable, type RowText } from './memory-table.js';
 
@@ -44,6 +45,8 @@ export interface TestedFollow {
 
 export interface Backend {
   readonly clock: Clock;
+  /** Scales a limit on real time. In virtual time it is absent, and the limits hold as they are stated. */
+  readonly scaled?: typeof scaled;
   /** Whether an unshared sync uses the result of a read that has outlasted the feed's timeout. */
   readonly awaitsSlowReads: boolean;
   open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
@@ -65,6 +68,7 @@ export class Scene {
   }
 
   readonly nowMs = () => this.#backend.clock.nowMs();
+  readonly scaled: typeof scaled = (limitMs, options) => this.#backend.scaled?.(limitMs, options) ?? limitMs;
   readonly pause = (ms: number) => sleep(this.#backend.clock, ms);
   readonly reserve = (id: string) => this.#backend.reserve(id);
   readonly open = (settings: Partial<Settings> = {}) =>
