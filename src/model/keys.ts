@@ -195,11 +195,11 @@ export interface KeyLocation {
 }
 
 /** Finds the counter of a key. Throws INVALID_ARGUMENT if the key is invalid or the set serves no keys. */
-export function locateKey(layout: SectionLayout, key: Uint8Array): KeyLocation {
-  checkKeyBytes(key);
+export function locateKey(layout: SectionLayout, key: Uint8Array, sizeBytes = key.length): KeyLocation {
+  checkKeyBytes(key, 0, sizeBytes);
   const slots = servedKeySlotsOf(layout);
   if (slots === undefined) throw keysNotServedError(layout);
-  const keySlot = keySlotOf(slots, key);
+  const keySlot = keySlotOf(slots, key, 0, sizeBytes);
   const section = sectionCountOf(layout.geometry) + Math.floor(keySlot / slots.slotsPerSection);
   return { keySlot, section: section as SectionId, slot: (keySlot % slots.slotsPerSection) as Slot };
 }

@@ -1,4 +1,5 @@
 import { unreachable } from '../base/assert.js';
+import { bytesOf } from '../base/byte-text.js';
 import { refusalOf, SeqError } from '../base/errors.js';
 import {
   BATCH_ITEMS_MAX,
@@ -308,11 +309,6 @@ export function encodeMany(type: ManyType, outcomes: readonly Outcome[], version
 
 function unlessZero(value: bigint | undefined): bigint | undefined {
   return value === 0n ? undefined : value;
-}
-
-/** Returns the UTF-8 of a text with one character for each byte. */
-function bytesOf(text: string): string {
-  return Buffer.from(text).toString('latin1');
 }
 
 /** The routing fields of a reply. */

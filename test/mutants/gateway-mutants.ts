@@ -426,6 +426,20 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     to: 'table === undefined',
     test: ['alloc/api/local.test.ts', 'returns undefined on a node with isStrict'],
   }),
+  mutant('local-serves-unstable-counter', {
+    rule: "the gateway's client sees every answer whose latest number must become stable by time",
+    file: 'alloc/api/local.ts',
+    from: 'stable === latest &&',
+    to: '',
+    test: ['alloc/api/local.test.ts', 'answers stable only while the latest number is stable'],
+  }),
+  mutant('local-serves-cursor-ahead', {
+    rule: 'only a STRICT answer judges a cursor that is above its counter',
+    file: 'alloc/api/local.ts',
+    from: '&& operation.after <= latest',
+    to: '',
+    test: ['alloc/api/local.test.ts', 'neither answers nor counts a stable whose cursor is above the counter'],
+  }),
   mutant('local-serves-keys-of-home-set', {
     rule: 'only the home set counts keys',
     file: 'alloc/api/local.ts',

@@ -42,6 +42,13 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'false',
     test: [PIPELINE, 'does not let a command overtake'],
   }),
+  mutant('redis-local-record-overtakes', {
+    rule: 'the commands of writers and readers wait for a forwarded command on their counter',
+    file: 'gateway/redis/session.ts',
+    from: 'this.pipeline.isBusy(operation.counter)',
+    to: 'false',
+    test: ['gateway/redis/own-counters.test.ts', 'does not let a reserve, settle, cancel or stable overtake'],
+  }),
   mutant('redis-pipeline-unbounded', {
     rule: 'a deep pipeline is slowed',
     file: 'gateway/redis/connection.ts',

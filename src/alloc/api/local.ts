@@ -1,13 +1,14 @@
+import { bytesOf } from '../../base/byte-text.js';
 import type { Clock, Instant } from '../../base/clock.js';
 import { refusalOf } from '../../base/errors.js';
 import { contains, sectionCountOf } from '../../model/geometry.js';
 import type { SectionId, Slot, Uid } from '../../model/ids.js';
-import { keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
-import type { OperationOf, OperationType, Result, Results } from '../../model/operation.js';
+import { KEY_BYTES_MAX, keySlotOf, locateKey, servedKeySlotsOf } from '../../model/keys.js';
+import type { Operation, OperationOf, OperationType, Result, Results, StabilityResult } from '../../model/operation.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { keySetOf } from '../../model/sets.js';
 import { type AllocNode } from '../node.js';
-import type { LocatedOperation } from '../types.js';
+import type { CounterLocation, LocatedOperation } from '../types.js';
 import type { ExchangeStats } from './exchange-stream.js';
 import { FREE_COUNT_MAX } from './limits.js';
 
@@ -38,6 +39,7 @@ export class LocalOwner {
   readonly #options: LocalOwnerOptions;
   /** `undefined` until the first key is served. The geometry never changes. */
   #firstKeySection: number | undefined;
+  readonly #keyBytes = Buffer.alloc(KEY_BYTES_MAX);
 
   constructor(options: LocalOwnerOptions) {
     this.#options = options;
@@ -51,17 +53,17 @@ export class LocalOwner {
     const { node, isStrict, stats } = this.#options;
     const { table } = node;
     const name: Uid | string = operation.counter;
-    // The client's core checks a reader's cursor. An advance is rare, and its limits must count it only once.
-    if (isStrict || table === undefined || operation.type === 'stable' || operation.type === 'advance')
-      return undefined;
+    // An advance is rare, and its limits must count it only once.
+    if (isStrict || table === undefined || operation.type === 'advance') return undefined;
     const isKey = typeof name === 'string';
     if (isKey ? !this.#servesKeys(table) : !contains(table.geometry, name)) return undefined;
-    const counter = node.locate(isKey ? Buffer.from(name) : name, table.version);
+    const counter = isKey ? this.#locateKey(table, name) : node.locate(name, table.version);
     if (node.routing.ownerOf(counter.section).alloc?.id !== node.id) return undefined;
-    const id = 'id' in operation ? Buffer.from(operation.id).toString('latin1') : undefined;
     // V8 takes a slow path for a spread that is followed by a new property.
-    const result = this.#execute(Object.assign({}, operation, { counter, id }) as LocatedOperation, now);
-    if (result === undefined) return undefined;
+    const located =
+      'id' in operation ? { ...operation, counter, id: bytesOf(operation.id) } : { ...operation, counter };
+    const result = this.#execute(located as LocatedOperation, now);
+    if (result === undefined || (result.type === 'stability' && !isFinal(result, operation))) return undefined;
     stats.opCount += 1;
     stats.answeredCount += 1;
     if (isKey) stats.keyOpCount += 1;
@@ -95,6 +97,14 @@ export class LocalOwner {
     return counters.defaultHigh * TWO_32 + counters.defaultLow + distance;
   }
 
+  /** Does AllocNode.locate() without the native calls that convert a key to a buffer and back. */
+  #locateKey(table: RoutingTable, name: string): CounterLocation {
+    const key = bytesOf(name);
+    for (let at = 0; at < key.length; at++) this.#keyBytes[at] = key.charCodeAt(at);
+    const { section, slot } = locateKey(table, this.#keyBytes, key.length);
+    return { section, slot, key };
+  }
+
   /** Only the home set of the set map counts keys, even if a restore has brought back the slots of another set. */
   #servesKeys(table: RoutingTable): boolean {
     const keySet = keySetOf(this.#options.node.routing.sets);
@@ -111,4 +121,12 @@ export class LocalOwner {
       return void refusalOf(error);
     }
   }
+}
+
+/**
+ * Whether the gateway's client would return the owner's answer unchanged. Otherwise it must see the answer: it lets
+ * time make `latest` stable through a takeover, and asks again with STRICT before it rejects a cursor.
+ */
+function isFinal({ stable, latest }: StabilityResult, operation: Operation<unknown>): boolean {
+  return operation.type === 'stable' && stable === latest && operation.after <= latest;
 }

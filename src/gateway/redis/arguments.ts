@@ -6,6 +6,9 @@ import type { Words } from './parser.js';
 
 /** Java's serialization begins with these bytes. Spring's RedisTemplate writes keys in it by default. */
 const JAVA_MAGIC = '\xac\xed';
+/** The digits of the largest uint64. */
+const DIGITS_MAX = 20;
+const ZERO = 0x30;
 
 /** Throws INVALID_ARGUMENT unless the word is a valid key. Lenient decoding would give different keys one counter. */
 export function checkKeyAt(words: Words, index: number): void {
@@ -32,20 +35,34 @@ export function keyOf(bytes: Buffer): string {
 
 /** Reads the name at `index` as a key or as a uid, whichever the word at `kindIndex` says. */
 export function targetAt(words: Words, kindIndex: number, index = kindIndex + 1): Target {
-  const kind = words.keyword(kindIndex);
-  if (kind === 'KEY') return keyAt(words, index);
-  if (kind === 'UID') return parseUid(words.text(index));
+  if (words.isKeyword(kindIndex, 'KEY')) return keyAt(words, index);
+  if (words.isKeyword(kindIndex, 'UID')) return parseUid(words.text(index));
   throw invalid(`KEY or UID must come before the name of a counter, got ${show(words.text(kindIndex))}`);
 }
 
-/** Parses a decimal number in [min, max]. `what` names it in the error. */
-export function parseWhole(
-  text: string,
+/** Reads a word as a decimal number in [min, max]. `what` names it in the error. */
+export function wholeAt(
+  words: Words,
+  index: number,
   what: string,
   { min = 0n, max = SEQ_MAX }: { readonly min?: bigint; readonly max?: bigint } = {},
 ): bigint {
-  const value = /^\d{1,20}$/.test(text) ? BigInt(text) : -1n;
+  const value = digitsAt(words, index);
   if (value < min || value > max)
-    throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(text)}`);
+    throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(words.text(index))}`);
   return value;
+}
+
+/** Returns -1 unless the word has 1 to DIGITS_MAX digits. Only a number above 2^53 is parsed from a string. */
+function digitsAt(words: Words, index: number): bigint {
+  const from = words.from(index);
+  const to = words.to(index);
+  if (index >= words.count || to === from || to - from > DIGITS_MAX) return -1n;
+  let value = 0;
+  for (let at = from; at < to; at++) {
+    const digit = (words.bytes[at] ?? 0) - ZERO;
+    if (digit < 0 || digit > 9) return -1n;
+    value = value * 10 + digit;
+  }
+  return BigInt(Number.isSafeInteger(value) ? value : words.text(index));
 }

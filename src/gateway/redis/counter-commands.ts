@@ -9,7 +9,7 @@ import {
   RANGE_COUNT_MAX,
   type Results,
 } from '../../model/operation.js';
-import { checkKeyAt, keyAt, parseWhole, targetAt } from './arguments.js';
+import { checkKeyAt, keyAt, targetAt, wholeAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { RedisCall } from './pipeline.js';
 import { array, bulk, integer, type Reply } from './reply.js';
@@ -41,7 +41,7 @@ export const COUNTER_COMMANDS: Readonly<Record<string, RedisCommand>> = {
     usage: 'KEY|UID name number',
     arity: [3, 3],
     run: (words, session) => {
-      const to = parseWhole(words.text(3), 'the target of an advance', { min: 1n });
+      const to = wholeAt(words, 3, 'the target of an advance', { min: 1n });
       return callOf({ type: 'advance', counter: targetAt(words, 1), to }, session, { encode: ({ seq }) => bulk(seq) });
     },
   },
@@ -117,8 +117,8 @@ function next(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const target = targetAt(words, 1);
   const operation = { type: 'next', counter: target, count, floor } as const;
   if (strict || floor > 0n) return callOf(operation, session, { encode: ({ last }) => bulk(last), strict });
-  const { local } = session.admit('next', costOf(operation));
-  const range = session.pipeline.isBusy(target) ? undefined : local?.tryServe(operation, now);
+  session.admit('next', costOf(operation));
+  const range = session.tryServe(operation, now);
   return range === undefined ? { target, count, encode: bulk } : bulk(range.last);
 }
 
@@ -128,7 +128,7 @@ function next(words: Words, session: Session, now: Instant): Reply | RedisCall {
  */
 function seed(words: Words, session: Session, notSet: Reply): Reply | RedisCall {
   const counter = keyAt(words, 1);
-  const to = parseWhole(words.text(2), 'a key holds no other value than its sequence, so a seed');
+  const to = wholeAt(words, 2, 'a key holds no other value than its sequence, so a seed');
   if (to > 0n) return callOf({ type: 'advance', counter, to }, session, { encode: () => notSet });
   session.admit('advance', costOf({ type: 'advance' }));
   return notSet;
@@ -153,7 +153,7 @@ function optionsOf(words: Words, allowed: readonly string[]): { count: number; f
     if (!allowed.includes(option))
       throw invalid(`an option must be one of ${allowed.join(', ')}, got ${show(words.text(at))}`);
     if (option === 'COUNT') options.count = countAt(words, at + 1);
-    else if (option === 'FLOOR') options.floor = parseWhole(words.text(at + 1), 'a floor');
+    else if (option === 'FLOOR') options.floor = wholeAt(words, at + 1, 'a floor');
     else options.strict = true;
     at += option === 'STRICT' ? 1 : 2;
   }
@@ -164,5 +164,5 @@ function countAt(words: Words, index: number): number {
   // Several clients send every INCR as INCRBY 1.
   return words.is(index, '1')
     ? 1
-    : Number(parseWhole(words.text(index), 'a sequence only moves forward, so a count', COUNT_RANGE));
+    : Number(wholeAt(words, index, 'a sequence only moves forward, so a count', COUNT_RANGE));
 }

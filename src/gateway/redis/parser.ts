@@ -11,6 +11,7 @@ export const WORDS_MAX = 4_096;
 export const CHANNELS_PER_PART = 1_000;
 
 const [CR, LF, DOLLAR, STAR, ZERO] = [0x0d, 0x0a, 0x24, 0x2a, 0x30];
+const LOWER_CASE_BIT = 0x20;
 const LENGTH_DIGITS_MAX = 10;
 const KEYWORD_BYTES_MAX = 32;
 const INCOMPLETE = -1;
@@ -36,6 +37,8 @@ export interface Words {
   keyword(index: number): string;
   /** Whether a word equals `text`. It allocates nothing. */
   is(index: number, text: string): boolean;
+  /** Whether a word equals `keyword`, which has only the letters A to Z, in any letter case. It allocates nothing. */
+  isKeyword(index: number, keyword: string): boolean;
 }
 
 /**
@@ -91,6 +94,14 @@ export class CommandParser implements Words {
     const from = this.from(index);
     if (index >= this.count || this.to(index) - from !== text.length) return false;
     for (let at = 0; at < text.length; at++) if (this.bytes[from + at] !== text.charCodeAt(at)) return false;
+    return true;
+  }
+
+  isKeyword(index: number, keyword: string): boolean {
+    const from = this.from(index);
+    if (index >= this.count || this.to(index) - from !== keyword.length) return false;
+    for (let at = 0; at < keyword.length; at++)
+      if (((this.bytes[from + at] ?? 0) & ~LOWER_CASE_BIT) !== keyword.charCodeAt(at)) return false;
     return true;
   }
 

@@ -1,11 +1,19 @@
+import type { Instant } from '../../base/clock.js';
 import { invalid, SeqError, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { UID_MAX } from '../../model/ids.js';
-import { BATCH_ITEMS_MAX, costOf, type Outcome, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
+import {
+  BATCH_ITEMS_MAX,
+  costOf,
+  type OperationOf,
+  type Outcome,
+  type SettleVerdict,
+  STABLE_WAIT_MAX_MS,
+} from '../../model/operation.js';
 import type { Poll } from '../../service/long-poll.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { GatewayPoll } from '../polls.js';
-import { parseWhole, targetAt } from './arguments.js';
+import { targetAt, wholeAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { RedisCall } from './pipeline.js';
 import { array, bulk, errorReply, OK, type Reply } from './reply.js';
@@ -15,7 +23,16 @@ import { formatTicket, parseId, parseTicket, type Ticket } from './ticket.js';
 /** A cancel by id follows a failed reserve, so its writer must not wait for the same dead owner a second time. */
 const CANCEL_BY_ID_TIMEOUT_MS = 1_000;
 
-/** The commands of writers and readers. Those of SEQ.* keep no state, so each may go to any gateway. */
+/** The reservations that a settle or cancel ends. A cancel by id knows no numbers. */
+interface Claims {
+  readonly id: string;
+  readonly seqs: ReadonlyMap<Target, bigint | undefined>;
+}
+
+/**
+ * The commands of writers and readers. Those of SEQ.* keep no state, so each may go to any gateway. A command for one
+ * counter is answered at once if this process can serve it. Batches go to the backend, which gives them their turns.
+ */
 export const RECORD_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   'SEQ.RESERVE': { usage: '[ID id] KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
   'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
@@ -35,13 +52,21 @@ export const RECORD_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   PUNSUBSCRIBE: { usage: '', arity: [0, 0], run: (_words, { channels }) => channels.unsubscribePatterns() },
 };
 
-function reserve(words: Words, session: Session): RedisCall {
-  const ownId = words.keyword(1) === 'ID' ? parseId(words.text(2)) : undefined;
+function reserve(words: Words, session: Session, now: Instant): Reply | RedisCall {
+  const ownId = words.isKeyword(1, 'ID') ? parseId(words.text(2)) : undefined;
   const targets = targetsOf(words, ownId === undefined ? 1 : 3);
-  const backend = session.admit('reserve', costOf({ type: 'reserve' }, new Set(targets).size));
+  const counter = onlyOf(targets);
+  const counterCount = counter === undefined ? new Set(targets).size : 1;
+  const backend = session.admit('reserve', costOf({ type: 'reserve' }, counterCount));
   const { call } = session;
   const replyOf = (ticket: Ticket): Reply =>
     array([bulk(formatTicket(ticket)), ...targets.map((target) => bulk(ticket.seqs.get(target) ?? 0n))]);
+  if (counter !== undefined && backend.local !== undefined && !session.isClosed) {
+    const id = ownId ?? backend.core.config.random.id128();
+    const reserved = session.tryServe({ type: 'reserve', counter, id, floor: 0n }, now);
+    if (reserved !== undefined)
+      return replyOf({ id, lastsMs: reserved.lastsMs, seqs: new Map().set(counter, reserved.seq) });
+  }
   const run = async (): Promise<Reply> => {
     if (ownId !== undefined) return replyOf(await reserveWithId(backend, targets, { id: ownId, call }));
     const { id, seqs, lastsMs } = await backend.reserveAll(targets as [Target, ...Target[]], call);
@@ -76,72 +101,89 @@ export async function reserveWithId(
   return { id, lastsMs, seqs };
 }
 
-function settle(words: Words, session: Session): RedisCall {
+function settle(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const ticket = parseTicket(words.text(1));
-  const elapsedMs = Number(parseWhole(words.text(2), 'the elapsed time in ms'));
+  const elapsedMs = Number(wholeAt(words, 2, 'the elapsed time in ms'));
   const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
+  const outcome = tryEnd(session, ticket, { cancel: false, now });
+  if (outcome !== undefined) return array(lateOf(ticket, [outcome], elapsedMs).map(bulk));
   const { call } = session;
   const run = async (): Promise<Reply> => array((await settleTicket(backend, ticket, { elapsedMs, call })).map(bulk));
   return { targets: [...ticket.seqs.keys()], run };
 }
 
-/**
- * Returns the counters whose records were late. An owner that does not know the reservation, or does not answer,
- * leaves the verdict to the writer's own time.
- */
+/** Settles a ticket at its owners, and returns the counters whose records were late. */
 export async function settleTicket(
   backend: Backend,
   ticket: Ticket,
   { elapsedMs, call }: { readonly elapsedMs: number; readonly call: GatewayCall },
 ): Promise<Target[]> {
-  const outcomes = await endAll(backend, ticket, { cancel: false, call });
+  return lateOf(ticket, await endAll(backend, ticket, { cancel: false, call }), elapsedMs);
+}
+
+/** An owner that does not know the reservation, or does not answer, leaves the verdict to the writer's own time. */
+function lateOf(ticket: Ticket, outcomes: readonly SettleVerdict[], elapsedMs: number): Target[] {
   // A ticket without time may be that of a finished reservation, whose owner repeats the verdict on an earlier record.
   const isLate = (at: number): boolean =>
     ticket.lastsMs === 0 || (outcomes[at] === 'unknown' ? elapsedMs >= ticket.lastsMs : outcomes[at] === 'late');
   return [...ticket.seqs.keys()].filter((_target, at) => isLate(at));
 }
 
-function cancel(words: Words, session: Session): RedisCall {
-  if (words.count > 2) return cancelById(words, session);
-  const ticket = parseTicket(words.text(1));
-  const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
-  const run = () => endAll(backend, ticket, { cancel: true, call: session.call }).then(() => OK);
-  return { targets: [...ticket.seqs.keys()], run };
+function cancel(words: Words, session: Session, now: Instant): Reply | RedisCall {
+  const isById = words.count > 2;
+  const claims = isById ? claimsById(words) : parseTicket(words.text(1));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, claims.seqs.size));
+  if (tryEnd(session, claims, { cancel: true, now }) !== undefined) return OK;
+  const call = isById ? { ...session.call, timeoutMs: CANCEL_BY_ID_TIMEOUT_MS } : session.call;
+  return {
+    targets: [...claims.seqs.keys()],
+    run: () => endAll(backend, claims, { cancel: true, call }).then(() => OK),
+  };
 }
 
-/** Frees what a failed reserve has left behind. Its writer has no ticket, and promises to store nothing. */
-function cancelById(words: Words, session: Session): RedisCall {
-  if (words.keyword(1) !== 'ID')
+/** Reads what a failed reserve has left behind. Its writer has no ticket, and promises to store nothing. */
+function claimsById(words: Words): Claims {
+  if (!words.isKeyword(1, 'ID'))
     throw invalid(`SEQ.CANCEL must be followed by one ticket or by ID, got ${show(words.text(1))} and more`);
-  const id = parseId(words.text(2));
-  const seqs = new Map(targetsOf(words, 3).map((target) => [target, undefined]));
-  const backend = session.admit('settle', costOf({ type: 'settle' }, seqs.size));
-  const call = { ...session.call, timeoutMs: CANCEL_BY_ID_TIMEOUT_MS };
-  return { targets: [...seqs.keys()], run: () => endAll(backend, { id, seqs }, { cancel: true, call }).then(() => OK) };
+  return { id: parseId(words.text(2)), seqs: new Map(targetsOf(words, 3).map((target) => [target, undefined])) };
+}
+
+/** Ends the reservation of a single counter at once. Returns `undefined` if that takes endAll(). */
+function tryEnd(
+  session: Session,
+  claims: Claims,
+  { cancel, now }: { readonly cancel: boolean; readonly now: Instant },
+): SettleVerdict | undefined {
+  const operation = onlyOf(settlesOf(claims, cancel));
+  return operation && session.tryServe(operation, now)?.outcome;
 }
 
 /** A failure counts as `unknown`: the reservation expires by itself, and the writer's transaction is already over. */
 async function endAll(
   backend: Backend,
-  { id, seqs }: { readonly id: string; readonly seqs: ReadonlyMap<Target, bigint | undefined> },
+  claims: Claims,
   { cancel, call }: { readonly cancel: boolean; readonly call: GatewayCall },
-) {
-  const operations = [...seqs].map(([counter, seq]) => ({ type: 'settle', counter, id, seq, cancel }) as const);
-  const answers = await backend.performAll(operations, call);
+): Promise<SettleVerdict[]> {
+  const answers = await backend.performAll(settlesOf(claims, cancel), call);
   return answers.map((answer) => (answer instanceof SeqError ? 'unknown' : answer.outcome));
 }
 
-function stable(words: Words, session: Session): RedisCall {
+function settlesOf({ id, seqs }: Claims, cancel: boolean): OperationOf<'settle', Target>[] {
+  const operations: OperationOf<'settle', Target>[] = [];
+  for (const [counter, seq] of seqs) operations.push({ type: 'settle', counter, id, seq, cancel });
+  return operations;
+}
+
+function stable(words: Words, session: Session, now: Instant): Reply | RedisCall {
   let kindAt = 1;
   let waitMs = 0;
   let isEarly = false;
   for (;;) {
-    const option = words.keyword(kindAt);
-    if (option === 'EARLY') {
+    if (words.isKeyword(kindAt, 'EARLY')) {
       isEarly = true;
       kindAt += 1;
-    } else if (option === 'BLOCK') {
-      waitMs = Number(parseWhole(words.text(kindAt + 1), 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
+    } else if (words.isKeyword(kindAt, 'BLOCK')) {
+      waitMs = Number(wholeAt(words, kindAt + 1, 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
       kindAt += 2;
     } else break;
   }
@@ -151,12 +193,15 @@ function stable(words: Words, session: Session): RedisCall {
     (at): Poll<Target> => ({
       type: 'stable',
       counter: targetAt(words, kindAt, at),
-      after: parseWhole(words.text(at + 1), 'a cursor'),
+      after: wholeAt(words, at + 1, 'a cursor'),
       waitMs,
-      token: isEarly ? parseWhole(words.text(at + 2), 'a token', { max: UID_MAX }) : undefined,
+      token: isEarly ? wholeAt(words, at + 2, 'a token', { max: UID_MAX }) : undefined,
     }),
   );
   const backend = session.admit('stable', costOf({ type: 'stable' }, polls.length));
+  const poll = waitMs === 0 ? onlyOf(polls) : undefined;
+  const answer = poll && session.tryServe(poll, now);
+  if (answer !== undefined) return newsOf(polls, [answer]);
   const { call, ending } = session;
   const states = () =>
     waitMs === 0
@@ -187,6 +232,10 @@ function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stab
   return array(rows);
 }
 
+function onlyOf<Item>(items: readonly Item[]): Item | undefined {
+  return items.length === 1 ? items[0] : undefined;
+}
+
 function targetsOf(words: Words, kindAt: number): Target[] {
   return rowsOf(words, { kindAt, columns: ['name'] }).map((at) => targetAt(words, kindAt, at));
 }
@@ -202,5 +251,7 @@ function rowsOf(
     const got = `got ${wordCount} words after ${show(words.text(kindAt))}`;
     throw invalid(`KEY or UID must be followed by 1 to ${BATCH_ITEMS_MAX} times '${columns.join(' ')}', ${got}`);
   }
-  return Array.from({ length: count }, (_row, index) => kindAt + 1 + index * columns.length);
+  const rows: number[] = [];
+  for (let at = kindAt + 1; at < words.count; at += columns.length) rows.push(at);
+  return rows;
 }

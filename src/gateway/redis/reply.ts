@@ -1,3 +1,4 @@
+import { bytesOf } from '../../base/byte-text.js';
 import type { ErrorCode, SeqError } from '../../base/errors.js';
 
 /** An encoded reply, with one character for each byte. The forms below mean the same in RESP2 and RESP3. */
@@ -33,7 +34,9 @@ export function bulkBytes(bytes: string): Reply {
 }
 
 export function array(items: readonly Reply[]): Reply {
-  return `*${items.length}\r\n${items.join('')}`;
+  let reply = `*${items.length}\r\n`;
+  for (const item of items) reply += item;
+  return reply;
 }
 
 /** Encodes an error as `-PREFIX CODE: message`, followed by its retry time if it has one. */
@@ -48,8 +51,4 @@ export function errorText({ message, retryAfterMs }: SeqError): string {
 /** A line break would end the error early, and the client would take the rest for the next reply. */
 export function errorLine(text: string): Reply {
   return `-${bytesOf(text.replaceAll(/[\r\n]/g, ' '))}\r\n`;
-}
-
-function bytesOf(text: string): string {
-  return Buffer.from(text).toString('latin1');
 }

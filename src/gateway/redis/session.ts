@@ -1,7 +1,8 @@
 import { Canceller } from '../../base/cancellation.js';
 import type { Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { type Cost, OPERATIONS, type OperationType } from '../../model/operation.js';
+import type { Target } from '../../client/routing/table.js';
+import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Results } from '../../model/operation.js';
 import { authorize, type Principal } from '../../rpc/auth/access.js';
 import { type Authenticator, type CallerCredentials, holderOf } from '../../rpc/auth/authenticator.js';
 import type { PeerAddress } from '../../rpc/server/listener.js';
@@ -133,6 +134,14 @@ export class Session {
     const backend = requireBackend(this.host.backend);
     backend.charge(this.call.holder.name, cost);
     return backend;
+  }
+
+  /**
+   * Serves an admitted operation at once. Returns `undefined` if it must become a call instead, as it must while an
+   * earlier command on its counter is unfinished.
+   */
+  tryServe<Type extends OperationType>(operation: OperationOf<Type, Target>, now: Instant): Results[Type] | undefined {
+    return this.pipeline.isBusy(operation.counter) ? undefined : this.host.backend?.local?.tryServe(operation, now);
   }
 
   /** Throws UNAUTHENTICATED or PERMISSION_DENIED. */

@@ -18,9 +18,10 @@ export interface Ticket {
 
 /** Returns `ID.LASTS:SEQ.uUID:SEQ.kKEY`, with keys in base64url, so that it passes through any client and any shell. */
 export function formatTicket({ id, lastsMs, seqs }: Ticket): string {
-  const nameOf = (target: Target): string =>
-    typeof target === 'string' ? `k${Buffer.from(target).toString('base64url')}` : `u${target}`;
-  return [`${id}.${Math.floor(lastsMs)}`, ...[...seqs].map(([target, seq]) => `${seq}.${nameOf(target)}`)].join(':');
+  let text = `${id}.${Math.floor(lastsMs)}`;
+  for (const [target, seq] of seqs)
+    text += typeof target === 'string' ? `:${seq}.k${Buffer.from(target).toString('base64url')}` : `:${seq}.u${target}`;
+  return text;
 }
 
 /** Throws INVALID_ARGUMENT unless formatTicket() could have returned the text. */

@@ -45,6 +45,10 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['SEQ.NEXT KEY c COUNT', /got ''/],
     ['SEQ.CURRENT KEY c COUNT 1', /an option must be one of FLOOR, STRICT, got 'COUNT'/],
     ['SEQ.STABLE KEY c 0 d', /1 to 1000 times 'name cursor', got 3 words/],
+    ['SEQ.STABLE KEYS c 0', /KEY or UID must come before the name of a counter, got 'KEYS'/],
+    ...['', '/', ':', '0'.repeat(21), `${2n ** 63n}`].map(
+      (cursor): Line => [`SEQ.STABLE KEY c ${cursor}`, /a cursor must be a whole number/],
+    ),
     ['SEQ.STABLE BLOCK 60001 KEY c 0', /BLOCK must be a whole number in \[0, 60000\]/],
     [`SEQ.RESERVE UID${' 1'.repeat(1_001)}`, /1 to 1000 times 'name', got 1001 words/],
     ['SEQ.SETTLE 17 0', /a ticket must be the first item of a reply to SEQ.RESERVE, got '17'/],
