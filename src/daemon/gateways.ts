@@ -12,6 +12,7 @@ import { HttpGateway } from '../gateway/http/server.js';
 import { withoutQuota } from '../rpc/transport.js';
 import type { ProcessContext, Running } from './process.js';
 import type { NodeSecurity } from './security.js';
+import { releasedWithinMsOf } from './stop-limits.js';
 import type { GatewayTelemetry } from './telemetry.js';
 
 /** A stopping process fails the calls that are left after this time, so that their errors still leave its ports. */
@@ -23,7 +24,7 @@ type Opener = (address: string, host: GatewayHost, config: GatewaysConfig) => Pr
 
 /** What the gateways need from their process. */
 export interface GatewayHost {
-  readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail' | 'isSingleNode'>;
+  readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail' | 'isSingleNode' | 'stopLimitMs'>;
   readonly security: Pick<NodeSecurity, 'transport' | 'callers' | 'onPassword'>;
   /** `undefined` without an admin port. */
   readonly telemetry?: GatewayTelemetry | undefined;
@@ -49,7 +50,8 @@ const OPENERS: Readonly<Record<GatewayKey, Opener>> = {
   },
   redisListen: async (address, host, { redisIgnoreExpire: ignoresExpire }) => {
     const expireSetting = host.context.isSingleNode ? '--redis-ignore-expire' : undefined;
-    const gateway = await RedisGateway.start({ address, ignoresExpire, expireSetting, ...portOptionsOf(host) });
+    const limits = { releasedWithinMs: releasedWithinMsOf(host.context.stopLimitMs) };
+    const gateway = await RedisGateway.start({ address, ignoresExpire, expireSetting, limits, ...portOptionsOf(host) });
     host.telemetry?.watchRedis(gateway);
     return gateway;
   },

@@ -5,8 +5,11 @@ import { SeqError } from '../base/errors.js';
 export const STOP_LIMIT_MS = 25_000;
 /** The default of a process with a store and an AllocSvr, which usually hands off all sections of its cluster. */
 export const COMBINED_STOP_LIMIT_MS = 110_000;
-/** A gateway may need 13 s to close its ports. */
-const STOP_LIMIT_MIN_MS = 15_000;
+/** A gateway may need this long to close its ports. */
+const PORTS_CLOSED_MS = 13_000;
+/** What a process keeps of its stop limit to exit once its ports are closed. */
+const EXIT_MS = 2_000;
+const STOP_LIMIT_MIN_MS = PORTS_CLOSED_MS + EXIT_MS;
 const STOP_LIMIT_MAX_MS = 3_600_000;
 /** What an AllocSvr keeps of its stop limit to close its ports. */
 const CLOSE_MS = 5_000;
@@ -33,6 +36,11 @@ export function stopLimitsOf(stopLimitMs = STOP_LIMIT_MS): StopLimits {
     killAfterMs: stopLimitMs + SUPERVISOR_STEP_MS,
     supervisorMs: stopLimitMs + 2 * SUPERVISOR_STEP_MS,
   };
+}
+
+/** Returns how long after the start of its stop a node may still be closing the connections of Redis subscribers. */
+export function releasedWithinMsOf(stopLimitMs = STOP_LIMIT_MS): number {
+  return Math.max(PORTS_CLOSED_MS, stopLimitMs - CLOSE_MS - EXIT_MS);
 }
 
 /** Parses `--stop-timeout`. Throws INVALID_ARGUMENT unless it is a duration of 15s to 1h. */

@@ -141,6 +141,10 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.onReady();
   }
 
+  get isSubscribed(): boolean {
+    return this.#session.channels.isSubscribed;
+  }
+
   /** Closes the connection if it is subscribed, and returns how many channels will move to another node. */
   releaseSubscriber(): number {
     const { channels } = this.#session;

@@ -26,9 +26,9 @@ export interface RedisLimits extends ListenerLimits, DrainLimits {
   readonly checksPerTokenCheck: number;
   /** A connection stays for this many checks after its balancer has chosen another node: as long as in a drain. */
   readonly checksBeforeMove: number;
-  /** A stopping node pauses for each channel of a subscriber that it closes. */
+  /** A stopping node pauses for each channel of a subscriber that it closes, so that a slow successor keeps up. */
   readonly releaseMsPerChannel: number;
-  /** It closes the last one at most this long after its stop began, which is within the shortest stop timeout. */
+  /** It closes the last one at most this long after its stop began. The default fits the shortest stop timeout. */
   readonly releasedWithinMs: number;
   /** The time for commands per turn of the event loop, which also has to serve gRPC and renew leases. */
   readonly msPerTurn: number;
@@ -52,7 +52,7 @@ export const REDIS_LIMITS: RedisLimits = {
   lateChecksMax: 30,
   checksPerTokenCheck: 2,
   checksBeforeMove: 8,
-  releaseMsPerChannel: 0.05,
+  releaseMsPerChannel: 0.15,
   releasedWithinMs: 13_000,
   msPerTurn: 5,
 };

@@ -122,6 +122,8 @@ export class RedisGateway implements Gateway {
     const msPerChannel = Math.min(limits.releaseMsPerChannel, leftMs / Math.max(1, stats.channelCount));
     let releasedCount = 0;
     for (const connection of Array.from(this.#connections)) {
+      // No pause follows the last subscriber.
+      if (!connection.isSubscribed) continue;
       const waitMs = startMs + Math.min(releasedCount * msPerChannel, leftMs) - clock.nowMs();
       if (waitMs >= 1) await sleep(clock, waitMs);
       releasedCount += connection.releaseSubscriber();

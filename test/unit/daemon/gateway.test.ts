@@ -5,8 +5,15 @@ import { MemorySeqServer } from '../../../src/client/testing.js';
 import { gatewayClient, gatewayPortsOf, withGateways } from '../../../src/daemon/gateways.js';
 import type { ProcessContext } from '../../../src/daemon/process.js';
 import { grpcTransport } from '../../../src/rpc/transport.js';
-import { backendTo } from '../../harness/fixtures/backend.js';
+import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
+import { encode, RespClient } from '../../harness/interfaces/resp.js';
+import { untilTrue } from '../../harness/until.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { ask } from '../gateway/http/client.js';
+
+const log = { write: () => undefined } as unknown as ProcessContext['log'];
+const security = { transport: grpcTransport, callers: undefined, onPassword: () => undefined };
+const fail = (error: unknown) => expect.fail(String(error));
 
 describe('an AllocSvr with an HTTP port', () => {
   it('returns 503 for /readyz once stop is called, and serves HTTP until the handoff ends', async () => {
@@ -14,11 +21,7 @@ describe('an AllocSvr with an HTTP port', () => {
     let address = '';
     let handOver = (): void => undefined;
     let isStopping = false;
-    const log = { write: () => undefined } as unknown as ProcessContext['log'];
-    const host = {
-      context: { clock, random, log, fail: (error: unknown) => expect.fail(String(error)) },
-      security: { transport: grpcTransport, callers: undefined, onPassword: () => undefined },
-    };
+    const host = { context: { clock, random, log, fail }, security };
     const running = await withGateways(
       { ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), context: host.context },
       async ([gateway]) => {
@@ -45,4 +48,39 @@ describe('an AllocSvr with an HTTP port', () => {
     expect(String(await next().catch((error: unknown) => error))).to.include('ECONNREFUSED');
     await memory.close();
   });
+});
+
+describe('a stopping node with a Redis port', () => {
+  for (const { stopLimitMs, handoffMs, pauseMs } of [
+    { stopLimitMs: 110_000, handoffMs: 20_000, pauseMs: 150 },
+    { stopLimitMs: 25_000, handoffMs: 17_800, pauseMs: 100 },
+  ])
+    it(`pauses ${pauseMs} ms for 1,000 channels, ${handoffMs} ms into a stop timeout of ${stopLimitMs} ms`, async () => {
+      const time = new VirtualClock();
+      const host = { context: { clock: time, random, log, fail, stopLimitMs }, security };
+      const gateway = await gatewayPortsOf({ redisListen: '127.0.0.1:0' }, host)[0]!.open();
+      gateway.serve(fakeBackend({}, { clock: new VirtualClock() }));
+      gateway.drain();
+      await time.elapse(handoffMs);
+      const channels = Array.from({ length: 1_000 }, (_, at) => `stable:uid:${at}`);
+      const clients: RespClient[] = [];
+      try {
+        for (const isSubscriber of [true, true, false]) {
+          const redis = clients[clients.push(new RespClient(gateway.address)) - 1]!;
+          await redis.say('PING');
+          if (!isSubscriber) continue;
+          redis.socket.write(encode('SUBSCRIBE', ...channels));
+          await untilTrue(() => redis.unasked.length === channels.length);
+        }
+        let isQuiet = false;
+        void gateway.untilQuiet().then(() => (isQuiet = true));
+        await time.elapse(pauseMs - 1);
+        expect(isQuiet).to.equal(false);
+        await time.elapse(2);
+        expect(isQuiet).to.equal(true);
+      } finally {
+        for (const { socket } of clients) socket.resetAndDestroy();
+        await gateway.stop();
+      }
+    });
 });

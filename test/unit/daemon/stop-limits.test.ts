@@ -1,9 +1,13 @@
 import { expect } from 'chai';
-import { parseStopLimitMs, stopLimitsOf } from '../../../src/daemon/stop-limits.js';
+import { parseStopLimitMs, releasedWithinMsOf, stopLimitsOf } from '../../../src/daemon/stop-limits.js';
 
 describe('stop limits', () => {
   it('stopLimitsOf keeps every default under the 30 s that released deployments allow', () => {
     expect(stopLimitsOf()).to.deep.equal({ drainMs: 20_000, killAfterMs: 27_000, supervisorMs: 29_000 });
+  });
+
+  it('releasedWithinMsOf grows with the stop timeout, and leaves time for the last calls', () => {
+    expect([15_000, undefined, 110_000].map(releasedWithinMsOf)).to.deep.equal([13_000, 18_000, 103_000]);
   });
 
   it('parseStopLimitMs accepts both ends of its range', () => {
