@@ -21,9 +21,10 @@ var (
 	unsupported = regexp.MustCompile(`(?i)not supported|unsupported|not implemented|unknown command`)
 )
 
-// send sends a command, and returns an error unless INFO has identified the connection of its reply.
-func (n *nodes) send(r *request, via processor, isChecked bool) (err error) {
-	it := r.route.node
+// send finishes the requests that get a reply on a connection that INFO has identified. Its error applies to the others.
+func (n *nodes) send(batch []*request, via processor, isChecked bool) (err error) {
+	r := batch[0]
+	ctx, it := r.ctx, r.route.node
 	if err := it.recovery.admit(); err != nil {
 		return err
 	}
@@ -32,14 +33,27 @@ func (n *nodes) send(r *request, via processor, isChecked bool) (err error) {
 			it.recovery.closeIdle(it.redis)
 		}
 	}()
-	if err := n.confirm(r.ctx, r.route, via); err != nil {
+	if len(batch) > 1 {
+		var stop context.CancelFunc
+		ctx, stop = contextOf(batch)
+		defer stop()
+	}
+	if err := n.confirm(ctx, r.route, via); err != nil {
 		return err
 	}
-	if isChecked {
-		return via.Process(r.ctx, sentOnce{r.cmd})
+	switch {
+	case len(batch) > 1:
+		return n.sendPipeline(ctx, batch, via, isChecked)
+	case isChecked:
+		err = via.Process(ctx, sentOnce{r.cmd})
+	default:
+		_, err = n.check(ctx, it, via, r.cmd)
+		err = cmp.Or(err, r.cmd.Err())
 	}
-	_, err = n.check(r.ctx, it, via, r.cmd)
-	return cmp.Or(err, r.cmd.Err())
+	if err == nil {
+		r.finish(r.cmd.Val(), nil)
+	}
+	return err
 }
 
 // confirm sends INFO alone unless the node's last check has passed, so that a wrong server gets no other command.
@@ -66,16 +80,13 @@ func (n *nodes) checkOnConnect(it *node, options *redis.Options) {
 
 // check sends INFO and then cmds on one connection. After an error, the caller must discard their replies.
 func (n *nodes) check(ctx context.Context, it *node, via redis.Cmdable, cmds ...redis.Cmder) (string, error) {
-	info := &infoCmd{StringCmd: redis.NewStringCmd(ctx, "INFO", "seqsvr"), nodes: n, node: it}
-	pipeline := via.Pipeline()
+	info, pipeline := n.newInfo(ctx, it), via.Pipeline()
 	err := pipeline.BatchProcess(ctx, append([]redis.Cmder{info}, cmds...)...)
 	if err == nil {
 		_, err = pipeline.Exec(ctx)
 	}
-	if !info.isJudged {
-		info.SetErr(err) // go-redis does not pass every error of a handshake to the commands.
-	}
-	return info.Val(), cmp.Or(info.verdict, info.Err(), err)
+	err = cmp.Or(info.errorAfter(err), err)
+	return info.Val(), err
 }
 
 // infoCmd fails as soon as its reply shows a wrong node. go-redis then drops the connection from its pool, so that the
@@ -88,7 +99,21 @@ type infoCmd struct {
 	verdict  error
 }
 
+func (n *nodes) newInfo(ctx context.Context, it *node) *infoCmd {
+	return &infoCmd{StringCmd: redis.NewStringCmd(ctx, "INFO", "seqsvr"), nodes: n, node: it}
+}
+
 func (*infoCmd) NoRetry() bool { return true }
+
+func (c *infoCmd) hasPassed() bool { return c.isJudged && c.verdict == nil && c.Err() == nil }
+
+// errorAfter takes the error of the command's pipeline, and returns why its other replies must be discarded, or nil.
+func (c *infoCmd) errorAfter(pipelineErr error) error {
+	if !c.isJudged {
+		c.SetErr(pipelineErr) // go-redis does not pass every error of a handshake to the commands.
+	}
+	return cmp.Or(c.verdict, c.Err())
+}
 
 func (c *infoCmd) SetErr(err error) {
 	_, isReply := errors.AsType[redis.Error](err)

@@ -31,6 +31,13 @@ type command struct {
 	onAbandoned func(*redis.Cmd)
 }
 
+func (cmd command) lane() lane {
+	if cmd.args[0] == "SEQ.STABLE" {
+		return readerLane
+	}
+	return 0
+}
+
 func (c *Client) doOn(ctx context.Context, verb string, counter Counter, args ...any) *redis.Cmd {
 	if err := counter.check(); err != nil {
 		return redis.NewCmdResult(nil, err)
@@ -44,8 +51,8 @@ func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
 	defer stop()
 	var lastErr error
 	var wrongNode wrongNodeTimer
-	for limited.Err() == nil {
-		reply := c.attempt(limited, cmd)
+	for in := cmd.lane(); limited.Err() == nil; in |= resendLane {
+		reply := c.attempt(limited, cmd, in)
 		if err := reply.Err(); wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
 			return reply
 		}
@@ -82,7 +89,7 @@ func (t *wrongNodeTimer) expires(err error) bool {
 
 // attempt waits beside go-redis, which does not interrupt a handshake or a read when its context is cancelled, and by
 // default ignores a deadline there too. An abandoned attempt ends with its current read.
-func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
+func (c *Client) attempt(ctx context.Context, cmd command, in lane) *redis.Cmd {
 	route, err := c.nodes.current(ctx)
 	if err != nil {
 		return redis.NewCmdResult(nil, err)
@@ -91,27 +98,36 @@ func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
 		c.nodes.noteError(route.node, route.err)
 		return redis.NewCmdResult(nil, route.err)
 	}
-	reply, done := redis.NewCmd(ctx, cmd.args...), make(chan struct{})
-	if err := c.nodes.submit(&request{patientContext{ctx}, route, reply, done}); err != nil {
-		return redis.NewCmdResult(nil, err)
+	r := &request{
+		ctx: patientContext{ctx}, route: route, lane: in, cmd: redis.NewCmd(ctx, cmd.args...), done: make(chan struct{}),
 	}
-	select {
-	case <-done:
-		if route.usable.Err() != nil {
-			return redis.NewCmdResult(nil, errAbandoned)
-		}
-		c.nodes.noteError(route.node, reply.Err())
-		return reply
-	case <-route.usable.Done():
-		// A late reply must NOT reach onAbandoned, which would cancel the reservation that the resend holds.
-		return redis.NewCmdResult(nil, errAbandoned)
-	case <-ctx.Done():
-		go func() {
-			if <-done; reply.Err() == nil && cmd.onAbandoned != nil {
-				cmd.onAbandoned(reply)
+	c.nodes.submit(r)
+	for queue, moved := route.node.queue, route.chosen.Done(); ; moved = nil {
+		select {
+		case <-r.done:
+			if route.usable.Err() != nil {
+				return redis.NewCmdResult(nil, errAbandoned)
 			}
-		}()
-		return redis.NewCmdResult(nil, ctx.Err())
+			c.nodes.noteError(route.node, r.reply.Err())
+			return r.reply
+		case <-moved:
+			if queue.withdraw(r) {
+				return redis.NewCmdResult(nil, errAbandoned)
+			}
+		case <-route.usable.Done():
+			// A late reply must NOT reach onAbandoned, which would cancel the reservation that the resend holds.
+			queue.withdraw(r)
+			return redis.NewCmdResult(nil, errAbandoned)
+		case <-ctx.Done():
+			if !queue.withdraw(r) && cmd.onAbandoned != nil {
+				go func() {
+					if <-r.done; r.reply.Err() == nil {
+						cmd.onAbandoned(r.reply)
+					}
+				}()
+			}
+			return redis.NewCmdResult(nil, ctx.Err())
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -98,6 +99,10 @@ func optionsFor(address string, options redis.Options) *redis.Options {
 	}
 	options.Addr = address
 	options.DialerRetries = cmp.Or(options.DialerRetries, 1) // The next attempt may go to another node.
+	// Newer versions of go-redis would open further connections for pipelines. Version 9.20 lacks this field.
+	if size := reflect.ValueOf(&options).Elem().FieldByName("PipelinePoolSize"); size.CanInt() && size.Int() == 0 {
+		size.SetInt(-1)
+	}
 	return &options
 }
 

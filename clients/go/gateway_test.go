@@ -49,6 +49,8 @@ type gateway struct {
 	// isFull makes the port refuse channels once it has admitted roomCount more.
 	isFull    bool
 	roomCount int
+	// script, if set, replaces the rules for the commands of seqsvr. It runs under the lock.
+	script func(verb string, args []string) rule
 }
 
 // rule delays the reply to a command, and replaces it unless reply is empty.
@@ -65,7 +67,7 @@ func testWith(t *testing.T, options redis.Options, body func(*testing.T, *gatewa
 	synctest.Test(t, func(t *testing.T) {
 		g := &gateway{rules: map[string]rule{}}
 		// go-redis keeps the timers of a full pool in a global list, which synctest forbids.
-		options.PoolSize, options.Addr, options.Dialer = 1000, "127.0.0.1:0", g.dial
+		options.PoolSize, options.Addr, options.Dialer = cmp.Or(options.PoolSize, 1000), "127.0.0.1:0", g.dial
 		g.rdb = redis.NewClient(&options)
 		g.client = seqsvr.New(g.rdb)
 		defer func() {
@@ -133,7 +135,7 @@ func (g *gateway) dial(context.Context, string, string) (net.Conn, error) {
 	go func() {
 		for next := range replies {
 			time.Sleep(next.delay)
-			if next == hangingUp {
+			if next.reply == hangingUp.reply {
 				far.Close()
 			}
 			if _, err := io.WriteString(far, next.reply); err != nil {
@@ -151,6 +153,9 @@ func (g *gateway) answer(verb string, args []string) rule {
 	it := g.rules[verb]
 	if len(args) > 0 {
 		it = cmp.Or(g.rules[verb+" "+args[0]], it)
+	}
+	if g.script != nil && strings.HasPrefix(verb, "SEQ.") {
+		it = g.script(verb, args)
 	}
 	if it.reply == "" {
 		it.reply = g.usualReply(verb, args)

@@ -35,11 +35,9 @@ var (
 )
 
 type node struct {
-	address string
-	redis   *redis.Client
-	// Idle senders receive from requests, and senders has an item for each one that runs.
-	requests chan *request
-	senders  chan struct{}
+	address  string
+	redis    *redis.Client
+	queue    *sendQueue
 	recovery recovery
 	// The lock of nodes guards the other fields.
 	rank                 rank

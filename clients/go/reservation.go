@@ -5,9 +5,9 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,8 +23,6 @@ const (
 	// endGrace lets a settle or cancel finish after its context has ended, because the process may be about to exit.
 	endGrace = 100 * time.Millisecond
 )
-
-var lastsMsInTicket = regexp.MustCompile(`^[\w-]+\.(\d+):`)
 
 // Reservation holds the readers of its counters until Settle, Cancel or the write timeout. Only the first call of
 // Settle or Cancel takes effect. If the outcome of the commit is unknown, call neither, and write the record again.
@@ -181,17 +179,26 @@ func (r *Reservation) parse(cmd *redis.Cmd) error {
 		return cmd.Err()
 	}
 	reply, _ := cmd.StringSlice()
-	if len(reply) != 1+len(r.counters) || !lastsMsInTicket.MatchString(reply[0]) {
+	if len(reply) != 1+len(r.counters) {
 		return unexpectedReply("SEQ.RESERVE", cmd.Val())
 	}
-	var numbers []int64
-	for _, text := range slices.Concat(lastsMsInTicket.FindStringSubmatch(reply[0])[1:], reply[1:]) {
-		number, err := strconv.ParseInt(text, 10, 64)
+	numbers := make([]int64, 0, len(reply))
+	for _, text := range append([]string{lastsMsOf(reply[0])}, reply[1:]...) {
+		number, err := strconv.ParseUint(text, 10, 63)
 		if err != nil {
 			return unexpectedReply("SEQ.RESERVE", reply)
 		}
-		numbers = append(numbers, number)
+		numbers = append(numbers, int64(number))
 	}
 	r.ticket, r.lasts, r.Seqs = reply[0], time.Duration(numbers[0])*time.Millisecond, numbers[1:]
 	return nil
+}
+
+// lastsMsOf returns the writer's time from a ticket, which begins with "ID.LASTS:", or "" from any other text.
+func lastsMsOf(ticket string) string {
+	head, _, hasCounters := strings.Cut(ticket, ":")
+	if _, lastsMs, _ := strings.Cut(head, "."); hasCounters {
+		return lastsMs
+	}
+	return ""
 }

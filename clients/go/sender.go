@@ -1,6 +1,7 @@
 package seqsvr
 
 import (
+	"container/list"
 	"context"
 	"runtime"
 	"time"
@@ -18,12 +19,34 @@ const (
 	senderAgeMax  = 200 * time.Millisecond
 )
 
-// request is one attempt of a command. done is closed once cmd has its reply or error.
+// request is one attempt of a command.
 type request struct {
 	ctx   context.Context
 	route route
-	cmd   *redis.Cmd
+	lane  lane
+	// cmd belongs to the sender, because go-redis may still change it after the caller has its reply.
+	cmd *redis.Cmd
+	// done is closed once reply is set.
+	reply *redis.Cmd
 	done  chan struct{}
+	// place is set while the request waits. The lock of its queue guards it.
+	place *list.Element
+}
+
+// finish sets the reply, unless there is one. Only the request's sender may call it.
+func (r *request) finish(value any, err error) {
+	if r.reply == nil {
+		r.reply = redis.NewCmdResult(value, err)
+		close(r.done)
+	}
+}
+
+func (r *request) sizeBytes() (size int) {
+	for _, arg := range r.cmd.Args() {
+		text, _ := arg.(string)
+		size += len(text)
+	}
+	return size
 }
 
 // patientContext has a later deadline for sockets. With ContextTimeoutEnabled, go-redis would otherwise drop a
@@ -46,61 +69,60 @@ func (it *node) connectThrough(rdb *redis.Client) {
 	if count == defaultPoolSizePerCore*runtime.GOMAXPROCS(0) {
 		count = min(count, sendersMax)
 	}
-	it.redis, it.requests, it.senders = rdb, make(chan *request), make(chan struct{}, count)
+	it.redis, it.queue = rdb, newSendQueue(count)
 }
 
-// submit gives a request to an idle sender, or else to a new one. At the limit, callers wait in order of arrival.
-func (n *nodes) submit(r *request) error {
-	it := r.route.node
-	select {
-	case it.requests <- r:
-		return nil
-	default:
+// submit gives a request to an idle sender, or else to a new one. At the limit, it waits for the next pipeline.
+func (n *nodes) submit(r *request) {
+	if it := r.route.node; it.queue.add(r) {
+		go func() {
+			for batch := []*request{r}; batch != nil; {
+				batch = it.queue.nextOrExit(n.runSender(it, batch))
+			}
+		}()
 	}
-	select {
-	case it.requests <- r:
-	case it.senders <- struct{}{}:
-		go n.runSender(it, r)
-	case <-r.route.chosen.Done():
-		return errAbandoned
-	case <-r.ctx.Done():
-		return r.ctx.Err()
-	}
-	return nil
 }
 
-// runSender sends requests one at a time, until one fails or none follows. If the pool may hold unchecked connections,
-// it keeps to one of them, which go-redis never replaces, so that one INFO covers all these requests.
-func (n *nodes) runSender(it *node, r *request) {
-	defer func() { <-it.senders }()
+// runSender sends batches until one fails or none follows, and returns the lane whose work it has yet to end. If the
+// pool may hold unchecked connections, it keeps to one of them, which go-redis never replaces, so that one INFO covers
+// all these batches.
+func (n *nodes) runSender(it *node, batch []*request) (unended lane) {
 	var via processor = it.redis
 	// At MaxActiveConns, the application's commands fail instead of waiting. In go-redis 9.20, a Conn cannot use
 	// streaming credentials.
 	options := it.redis.Options()
-	keepsConnection := r.route.isPoolUnchecked && options.MaxActiveConns == 0 &&
+	keepsConnection := batch[0].route.isPoolUnchecked && options.MaxActiveConns == 0 &&
 		options.StreamingCredentialsProvider == nil
 	if keepsConnection {
 		connection := it.redis.Conn()
 		defer connection.Close()
 		via = connection
 	}
-	idle := time.NewTimer(senderIdleMax)
+	idle, inbox := time.NewTimer(senderIdleMax), make(chan []*request, 1)
 	var checkedFor context.Context // A change of the pin replaces the route's usable.
 	for start := time.Now(); ; {
-		err := n.send(r, via, !r.route.isPoolUnchecked || checkedFor == r.route.usable)
-		r.cmd.SetErr(err)
-		close(r.done)
+		route, lane := batch[0].route, batch[0].lane
+		err := n.send(batch, via, !route.isPoolUnchecked || checkedFor == route.usable)
+		for _, r := range batch {
+			r.finish(nil, err)
+		}
 		if err != nil || time.Since(start) >= senderAgeMax {
-			return
+			return lane
 		}
 		if keepsConnection {
-			checkedFor = r.route.usable
+			checkedFor = route.usable
+		}
+		if batch = it.queue.next(lane, inbox); batch != nil {
+			continue
 		}
 		idle.Reset(senderIdleMax)
 		select {
-		case r = <-it.requests:
+		case batch = <-inbox:
 		case <-idle.C:
-			return
+			if it.queue.endIdle(inbox) {
+				return 0
+			}
+			batch = <-inbox
 		}
 	}
 }

@@ -1,0 +1,160 @@
+package seqsvr
+
+import (
+	"container/list"
+	"slices"
+	"sync"
+)
+
+const (
+	// A pipeline takes no further command at these limits, so that its replies fit the buffers of a socket.
+	pipelineCommandsMax = 256
+	pipelineBytesMax    = 32 << 10
+	// Beyond pipelineCommandsFree, a pipeline takes only its connection's part of a burst. A node forwards the commands
+	// of one connection on one counter one at a time, so a long pipeline would be slow while other connections idle.
+	pipelineCommandsFree = 16
+	// writersShare says that readers leave one in so many connections to writers, and at least one if there are two.
+	writersShare = 4
+)
+
+// lane groups the requests that wait together. A pipeline has requests of only one lane.
+type lane int
+
+const (
+	readerLane lane = 1 << iota
+	// resendLane has the commands that go alone. Their owner may be down, which would delay all replies behind theirs.
+	resendLane
+	laneCount = 4
+)
+
+// sendQueue gives the requests for one node to its senders. A request waits only while it may use no connection, and
+// at most until its caller's deadline. The lanes then take turns, so that neither readers nor writers starve.
+type sendQueue struct {
+	sendersMax, readersMax int
+
+	lock     sync.Mutex
+	waiting  [laneCount]list.List
+	lastLane lane
+	// idle has the inbox of each sender that holds a connection and has no work.
+	idle []chan []*request
+	// readerCount counts the senders that are busy with readers' requests.
+	senderCount, readerCount int
+}
+
+func newSendQueue(sendersMax int) *sendQueue {
+	return &sendQueue{sendersMax: sendersMax, readersMax: max(1, sendersMax-max(1, sendersMax/writersShare))}
+}
+
+// add gives a request to an idle sender or queues it, unless the caller must start a sender for it.
+func (q *sendQueue) add(r *request) (needsSender bool) {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	if (len(q.idle) == 0 && q.senderCount == q.sendersMax) || !q.tryUse(r.lane) {
+		r.place = q.waiting[r.lane].PushBack(r)
+		return false
+	}
+	if last := len(q.idle) - 1; last >= 0 {
+		q.idle[last] <- []*request{r}
+		q.idle = q.idle[:last]
+		return false
+	}
+	q.senderCount++
+	return true
+}
+
+// withdraw reports whether the request was still waiting. It is then never sent.
+func (q *sendQueue) withdraw(r *request) bool {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	if r.place == nil {
+		return false
+	}
+	q.remove(r)
+	return true
+}
+
+// next ends a sender's work in a lane, and returns its next requests. If there are none, they will arrive in inbox.
+func (q *sendQueue) next(ended lane, inbox chan []*request) []*request {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	q.endUse(ended)
+	batch := q.take()
+	if batch == nil {
+		q.idle = append(q.idle, inbox)
+	}
+	return batch
+}
+
+// endIdle reports whether the sender was still idle. Otherwise its inbox has requests.
+func (q *sendQueue) endIdle(inbox chan []*request) bool {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	at := slices.Index(q.idle, inbox)
+	if at >= 0 {
+		q.idle = slices.Delete(q.idle, at, at+1)
+	}
+	return at >= 0
+}
+
+// nextOrExit is next for a sender that has returned its connection. If there are no requests, the sender must end.
+func (q *sendQueue) nextOrExit(ended lane) []*request {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	q.endUse(ended)
+	batch := q.take()
+	if batch == nil {
+		q.senderCount--
+	}
+	return batch
+}
+
+func (q *sendQueue) take() []*request {
+	for range laneCount {
+		q.lastLane = (q.lastLane + 1) % laneCount
+		if q.waiting[q.lastLane].Len() > 0 && q.tryUse(q.lastLane) {
+			return q.takeFrom(q.lastLane)
+		}
+	}
+	return nil
+}
+
+// takeFrom keeps to one route, because that decides how the connection is checked.
+func (q *sendQueue) takeFrom(from lane) []*request {
+	waiting := &q.waiting[from]
+	countMax := min(max(pipelineCommandsFree, waiting.Len()/q.sendersMax), pipelineCommandsMax)
+	if from&resendLane != 0 {
+		countMax = 1
+	}
+	batch := make([]*request, 0, min(countMax, waiting.Len()))
+	for sizeBytes := 0; len(batch) < cap(batch) && sizeBytes < pipelineBytesMax; {
+		r := waiting.Front().Value.(*request)
+		if len(batch) > 0 && r.route != batch[0].route {
+			break
+		}
+		q.remove(r)
+		batch, sizeBytes = append(batch, r), sizeBytes+r.sizeBytes()
+	}
+	return batch
+}
+
+func (q *sendQueue) remove(r *request) {
+	q.waiting[r.lane].Remove(r.place)
+	r.place = nil
+}
+
+// tryUse counts a connection for a lane, unless that would exceed the readers' share.
+func (q *sendQueue) tryUse(in lane) bool {
+	if in&readerLane != 0 {
+		if q.readerCount == q.readersMax {
+			return false
+		}
+		q.readerCount++
+	}
+	return true
+}
+
+func (q *sendQueue) endUse(in lane) {
+	if in&readerLane != 0 {
+		q.readerCount--
+	}
+}
