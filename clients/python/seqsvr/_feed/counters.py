@@ -66,10 +66,10 @@ class Counters:
     ) -> tuple[int, int | None]:
         """No owner holds the token 0, so only a counter that stands at `after` gives no row."""
 
-        async def attempt(left_s: float) -> Reply:
+        async def attempt(left_s: float, is_resend: bool) -> Reply:
             self._check_open()
             words = ("SEQ.STABLE", "EARLY", kind_of(counter), name_of(counter), after, 0)
-            return await commands.request(words, limit_s=left_s)
+            return await commands.request(words, limit_s=left_s, is_resend=is_resend)
 
         if not (rows := await commands.retry(attempt)):
             return after, after

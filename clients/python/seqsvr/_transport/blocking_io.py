@@ -66,7 +66,9 @@ class BlockingIo:
         self.target = target
         self._get_redis = get_redis
 
-    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+    async def request(
+        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
+    ) -> Reply:
         if client := self._real_client():
             return await self._call(client.connection_pool, limit_s).request(words, block_s)
         execute: Callable[..., Reply] = self._get_redis().execute_command

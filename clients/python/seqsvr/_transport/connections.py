@@ -26,11 +26,14 @@ from .io import (
     address_of,
     check_not_abandoned,
     info_from,
+    is_from_reader,
     waits_until,
 )
 
 CONNECTIONS_MAX = 60
 """With the health check and a few followers, a client stays within 64 connections to a node."""
+WRITERS_SHARE = 4
+"""Readers leave one in so many connections to writers, and at least one if there are two."""
 CONNECTING_POLLS_MAX = 30
 """Further long polls wait in a queue, where they use no CPU time during an outage."""
 QUEUE_SHARE = 0.8
@@ -59,15 +62,30 @@ class Driver(Io, Protocol):
     async def disconnect(self, connection: Connection) -> None: ...
 
 
+Exchange = Callable[[Connection, float], Work[Reply]]
+"""Sends commands on a connection, and reads all their replies before the given time."""
+
+
+def readers_share(count: int) -> int:
+    return max(1, count - max(1, count // WRITERS_SHARE))
+
+
 class Connections:
     """The shared state of one address. It refers to no client, so that it keeps none alive."""
 
     def __init__(self, count: int) -> None:
         self.idle: deque[Connection] = deque()
         self.commands = Slots(count)
+        self.readers = Slots(readers_share(count))
         self.connecting_polls = Slots(CONNECTING_POLLS_MAX)
         self.handshakes: set[_Handshake] = set()
         self.outage: _Outage | None = None
+
+    def no_turn_error(self) -> Exception:
+        """Returns the error for a caller that has waited too long for a connection."""
+        if outage := self.outage:
+            return outage.kind(outage.text)
+        return redis.TimeoutError("all max_connections stayed in use")
 
     async def close(self, io: Driver) -> None:
         for handshake in self.handshakes.copy():
@@ -90,17 +108,27 @@ class Call:
     end: float
 
     async def request(self, words: Words, block_s: float) -> Reply:
-        async def send() -> Reply:
-            return await self._send(await self._take(), words, 0)
+        def send() -> Work[Reply]:
+            return self._in_turn(self.connections.commands, lambda: self.send(words))
 
         if not block_s:
-            return await self._in_turn(self.connections.commands, send)
+            # Readers beyond their share wait in a queue of their own, which writers pass.
+            is_reader = is_from_reader(words)
+            return await (self._in_turn(self.connections.readers, send) if is_reader else send())
         # Long polls take no slot of the commands, so they delay no write.
         block_end = time.monotonic() + block_s
         connection = await self._in_turn(self.connections.connecting_polls, self._take)
         block_s = max(0, block_end - time.monotonic())
         words = (*words[:2], math.ceil(block_s * 1000), *words[3:])
-        return await self._send(connection, words, block_s)
+        return await self._use(connection, self._exchange_of(words), block_s)
+
+    def send(self, words: Words) -> Work[Reply]:
+        """Sends a command whose caller has a turn."""
+        return self.run(self._exchange_of(words))
+
+    async def run(self, exchange: Exchange) -> Reply:
+        """Runs an exchange on a checked connection. The caller must have a turn."""
+        return await self._use(await self._take(), exchange, 0)
 
     async def open(self, *, is_link: bool) -> Connection:
         """Connects in the background. If the caller leaves, the next one gets the connection."""
@@ -127,9 +155,7 @@ class Call:
         async def wait(turn: Latch[None]) -> None:
             await self.io.wait(turn, QUEUE_SHARE * self._left_s())
             if not turn.is_set:
-                if outage := self.connections.outage:
-                    raise outage.kind(outage.text)
-                raise redis.TimeoutError("all max_connections stayed in use")
+                raise self.connections.no_turn_error()
 
         return await slots.run(work, wait)
 
@@ -192,14 +218,17 @@ class Call:
         info = await info_from(self._address(), self.io.exchange(connection, INFO, end))
         self.io.guard.admit(connection, self._address(), info)
 
-    async def _send(self, connection: Connection, words: Words, block_s: float) -> Reply:
+    def _exchange_of(self, words: Words) -> Exchange:
+        return lambda connection, end: self.io.exchange(connection, words, end)
+
+    async def _use(self, connection: Connection, exchange: Exchange, block_s: float) -> Reply:
         end = min(self.end, time.monotonic() + self._answer_s() + block_s)
         # After an interruption the reply is still due, and the next command must NEVER get it.
         is_usable = False
         try:
             if not self.io.guard.trusts(connection):
                 await self._identify(connection, end)
-            reply = await self.io.exchange(connection, words, end)
+            reply = await exchange(connection, end)
             self.io.guard.confirm(connection)
             is_usable = True
             return reply

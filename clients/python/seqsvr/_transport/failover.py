@@ -42,11 +42,13 @@ class Failover(Generic[NodeIo]):
         self._monitors: weakref.WeakSet[Monitor] = weakref.WeakSet()
         weakref.finalize(self, _abandon_all, self._monitors).atexit = False
 
-    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+    async def request(
+        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
+    ) -> Reply:
         state, end = self._state.get(), time.monotonic() + limit_s
         await self._started_monitor(state, limit_s)
         node, left_s = state.nodes.usable(), max(0, end - time.monotonic())
-        work = state.ios[node].request(words, limit_s=left_s, block_s=block_s)
+        work = state.ios[node].request(words, limit_s=left_s, block_s=block_s, is_resend=is_resend)
         return await state.noting_errors(node, work)
 
     async def open_link(self, limit_s: float) -> Link:

@@ -66,7 +66,9 @@ class Link(Protocol):
 
 
 class Transport(Protocol):
-    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+    async def request(
+        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
+    ) -> Reply:
         """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll.
 
         The third word of a long poll is that time in ms, and shrinks by the time spent connecting.
@@ -104,6 +106,10 @@ class Io(Transport, Protocol):
 
     async def run_on(self, io: "Io", work: Work[T]) -> T:
         """Runs the work of any `Io`, because one transaction may use both kinds of client."""
+
+
+def is_from_reader(words: Words) -> bool:
+    return words[0] == "SEQ.STABLE"
 
 
 def check_not_abandoned(target: Target | None) -> None:
