@@ -18,6 +18,7 @@ import {
   type UidCallOptions,
   type WaitListener,
 } from './options.js';
+import { ReaderShare } from './reading/reader-share.js';
 import { FinalRefusal } from './retry-policy.js';
 import { type CallDependencies, callOwner, CallScope } from './retry.js';
 import type { SetConnection, SetConnections } from './routing/set.js';
@@ -53,6 +54,7 @@ export class Calls {
   /** `undefined` if tracing is disabled. */
   readonly #trace = CallTrace.find();
   readonly #scopes = new Set<CallScope>();
+  readonly #readerShares = new Map<SetConnection, ReaderShare>();
   /** Calls in flight that have no scope. */
   #unscopedCount = 0;
   #waitingCount = 0;
@@ -126,6 +128,19 @@ export class Calls {
     );
   }
 
+  /** Does send() for a reader's question, which may have to queue. A gateway has budgets for its callers instead. */
+  ask<Value>(target: Target, op: FrameOp<Value>, terms: CallTerms): Promise<Value> {
+    if (this.#config.isShared || this.#isClosed) return this.send(target, op, terms);
+    const share = this.#readerShareOf(this.#sets.find(target) ?? this.#sets.home);
+    if (share.tryEnter()) return this.send(target, op, terms).finally(share.leave);
+    const { clock } = this.#config;
+    const startedMs = clock.nowMs();
+    return share.enter(terms).then(
+      (timeoutMs) => this.send(target, op, { ...terms, timeoutMs }).finally(share.leave),
+      (error: unknown) => Promise.reject(this.#failed(op.method, error, clock.nowMs() - startedMs)),
+    );
+  }
+
   /** Allocates one number for each counter. The counters are all uids or all keys. */
   many(targets: readonly LooseTarget[], options: CallOptions | undefined): Promise<Items> {
     return new Promise((resolve) => {
@@ -177,6 +192,16 @@ export class Calls {
   close(): void {
     this.#isClosed = true;
     for (const scope of this.#scopes) scope.stop(closedError());
+    for (const share of this.#readerShares.values()) share.close();
+  }
+
+  #readerShareOf(connection: SetConnection): ReaderShare {
+    let share = this.#readerShares.get(connection);
+    if (share === undefined) {
+      share = new ReaderShare(this.#config.clock, () => this.#readerShares.size);
+      this.#readerShares.set(connection, share);
+    }
+    return share;
   }
 
   /** Sends the first attempt of a call. Returns `undefined` if the call needs a scope. */

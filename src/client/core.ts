@@ -197,7 +197,7 @@ export class ClientCore implements CounterHost {
       closing: this.#closing,
       ask: (target, terms) => {
         const op = stabilityOp(() => this.#writeTermsOf(target));
-        return this.calls.send(target, op, terms);
+        return this.calls.ask(target, op, terms);
       },
       termsOf: (options) => this.calls.termsOf('current', options),
       subscriptions: this.subscriptions,
