@@ -1,6 +1,7 @@
 """Covers the calls that wait for a connection."""
 
 import asyncio
+import functools
 import random
 import socket
 import threading
@@ -28,7 +29,7 @@ class Owner:
 
     def __init__(self, gateway):
         self.fates = {}
-        """Replaces the first reply for a uid. An Event only delays it."""
+        """Replaces the first reply for a uid. An Event only delays it, and a function precedes it."""
         self.seen = []
         self.is_open = {}
         self._gateway, self._usual = gateway, gateway.answer
@@ -63,6 +64,9 @@ class Owner:
         fate = self.fates.pop(uid, reply)
         if isinstance(fate, threading.Event):
             return fate.wait(LIMIT_S) and reply
+        if callable(fate):
+            fate()
+            return reply
         if fate is HANG_UP:
             self._session.connection.shutdown(socket.SHUT_WR)
             self._session.is_closed = True
@@ -221,9 +225,12 @@ async def test_under_random_faults_each_caller_gets_its_own_reply_and_no_reserva
         fault = chance.randrange(40)
         if fault < 5:
             owner.fates[str(uid)] = [HANG_UP, LOADING, LOADING, *[refusal_of(uid)] * 2][fault]
-        elif fault < 13:
+        elif fault < 9:
             leaving.add(uid)
             loop.call_later(chance.uniform(0, 0.05), task.cancel)
+        elif fault < 13:
+            leaving.add(uid)
+            owner.fates[str(uid)] = functools.partial(loop.call_soon_threadsafe, task.cancel)
     await asyncio.wait(tasks.values())
     for uid, task in tasks.items():
         if task.cancelled():
