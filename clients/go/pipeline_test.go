@@ -191,10 +191,10 @@ func TestAPipelineAnswersNobodyUnlessItsInfoShowsTheCluster(t *testing.T) {
 }
 
 func TestAPipelineIsLimitedInCommandsAndBytes(t *testing.T) {
-	for keyBytes, want := range map[int][]int{1: {1, 256, 44}, 512: {1, 63, 63, 63, 63, 48}} {
+	for keyBytes, want := range map[int][]int{1: {1, 64, 36}, 512: {1, 32, 32, 32, 4}} {
 		testCrowd(t, oneConnection, map[uint64]rule{1: slow}, func(t *testing.T, c *crowd) {
 			c.next(tick, 1)
-			for range 300 {
+			for range 100 {
 				c.start(func() { c.client.Next(t.Context(), seqsvr.Key(strings.Repeat("0", keyBytes))) })
 			}
 			c.callers.Wait()

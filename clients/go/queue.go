@@ -7,9 +7,10 @@ import (
 )
 
 const (
-	// A pipeline takes no further command at these limits, so that its replies fit the buffers of a socket.
-	pipelineCommandsMax = 256
-	pipelineBytesMax    = 32 << 10
+	// Longer pipelines gain little, and would wake so many readers at once that a writer waits for the processor.
+	pipelineCommandsMax = 64
+	// A pipeline takes no further command at this size, so that its replies fit the buffers of a socket.
+	pipelineBytesMax = 16 << 10
 	// Beyond pipelineCommandsFree, a pipeline takes only its connection's part of a burst. A node forwards the commands
 	// of one connection on one counter one at a time, so a long pipeline would be slow while other connections idle.
 	pipelineCommandsFree = 16
