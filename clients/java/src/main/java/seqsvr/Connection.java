@@ -45,6 +45,9 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   /** The calls that use it. The lock of its pool guards this. */
   int borrowerCount;
 
+  /** The lane of those calls. The lock of its pool guards this too. */
+  Pool.Lane lane;
+
   /** Makes its pool close it, once the other calls on it have ended. */
   volatile boolean hasFailed;
 

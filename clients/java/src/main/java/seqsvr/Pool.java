@@ -15,10 +15,21 @@ import java.util.function.Supplier;
  *
  * <p>A crowd that exceeds the pool would have to wait behind slow replies anyway. It shares one
  * connection instead, which is much cheaper, until that is unused or has failed.
+ *
+ * <p>Readers and writers wait in separate lanes, which take turns and never share a connection.
  */
 final class Pool {
   /** With the health check and a few followers, a client stays within 64 connections to a node. */
   static final int REUSED_MAX = 60;
+
+  /** Readers leave the other connections to writers. */
+  static final int READERS_MAX = REUSED_MAX * 3 / 4;
+
+  /**
+   * Further readers of a crowd wait for a place on its connection. Their commands would otherwise
+   * fill the queue of a thread of Lettuce, which also serves the writers' connections.
+   */
+  static final int SHARING_READERS_MAX = 1_000;
 
   /** A slower handshake fails the waiting attempts. If it still succeeds, it serves later ones. */
   private static final long CONNECT_MAX_MS = 5_000;
@@ -47,13 +58,16 @@ final class Pool {
   private final Supplier<CompletableFuture<? extends Connection<?>>> connect;
   private final Deque<Connection<?>> idle = new ArrayDeque<>();
 
-  /** It has at most one entry for each blocked thread and each device of a feed. */
-  private final Deque<CompletableFuture<Connection<?>>> waiting = new ArrayDeque<>();
+  private final Lane readers = new Lane(READERS_MAX, SHARING_READERS_MAX);
+
+  /** It also has the long polls, in their own pool. */
+  private final Lane writers;
+
+  private Lane lastLane;
 
   /** The connections that are idle, lent or still connecting. */
   private int size;
 
-  private Connection<?> shared;
   private int handshakeCount;
   private Deadline pauseEnd = Deadline.inMs(0);
   private boolean isCheckScheduled;
@@ -66,29 +80,39 @@ final class Pool {
   Pool(Limits limits, Supplier<CompletableFuture<? extends Connection<?>>> connect) {
     this.limits = limits;
     this.connect = connect;
+    writers = new Lane(limits.connectionsMax, Integer.MAX_VALUE);
   }
 
   /** The caller must {@link #giveBack} the connection, also a closed one, or {@link #withdraw}. */
-  synchronized CompletableFuture<Connection<?>> take() {
-    if (shared != null && shared.isReusable())
-      return CompletableFuture.completedFuture(lend(shared));
-    for (Connection<?> connection; (connection = idle.pollLast()) != null; size--)
-      if (!connection.isClosed()) return CompletableFuture.completedFuture(lend(connection));
+  synchronized CompletableFuture<Connection<?>> take(boolean isReader) {
+    Lane lane = isReader ? readers : writers;
+    if (lane.isSharing() && lane.shared.borrowerCount < lane.sharingMax)
+      return CompletableFuture.completedFuture(lane.lend(lane.shared));
+    for (Connection<?> connection; lane.hasRoom() && (connection = idle.pollLast()) != null; size--)
+      if (!connection.isClosed()) return CompletableFuture.completedFuture(lane.lend(connection));
     var turn = new CompletableFuture<Connection<?>>();
-    waiting.add(turn);
+    lane.waiting.add(turn);
     grow();
     return turn;
   }
 
   synchronized void withdraw(CompletableFuture<Connection<?>> turn) {
-    if (!waiting.remove(turn)) turn.thenAccept(this::giveBack);
+    if (!writers.waiting.remove(turn) && !readers.waiting.remove(turn))
+      turn.thenAccept(this::giveBack);
   }
 
   synchronized void giveBack(Connection<?> connection) {
     quietChecks = 0;
-    if (--connection.borrowerCount > 0) return;
-    if (connection == shared) shared = null;
-    offer(connection);
+    Lane lane = connection.lane;
+    if (connection == lane.shared && lane.isSharing()) lane.lendToNext(connection);
+    if (--connection.borrowerCount == 0) {
+      lane.lentCount--;
+      if (connection == lane.shared) lane.shared = null;
+      offer(connection);
+    }
+    // Readers may have waited beside idle connections, for their own ones that have now failed.
+    while (wantedCount() > 0 && !idle.isEmpty()) offer(idle.pollLast());
+    grow();
   }
 
   synchronized void closeIdle() {
@@ -104,29 +128,36 @@ final class Pool {
   }
 
   private void offer(Connection<?> connection) {
-    if (!connection.isReusable() || (waiting.isEmpty() && idle.size() == idleMax)) {
+    boolean isWanted = wantedCount() > 0;
+    if (!connection.isReusable() || (!isWanted && idle.size() == idleMax)) {
       connection.close();
       size--;
-      grow();
-    } else if (waiting.isEmpty()) {
+    } else if (!isWanted) {
       idle.add(connection);
-    } else if (limits.mayShare && waiting.size() > limits.connectionsMax) {
-      shared = connection;
-      while (!waiting.isEmpty()) waiting.poll().complete(lend(connection));
     } else {
-      waiting.poll().complete(lend(connection));
+      Lane lane = nextLane();
+      boolean isCrowd = limits.mayShare && lane.waiting.size() > limits.connectionsMax;
+      if (isCrowd) lane.shared = connection;
+      int count = isCrowd ? Math.min(lane.waiting.size(), lane.sharingMax) : 1;
+      for (; count > 0; count--) lane.lendToNext(connection);
     }
   }
 
-  private static Connection<?> lend(Connection<?> connection) {
-    connection.borrowerCount++;
-    return connection;
+  private Lane nextLane() {
+    boolean isReadersTurn = lastLane == writers || writers.wantedCount() == 0;
+    lastLane = isReadersTurn && readers.wantedCount() > 0 ? readers : writers;
+    return lastLane;
+  }
+
+  private int wantedCount() {
+    return readers.wantedCount() + writers.wantedCount();
   }
 
   private void grow() {
     while (size < limits.connectionsMax
-        && handshakeCount < Math.min(waiting.size(), isFailing ? 1 : limits.handshakesMax)) {
-      boolean isUrgent = !isFailing && (size == 0 || quietChecks >= STALL_CHECKS);
+        && handshakeCount < Math.min(wantedCount(), isFailing ? 1 : limits.handshakesMax)) {
+      boolean isShutOut = writers.isShutOutBy(readers) || readers.isShutOutBy(writers);
+      boolean isUrgent = !isFailing && (size == 0 || isShutOut || quietChecks >= STALL_CHECKS);
       if (!isUrgent && !pauseEnd.hasPassed()) {
         if (!isCheckScheduled) STALL_TIMER.execute(this::checkForStall);
         isCheckScheduled = true;
@@ -155,8 +186,13 @@ final class Pool {
   }
 
   private synchronized void adopt(Connection<?> connection, Throwable error) {
-    if (error == null) offer(connection);
-    else size--;
+    if (error != null) {
+      size--;
+      return;
+    }
+    offer(connection);
+    // A late handshake has ended before this, so nothing else would replace a closed connection.
+    if (!connection.isReusable()) grow();
   }
 
   private synchronized void endHandshake(long tookNs, Throwable error) {
@@ -167,9 +203,53 @@ final class Pool {
           new Deadline(System.nanoTime() + limits.pauseFactor * tookNs).atMostMs(PAUSE_MAX_MS);
     } else {
       pauseEnd = Deadline.inMs(PAUSE_AFTER_FAILURE_MS);
-      for (int count = Math.min(waiting.size(), REUSED_MAX); count > 0; count--)
-        waiting.poll().completeExceptionally(error);
+      for (int count = 0; count < REUSED_MAX && wantedCount() > 0; count++)
+        nextLane().waiting.poll().completeExceptionally(error);
     }
     grow();
+  }
+
+  /** The callers of one kind, and the connections that they hold. */
+  static final class Lane {
+    /** It has at most one entry for each blocked thread and each device of a feed. */
+    private final Deque<CompletableFuture<Connection<?>>> waiting = new ArrayDeque<>();
+
+    private final int lentMax;
+    private final int sharingMax;
+    private int lentCount;
+    private Connection<?> shared;
+
+    private Lane(int lentMax, int sharingMax) {
+      this.lentMax = lentMax;
+      this.sharingMax = sharingMax;
+    }
+
+    private boolean isSharing() {
+      return shared != null && shared.isReusable();
+    }
+
+    private boolean hasRoom() {
+      return lentCount < lentMax && !isSharing();
+    }
+
+    /** Returns how many further connections its waiting callers may use. */
+    private int wantedCount() {
+      return hasRoom() ? Math.min(waiting.size(), lentMax - lentCount) : 0;
+    }
+
+    /** A crowd's connection may stay in use for long, so waiting for it is no alternative. */
+    private boolean isShutOutBy(Lane other) {
+      return lentCount == 0 && !waiting.isEmpty() && other.isSharing();
+    }
+
+    private void lendToNext(Connection<?> connection) {
+      if (!waiting.isEmpty()) waiting.poll().complete(lend(connection));
+    }
+
+    private Connection<?> lend(Connection<?> connection) {
+      if (connection.borrowerCount++ == 0) lentCount++;
+      connection.lane = this;
+      return connection;
+    }
   }
 }

@@ -1,9 +1,11 @@
 package seqsvr;
 
+import static java.util.concurrent.CompletableFuture.completedFuture;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static seqsvr.FakeGateway.HANG_UP;
@@ -19,9 +21,11 @@ import io.lettuce.core.RedisLoadingException;
 import io.lettuce.core.RedisURI;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -29,6 +33,7 @@ import seqsvr.SeqClient.LateException;
 
 class SeqClientTest extends ClientFixture {
   private static final Duration SHORT = Duration.ofMillis(200);
+  private static final Pool.Limits UNPACED = new Pool.Limits(Pool.REUSED_MAX, 1, 0, true);
 
   @Test
   void droppedClientClosesItsConnectionsUnlessACopyIsInUse() throws Exception {
@@ -110,7 +115,7 @@ class SeqClientTest extends ClientFixture {
   void crowdSharesAConnectionThatOneFailedCallDoesNotClose() {
     var connecting = new CompletableFuture<Connection<?>>();
     var pool = new Pool(Pool.Limits.COMMANDS, () -> connecting);
-    var turns = Stream.generate(pool::take).limit(Pool.REUSED_MAX + 1).toList();
+    var turns = Stream.generate(() -> pool.take(false)).limit(Pool.REUSED_MAX + 1).toList();
     var connection = new Connection<>(redis.connect());
     connecting.complete(connection);
     connection.hasFailed = true;
@@ -119,6 +124,84 @@ class SeqClientTest extends ClientFixture {
       pool.giveBack(turn.getNow(null));
     }
     assertTrue(connection.isClosed());
+  }
+
+  @Test
+  void readersLeaveConnectionsForWritersWhoPassTheirQueue() {
+    Pool pool = client.gateway.poolOf(client.gateway.nodes.current(), 0);
+    var held = Stream.generate(() -> pool.take(true).join()).limit(Pool.READERS_MAX).toList();
+    assertEquals(1, client.next(A));
+    var hasty = client.withTimeout(SHORT);
+    assertFails(RedisConnectionException.class, "TIMEOUT", () -> hasty.stable(A, 0));
+    try (Feed<String, Long> feed = hasty.feed((id, after, limit) -> List.of(), seq -> seq)) {
+      assertFails(RedisConnectionException.class, "TIMEOUT", () -> feed.sync("a", 0));
+    }
+    held.forEach(pool::giveBack);
+    assertEquals(0, client.stable(A, 0));
+  }
+
+  @Test
+  void readersAtTheirLimitTakeAnIdleConnectionOnlyInPlaceOfAFailedOne() {
+    var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
+    var readers = Stream.generate(() -> pool.take(true)).limit(Pool.READERS_MAX).toList();
+    Connection<?> failed = readers.stream().map(CompletableFuture::join).toList().get(0);
+    Connection<?> idle = pool.take(false).join();
+    pool.giveBack(idle);
+    var waiting = pool.take(true);
+    assertFalse(waiting.isDone());
+    failed.hasFailed = true;
+    pool.giveBack(failed);
+    assertSame(idle, waiting.getNow(null));
+  }
+
+  @Test
+  void writerGetsANewConnectionAtOnceWhileACrowdOfReadersSharesTheOnlyOne() {
+    var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
+    var pool = new Pool(Pool.Limits.COMMANDS, () -> added(handshakes));
+    var crowd = Stream.generate(() -> pool.take(true)).limit(Pool.REUSED_MAX + 1).toList();
+    var shared = new Connection<>(redis.connect());
+    handshakes.get(0).complete(shared);
+    for (var turn : crowd) assertSame(shared, turn.getNow(null));
+    assertFalse(pool.take(false).isDone());
+    assertEquals(2, handshakes.size());
+  }
+
+  @Test
+  void readersBeyondTheLimitOfACrowdWaitForAPlaceOrForItsConnectionToFail() {
+    var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
+    var pool = new Pool(UNPACED, () -> added(handshakes));
+    Stream.generate(() -> pool.take(true)).limit(Pool.SHARING_READERS_MAX).toList();
+    var next = pool.take(true);
+    var shared = new Connection<>(redis.connect());
+    handshakes.get(0).complete(shared);
+    var last = pool.take(true);
+    assertFalse(next.isDone());
+    pool.giveBack(shared);
+    assertSame(shared, next.getNow(null));
+    assertFalse(last.isDone());
+    assertEquals(1, handshakes.size());
+    shared.hasFailed = true;
+    pool.giveBack(shared);
+    assertEquals(2, handshakes.size());
+  }
+
+  @Test
+  void readersAndWritersTakeTurnsOnOneConnection() {
+    var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
+    var pool = new Pool(Pool.Limits.COMMANDS, () -> added(handshakes));
+    var served = new ArrayList<Boolean>();
+    for (boolean isReader : List.of(true, true, false, false))
+      pool.take(isReader).thenRun(() -> served.add(isReader));
+    var connection = new Connection<>(redis.connect());
+    handshakes.get(0).complete(connection);
+    for (int count = 0; count < 3; count++) pool.giveBack(connection);
+    assertEquals(List.of(false, true, false, true), served);
+  }
+
+  private static <T> CompletableFuture<T> added(List<CompletableFuture<T>> futures) {
+    var future = new CompletableFuture<T>();
+    futures.add(future);
+    return future;
   }
 
   @Test
