@@ -29,7 +29,7 @@ class Owner:
 
     def __init__(self, gateway):
         self.fates = {}
-        """Replaces the first reply for a uid. An Event only delays it, and a function precedes it."""
+        """Replaces the first reply for a uid. An Event delays it, and a function precedes it."""
         self.seen = []
         self.is_open = {}
         self._gateway, self._usual = gateway, gateway.answer

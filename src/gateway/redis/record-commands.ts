@@ -24,7 +24,7 @@ import { formatTicket, parseId, parseTicket, type Ticket } from './ticket.js';
 const CANCEL_BY_ID_TIMEOUT_MS = 1_000;
 
 /** The reservations that a settle or cancel ends. A cancel by id knows no numbers. */
-interface Claims {
+interface Ending {
   readonly id: string;
   readonly seqs: ReadonlyMap<Target, bigint | undefined>;
 }
@@ -131,18 +131,18 @@ function lateOf(ticket: Ticket, outcomes: readonly SettleVerdict[], elapsedMs: n
 
 function cancel(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const isById = words.count > 2;
-  const claims = isById ? claimsById(words) : parseTicket(words.text(1));
-  const backend = session.admit('settle', costOf({ type: 'settle' }, claims.seqs.size));
-  if (tryEnd(session, claims, { cancel: true, now }) !== undefined) return OK;
+  const ending = isById ? endingById(words) : parseTicket(words.text(1));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, ending.seqs.size));
+  if (tryEnd(session, ending, { cancel: true, now }) !== undefined) return OK;
   const call = isById ? { ...session.call, timeoutMs: CANCEL_BY_ID_TIMEOUT_MS } : session.call;
   return {
-    targets: [...claims.seqs.keys()],
-    run: () => endAll(backend, claims, { cancel: true, call }).then(() => OK),
+    targets: [...ending.seqs.keys()],
+    run: () => endAll(backend, ending, { cancel: true, call }).then(() => OK),
   };
 }
 
 /** Reads what a failed reserve has left behind. Its writer has no ticket, and promises to store nothing. */
-function claimsById(words: Words): Claims {
+function endingById(words: Words): Ending {
   if (!words.isKeyword(1, 'ID'))
     throw invalid(`SEQ.CANCEL must be followed by one ticket or by ID, got ${show(words.text(1))} and more`);
   return { id: parseId(words.text(2)), seqs: new Map(targetsOf(words, 3).map((target) => [target, undefined])) };
@@ -151,24 +151,24 @@ function claimsById(words: Words): Claims {
 /** Ends the reservation of a single counter at once. Returns `undefined` if that takes endAll(). */
 function tryEnd(
   session: Session,
-  claims: Claims,
+  ending: Ending,
   { cancel, now }: { readonly cancel: boolean; readonly now: Instant },
 ): SettleVerdict | undefined {
-  const operation = onlyOf(settlesOf(claims, cancel));
+  const operation = onlyOf(settlesOf(ending, cancel));
   return operation && session.tryServe(operation, now)?.outcome;
 }
 
 /** A failure counts as `unknown`: the reservation expires by itself, and the writer's transaction is already over. */
 async function endAll(
   backend: Backend,
-  claims: Claims,
+  ending: Ending,
   { cancel, call }: { readonly cancel: boolean; readonly call: GatewayCall },
 ): Promise<SettleVerdict[]> {
-  const answers = await backend.performAll(settlesOf(claims, cancel), call);
+  const answers = await backend.performAll(settlesOf(ending, cancel), call);
   return answers.map((answer) => (answer instanceof SeqError ? 'unknown' : answer.outcome));
 }
 
-function settlesOf({ id, seqs }: Claims, cancel: boolean): OperationOf<'settle', Target>[] {
+function settlesOf({ id, seqs }: Ending, cancel: boolean): OperationOf<'settle', Target>[] {
   const operations: OperationOf<'settle', Target>[] = [];
   for (const [counter, seq] of seqs) operations.push({ type: 'settle', counter, id, seq, cancel });
   return operations;
