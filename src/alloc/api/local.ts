@@ -62,7 +62,7 @@ export class LocalOwner {
     // V8 takes a slow path for a spread that is followed by a new property.
     const located =
       'id' in operation ? { ...operation, counter, id: bytesOf(operation.id) } : { ...operation, counter };
-    const result = this.#execute(located as LocatedOperation, now);
+    const result = this.#execute(located, now);
     if (result === undefined || (result.type === 'stability' && !isFinal(result, operation))) return undefined;
     stats.opCount += 1;
     stats.answeredCount += 1;

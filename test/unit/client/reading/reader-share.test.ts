@@ -105,14 +105,16 @@ describe('ReaderShare', () => {
     const { clock, turns, leftMs, queue } = filled();
     queue(2 * QUESTIONS_PER_TURN);
     clock.advance(300);
-    await turns.shift()?.();
+    turns.shift()?.();
+    await clock.settle();
     expect(leftMs).to.deep.equal(Array.from({ length: QUESTIONS_PER_TURN }, () => 700));
   });
 
   it("divides the readers' part of all calls among many sets", async () => {
-    const { turns, leftMs, queue } = filled(10);
+    const { clock, turns, leftMs, queue } = filled(10);
     queue(5_000);
-    while (turns.length > 0) await turns.shift()?.();
+    while (turns.length > 0) turns.shift()?.();
+    await clock.settle();
     expect(UNPACED_QUESTIONS_MAX + leftMs.length).to.equal(3_000);
   });
 
