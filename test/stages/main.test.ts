@@ -104,10 +104,12 @@ describe('the built runner in a small clone', function () {
       const flags = advice.exec(expectRun(['release', 'one'], 0, advice))![1]!.split(' ');
       changeClone();
       write('src/code.js', 'edited');
-      expectRun(['release', ...flags], 2, /--code must be \w+, the id of this clone's code/);
+      expectRun(['release', ...flags], 2, /do not count here/);
       write('src/code.js', 'bug');
       expect(jobsOf(['release', ...flags])).to.equal('third');
       expectRun(['release', '--status'], 0, /one +\| passed in another clone/);
+      expect(jobsOf(['release', 'one', '--again'])).to.equal('first second');
+      expectRun(['release', '--status', '--passed', 'one'], 2, /--status changes nothing/);
       expectRun(['release', '--passed', 'one,tree'], 2, /must name stages of the release, got 'tree'/);
     });
 

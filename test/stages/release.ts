@@ -3,6 +3,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { projectRoot } from '../harness/project-root.js';
 import { RELEASES } from '../harness/releases/released.js';
+import { isPass } from './attempts.js';
 import { git } from './git.js';
 import { listOf, type Status, statusOf } from './report.js';
 import { freshSeed, type Runner, runStages } from './runner.js';
@@ -20,7 +21,7 @@ npm run release -- [NAME...] --status | --list
 Runs each job of the release once, repeats those that failed alone, and ends with a table of all stages.
 It continues an earlier run, unless src, clients, deploy or the lockfile has changed since.
   NAME      a stage or a job. Default: all
-  --again   runs them even if they have passed
+  --again   runs them even if they have passed, here or in another clone
   --passed  the stages that have passed in another clone
   --code    the id that the other clone printed for its code, which must be this clone's too
   --status  runs nothing, and prints the table
@@ -46,12 +47,15 @@ export async function release(args: readonly string[]): Promise<number> {
     console.log(values.help ? RELEASE_USAGE : listOf(chosen));
     return EXIT.passed;
   }
-  if (values.again && values.status) throw new UsageError('--again cannot be combined with --status');
+  if (values.status && (values.again || values.passed !== undefined))
+    throw new UsageError('--status changes nothing, so it cannot be combined with --again or --passed');
   const listed = values.passed?.split(',').map((name) => name.trim()) ?? [];
   const unknown = listed.find((name) => !stages.some((stage) => stage.name === name));
   if (unknown !== undefined) throw new UsageError(`--passed must name stages of the release, got '${unknown}'`);
   const { folder, run } = openRun({ code: values.code, listed, withdrawn: values.again ? chosen : [] });
-  console.log(`The release runs on Node ${process.versions.node}. Its logs are in ${folder}`);
+  console.log(
+    `The release of the code ${run.code} runs on Node ${process.versions.node}. Its results are in ${folder}`,
+  );
 
   const edited = new AbortController();
   const runner = runnerOf({ folder, repeatsFailures: true, savesViolations: true, signal: edited.signal });
@@ -59,6 +63,8 @@ export async function release(args: readonly string[]): Promise<number> {
   if (!values.status) {
     for (const attempt of runner.attempts.endAbandoned()) runner.onAttempt(attempt);
     if (values.again) runner.attempts.forgetPasses(chosen.flatMap(jobsOf), run.seed);
+    const passedCount = chosen.flatMap(jobsOf).filter((job) => isPass(runner.attempts.of(job).at(-1))).length;
+    if (passedCount > 0) console.log(`Jobs that have already passed, and run only with --again: ${passedCount}`);
     const runJob: Runner['runJob'] = (task, jobOptions) =>
       runner.runJob(task, jobOptions).finally(() => codeId() === run.code || edited.abort());
     await runStages(
@@ -100,7 +106,7 @@ function openRun(given: {
   if (gitPath === undefined) throw new UsageError(`a release must run in a Git clone, and ${projectRoot} is not one`);
   const code = codeId();
   if (given.code !== undefined && given.code !== code)
-    throw new UsageError(`--code must be ${code}, the id of this clone's code, got '${given.code}'`);
+    throw new UsageError(`the passes of the code '${given.code}' do not count here, because this clone's is ${code}`);
   const folder = resolve(projectRoot, gitPath, code);
   const file = join(folder, 'run.json');
   const earlier: Run = existsSync(file)

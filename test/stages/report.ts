@@ -114,7 +114,8 @@ export function listOf(stages: readonly Stage[]): string {
     ...jobsOf(stage).map((job) => [`  ${job.name}`, '', minutesOf(job).toFixed(1)]),
   ]);
   const total = ['all', sum(stages.map(estimateOf)).toFixed(0), ''];
-  return showTable(['stage or job', 'estimated minutes', 'of the job alone'], [...rows, total]);
+  const table = showTable(['stage or job', 'estimated minutes', 'of the job alone'], [...rows, total]);
+  return `${table}\n\nSome jobs run side by side, so a stage can add fewer minutes than its jobs take alone.`;
 }
 
 function showTable(columns: readonly string[], rows: readonly (readonly string[])[]): string {

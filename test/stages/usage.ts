@@ -28,7 +28,8 @@ export function choose(names: readonly string[], stages: readonly Stage[], other
   const all = [...new Set([...stages, ...others])];
   const known = [...stages, ...all.flatMap(jobsOf)].map(({ name }) => name);
   const unknown = names.find((name) => !known.includes(name));
-  if (unknown !== undefined) throw new UsageError(`unknown stage or job '${unknown}'; --list names them`);
+  if (unknown !== undefined)
+    throw new UsageError(`unknown stage or job '${unknown}'; --list names those of the release or the soak`);
   const isWhole = (stage: Stage): boolean =>
     stages.includes(stage) && (names.length === 0 || names.includes(stage.name));
   return filterJobs(all, (job, stage) => isWhole(stage) || names.includes(job.name));
