@@ -55,7 +55,7 @@ describe('a stopping node with a Redis port', () => {
     { stopLimitMs: 110_000, handoffMs: 20_000, pauseMs: 150 },
     { stopLimitMs: 25_000, handoffMs: 17_800, pauseMs: 100 },
   ])
-    it(`pauses ${pauseMs} ms for 1,000 channels, ${handoffMs} ms into a stop timeout of ${stopLimitMs} ms`, async () => {
+    it(`pauses ${pauseMs} ms for 1,000 channels, ${handoffMs} ms into a limit of ${stopLimitMs} ms`, async () => {
       const time = new VirtualClock();
       const host = { context: { clock: time, random, log, fail, stopLimitMs }, security };
       const gateway = await gatewayPortsOf({ redisListen: '127.0.0.1:0' }, host)[0]!.open();
