@@ -12,7 +12,8 @@ import { LANGUAGES } from './languages.js';
 import { Library } from './library.js';
 
 const LIMIT_MS = 900_000;
-const SCENARIO_LIMIT_MS = 90_000;
+/** The longest scenario first advances a counter to 2^53, in 128 commits. */
+const SCENARIO_LIMIT_MS = scaled(120_000);
 const ADVANCE_MAX = 2 ** 46;
 /** In these, an unshared sync reads on its caller's own thread or goroutine. */
 const AWAIT_SLOW_READS = ['Python', 'Go', 'Java'];

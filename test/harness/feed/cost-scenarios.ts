@@ -57,7 +57,7 @@ const SHARING: Scenarios = {
     const copies = times(200, () => Copy.following(feed.follow(a, '0')));
     for (const name of ['first', 'second', 'third']) {
       // A driver may still be reading the replies to the last pages, and a busy device cannot join the others' read.
-      await pause(QUIET_MS);
+      await pause(scene.scaled(QUIET_MS));
       const before = table.reads.length + table.raises.length;
       const seq = await write(a, name);
       await until(() => copies.every(({ cursor }) => cursor === seq));
