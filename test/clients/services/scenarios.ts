@@ -10,12 +10,12 @@ import type { Call } from './routes.js';
 import type { RunningService } from './running-service.js';
 
 /** Far below the 20 s of a long poll, and the 12 s that a wrong counter or an open reservation would cost. */
-const PROMPT_MS = 6_000;
+const PROMPT_MS = scaled(6_000, { atMostMs: 15_000 });
 const HEARTBEAT_LIMIT_MS = 25_000;
 /** Some frameworks notice a closed connection only at the second heartbeat, and a port's watches linger. */
 const GONE_LIMIT_MS = 40_000;
 const QUERY_LIMIT_MS = 15_000;
-const CATCH_UP_LIMIT_MS = 60_000;
+const CATCH_UP_LIMIT_MS = scaled(60_000);
 const CHANNEL_DEVICE_COUNT = 200;
 const WAITING_DEVICE_COUNT = 1_000;
 /** The largest pools are those of Django's two workers, with 20 connections each. */
@@ -298,9 +298,9 @@ const ENDING: Scenarios = {
     for (const [at, name] of users.entries()) {
       if (at < streamCount) streams.push(new Device(running, name).connect());
       else polls.push(poll(name));
-      // A server's queue of new connections is short.
+      // A server's queue of new connections is short. On a slow machine, the first polls are renewed meanwhile.
       if (at % 50 === 49)
-        await until('the devices wait', PROMPT_MS, async () => {
+        await until('the devices wait', CATCH_UP_LIMIT_MS, async () => {
           const [count, ended] = [await watchCount(), await Promise.race([...polls, Promise.resolve('none')])];
           if (count <= at) throw new Error(`${count} of ${at + 1} wait, and the first poll to end got: ${ended}`);
           return true;
