@@ -9,8 +9,8 @@ import { Device } from './device.js';
 import type { Call } from './routes.js';
 import type { RunningService } from './running-service.js';
 
-/** Far below the 20 s of a long poll, and the 12 s that a wrong counter or an open reservation would cost. */
-const PROMPT_MS = scaled(6_000, { atMostMs: 15_000 });
+/** Below the 20 s of a long poll, and the 12 s that a wrong counter or an open reservation would cost. */
+const PROMPT_MS = scaled(6_000, { atMostMs: 10_000 });
 const HEARTBEAT_LIMIT_MS = 25_000;
 /** Some frameworks notice a closed connection only at the second heartbeat, and a port's watches linger. */
 const GONE_LIMIT_MS = 40_000;
