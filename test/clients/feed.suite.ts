@@ -12,7 +12,7 @@ import { LANGUAGES } from './languages.js';
 import { Library } from './library.js';
 
 const LIMIT_MS = 900_000;
-/** The longest scenario first advances a counter to 2^53, in 128 commits. */
+/** The longest scenario first advances a counter to 2^53, which takes 8,192 commits. */
 const SCENARIO_LIMIT_MS = scaled(120_000);
 const ADVANCE_MAX = 2 ** 46;
 /** In these, an unshared sync reads on its caller's own thread or goroutine. */
@@ -79,7 +79,7 @@ describe('feed', function () {
     const counter = client.key(key);
     if (key.startsWith('large/')) {
       for (let { seq } = await counter.current(); seq < 2n ** 53n; )
-        seq = await counter.advance(seq + BigInt(ADVANCE_MAX));
+        seq = await counter.advance(seq + BigInt(ADVANCE_MAX), { timeoutMs: SCENARIO_LIMIT_MS });
       await counter.stable({ after: 2n ** 53n - 1n, waitMs: 30_000 });
     }
     const { id, seq } = await counter.reserve();
