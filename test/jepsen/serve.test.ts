@@ -50,9 +50,9 @@ describe('seqsvr serve', function () {
 
   const at = (offset: number): string => `127.0.0.1:${port + offset}`;
 
-  function launch(flags: readonly string[] = [], { env, prefix = [] }: ServedOptions = {}): ServedNode {
+  function launch(flags: readonly string[] = [], { env, ...options }: ServedOptions = {}): ServedNode {
     const variables = { SEQSVR_DATA: data, SEQSVR_PORT: String(port), ...env };
-    const node = new ServedNode(['serve', ...flags], { prefix, env: variables });
+    const node = new ServedNode(['serve', ...flags], { ...options, env: variables });
     cleanups.push(() => node.stop('SIGKILL'));
     return node;
   }

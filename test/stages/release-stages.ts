@@ -33,6 +33,7 @@ const LIVE: Stage = {
     // These check limits on latency or CPU time.
     outages: 1.8,
     'planned-stop': 0.5,
+    workers: 0.9,
     // These keep most of two cores busy.
     primary: 1.6,
     'gateway-restart': 1.6,
@@ -55,7 +56,6 @@ const LIVE: Stage = {
     serve: [1.3, 1],
     surroundings: [1, 1],
     'inbox-browser': [1.2, 0.9],
-    workers: [0.9, 1],
     health: [0.7, 1],
     'replaced-stores': [0.7, 0.8],
     histories: [0.5, 1],
