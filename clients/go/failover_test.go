@@ -33,7 +33,7 @@ type cluster struct {
 }
 
 func testCluster(t *testing.T, infos []rule, body func(*testing.T, cluster, *seqsvr.Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		c := cluster{t: t}
 		for at, it := range infos {
 			rules := map[string]rule{"INFO": it, "SEQ.NEXT": {reply: fmt.Sprintf("+%d\r\n", at)}}

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"reflect"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -64,9 +65,8 @@ var frozen, hangingUp = rule{delay: time.Hour}, rule{reply: "hang up"}
 func test(t *testing.T, body func(*testing.T, *gateway)) { testWith(t, redis.Options{}, body) }
 
 func testWith(t *testing.T, options redis.Options, body func(*testing.T, *gateway)) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		g := &gateway{rules: map[string]rule{}}
-		// go-redis keeps the timers of a full pool in a global list, which synctest forbids.
 		options.PoolSize, options.Addr, options.Dialer = cmp.Or(options.PoolSize, 1000), "127.0.0.1:0", g.dial
 		g.rdb = redis.NewClient(&options)
 		g.client = seqsvr.New(g.rdb)
@@ -247,4 +247,16 @@ func is(t *testing.T, got, want error) {
 	if !errors.Is(got, want) {
 		t.Fatalf("got the error %v, want %v", got, want)
 	}
+}
+
+// inBubble runs a test in virtual time. go-redis keeps its timers in a sync.Pool, and one that enters or leaves the
+// bubble is a fatal error. Two collections empty that pool.
+func inBubble(t *testing.T, test func(*testing.T)) {
+	emptyPools := func() {
+		runtime.GC()
+		runtime.GC()
+	}
+	emptyPools()
+	defer emptyPools()
+	synctest.Test(t, test)
 }
