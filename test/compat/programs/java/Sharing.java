@@ -105,8 +105,7 @@ final class Sharing {
     var later = CompletableFuture.delayedExecutor(50, TimeUnit.MILLISECONDS);
     var counter = Counter.key(inbox);
     client.writeAndAwait(
-        counter,
-        seq -> List.of(CompletableFuture.runAsync(() -> seqsOf(inbox).add(seq), later)));
+        counter, seq -> List.of(CompletableFuture.runAsync(() -> seqsOf(inbox).add(seq), later)));
     client.writeManyAndAwait(
         List.of(counter),
         seqs ->
