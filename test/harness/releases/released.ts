@@ -109,7 +109,7 @@ export const RELEASES: readonly Release[] = [
     version: '0.9.0',
     commit: '1dc35b99b5ca34252017c216562bfd202ef96004',
     level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes', 'test/harness/interfaces/commands'],
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
@@ -292,7 +292,7 @@ async function installAndCompile(root: string): Promise<void> {
   }
   const config = 'tsconfig.released.json';
   const compilerOptions = { noCheck: true, sourceMap: false, declarationMap: false };
-  const include = ['src', 'test/**/json-shapes.ts'];
+  const include = ['src', 'test/**/json-shapes.ts', 'test/harness/interfaces/commands.ts'];
   writeFileSync(join(root, config), JSON.stringify({ extends: './tsconfig.json', compilerOptions, include }));
   await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
   // The console's files, since 0.2.0.
