@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { SLOWDOWN } from '../harness/slowdown.js';
+import { CALLER_BUILDS, CALLER_LOADS, callerLoad, pipelinedCell } from './callers.js';
 import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
 import { DEVICE_COUNTS, onlineLoad, turnsOf } from './online/online.js';
@@ -98,6 +99,9 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
     previousGuard(load, 'server'),
     ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
   ]),
+  go: callerGuards('Go', 0.42),
+  asyncio: callerGuards('asyncio', 0.62),
+  pipelines: [pipelineGuard('write', 12.5), pipelineGuard('poll', 5)],
   chores: [
     ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) => turnGuard(chore)),
     // These phases include collections that V8 starts by itself. Without a spare core, each takes longer.
@@ -176,6 +180,25 @@ function previousGuard(load: string, side: 'server' | 'client'): Guard {
     PREVIOUS_BOUNDS[side],
     ratio(`${side}Us`, load, BUILDS),
   );
+}
+
+/** `bound` holds the gain of pipelines. A lone caller has none, and must not pay for them. */
+function callerGuards(library: string, bound: number): Guard[] {
+  const guard = (load: string, limit: number): Guard =>
+    atMost(
+      `${load}: CPU of client and server relative to ${CALLER_BUILDS[1]}`,
+      limit,
+      ratio('totalUs', load, CALLER_BUILDS),
+    );
+  return CALLER_LOADS.flatMap((load) => [
+    guard(callerLoad(library, load, 256), bound),
+    guard(callerLoad(library, load, 1), PREVIOUS_BOUNDS.server),
+  ]);
+}
+
+function pipelineGuard(load: string, bound: number): Guard {
+  const quantity = { figure: 'serverUs', cell: pipelinedCell(load), per: pipelinedCell('INCR') } as const;
+  return atMost(`A pipelined ${load}: server CPU relative to \`INCR\``, bound, quantity);
 }
 
 function onlineGuards(load: string): Guard[] {

@@ -5,6 +5,7 @@ import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
 import { closingLineOf, printFinding } from '../harness/counts.js';
 import { measureTurns } from '../harness/load/turn-costs.js';
+import { measureCallers, measurePipelinedCommands } from './callers.js';
 import { measureTail } from './chores/tail.js';
 import { measureChoreTurns } from './chores/turns.js';
 import { measureGrowth } from './growth.js';
@@ -34,6 +35,8 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['layouts'], measureLayouts],
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['previous'], measureBesidePrevious],
+  [['go', 'asyncio', 'threads'], (stage) => measureCallers(stage, stage.options.isGuardRun ? isGuarded : () => true)],
+  [['pipelines'], measurePipelinedCommands],
   [['notify'], (stage) => measureLoads(stage, notifyLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['recommended'], measureRecommended],

@@ -12,6 +12,10 @@ export const PARTS = [
   'redis',
   'http',
   'previous',
+  'go',
+  'asyncio',
+  'threads',
+  'pipelines',
   'tls',
   'recommended',
   'wire',
@@ -73,6 +77,9 @@ export const GUARDED_PARTS = [
   'redis',
   'http',
   'previous',
+  'go',
+  'asyncio',
+  'pipelines',
   'chores',
   'online-turns',
   'connections',
@@ -88,6 +95,8 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      notify: a write and its notification, on the small cluster and on a spread one
                      redis, http: those ports, at the owner and through a gateway
                      previous: the CPU time of calls, beside the newest release
+                     go, asyncio, threads: those libraries with 256 callers and with one, beside 0.9.0 and Redis
+                     pipelines: the server's CPU time for a write and an idle poll, beside INCR
                      tls: the Node client and both ports with TLS
                      recommended: rate and latency of init --hosts --tls, beside replicated Redis with TLS
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture

@@ -1,3 +1,12 @@
+import {
+  CALLER_BUILDS,
+  CALLER_COUNTS,
+  CALLER_LIBRARIES,
+  CALLER_LOADS,
+  callerLoad,
+  pipelinedCell,
+  PIPELINED_LOADS,
+} from './callers.js';
 import { CHORES } from './chores/deployment.js';
 import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.js';
 import { CHORE_LAYOUTS } from './chores/turns.js';
@@ -36,6 +45,8 @@ export function report(results: Results): string {
     ['The Redis protocol and HTTP', portTable(results)],
     ['Through a gateway', gatewayTable(results)],
     ['Calls beside the newest release', previousTable(results)],
+    ['The libraries', callerTable(results)],
+    ['Commands in pipelines', pipelineTable(results)],
     ['Latency', wireTable(results)],
     ['Latency during background tasks', tailTable(results)],
     ['Longest turns', turnTable(results)],
@@ -255,6 +266,43 @@ function gatewayTable(results: Results): Table {
 function previousTable(results: Results): Table {
   const figures = { 'calls/s': 'callsPerSecond', 'server CPU, µs': 'serverUs', 'client CPU, µs': 'clientUs' } as const;
   return besideRelease(results, { loads: Object.keys(PREVIOUS_LOADS), figures });
+}
+
+function callerTable(results: Results): Table {
+  const [own, released] = CALLER_BUILDS;
+  const row = (name: string, plain: readonly string[]): string[] => {
+    const rateOf = (system: string): string => showRounded(results.median('callsPerSecond', [name, system]));
+    const onRedis = plain.filter((client) => rateOf(client) !== NOT_MEASURED);
+    return [
+      name,
+      ...CALLER_BUILDS.map(rateOf),
+      ...(['callsPerSecond', 'totalUs'] as const).map((figure) =>
+        showFixed(results.ratio(figure, [name, own], [name, released]), 2),
+      ),
+      onRedis.map((client) => `${rateOf(client)} with ${client}`).join('; ') || NOT_MEASURED,
+    ];
+  };
+  return {
+    columns: ['load', 'calls/s', `with ${released}`, 'relative rate', 'relative CPU', '`INCR` on Redis'],
+    labelCount: 1,
+    rows: CALLER_COUNTS.flatMap((callerCount) =>
+      Object.entries(CALLER_LIBRARIES).flatMap(([library, { plain }]) =>
+        CALLER_LOADS.map((load) => row(callerLoad(library, load, callerCount), plain)),
+      ),
+    ),
+  };
+}
+
+function pipelineTable(results: Results): Table {
+  return {
+    columns: ['in a pipeline', 'server CPU, µs', 'relative to `INCR`'],
+    labelCount: 1,
+    rows: PIPELINED_LOADS.map((load) => [
+      load,
+      showRounded(results.median('serverUs', pipelinedCell(load))),
+      showTimes(results.ratio('serverUs', pipelinedCell(load), pipelinedCell('INCR'))),
+    ]),
+  };
 }
 
 function wireTable(results: Results): Table {

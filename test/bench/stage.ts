@@ -13,7 +13,6 @@ const DEBIAN_PACKAGES = {
   etcd: 'etcd-server',
   wrk: 'wrk',
   gcc: 'gcc',
-  go: 'golang',
   tcpdump: 'tcpdump',
 } as const;
 

@@ -7,7 +7,7 @@ import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
 import type { Command } from '../harness/processes/run.js';
 import { makeScratch } from '../harness/scratch.js';
 import { pause } from '../harness/until.js';
-import { Program } from './program.js';
+import { Program } from '../harness/processes/program.js';
 
 const SAMPLE_EVERY_MS = 250;
 const OUTAGE_MS = 2_000;

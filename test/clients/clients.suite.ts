@@ -20,7 +20,7 @@ import type { Language } from './languages/language.js';
 import type { Command, Env } from '../harness/processes/run.js';
 import { skip } from '../harness/skip.js';
 import { violation } from '../harness/violation.js';
-import type { Program } from './program.js';
+import type { Program } from '../harness/processes/program.js';
 
 const SETUP_LIMIT_MS = 900_000;
 const CASE_LIMIT_MS = 180_000;

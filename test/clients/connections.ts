@@ -6,7 +6,7 @@ import { freePort } from '../harness/ports.js';
 import { pause } from '../harness/until.js';
 import type { BurstNode } from './burst.js';
 import type { ConnectingLibrary } from './languages/language.js';
-import { Program } from './program.js';
+import { Program } from '../harness/processes/program.js';
 
 const HOST = '127.0.0.1';
 const TIMEOUT_MS = 50_000;

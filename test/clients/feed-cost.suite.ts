@@ -16,7 +16,7 @@ import { skip } from '../harness/skip.js';
 import { pause } from '../harness/until.js';
 import { LANGUAGES } from './languages.js';
 import { prepare } from './languages/language.js';
-import { Program } from './program.js';
+import { Program } from '../harness/processes/program.js';
 
 const LIMIT_MS = 900_000;
 /** While Python traces its memory, it needs minutes to connect all devices on a busy machine. */
@@ -28,6 +28,10 @@ const MESSAGE_EVERY_MS = 200;
 const INBOX_COUNT = 10_000;
 const POLL_MS = 2_000;
 const POLL_ROUND_COUNT = 3;
+/** The JVM needs this many to compile both ways of polling. */
+const POLL_WARM_UP_ROUND_COUNT = 3;
+/** Fifty devices with 500 conversations each. */
+const RUSH_SYNC_COUNT = 25_000;
 /** One timer or closure that a page leaves behind takes several times as much. */
 const BYTES_PER_PAGE_MAX = 20;
 const NODE_BYTES_PER_DEVICE_MAX = 7_800;
@@ -39,6 +43,8 @@ const HEADINGS = [
   'statements for an idle poll',
   'idle polls a second',
   'relative to the SQL query',
+  `a send among ${showRounded(RUSH_SYNC_COUNT)} syncs (ms)`,
+  'the median sync (ms)',
   'memory for a device (kB)',
 ];
 
@@ -53,6 +59,8 @@ const HEADINGS = [
  * - `poll feed|sql PREFIX INBOXES MS` polls those inboxes in turn for that long, with as many callers as suit the
  *   language. `sql` runs the feed's query instead. The first such request gets their cursors with a sync from 0, which
  *   it does not count. It answers `POLLS STATEMENTS ELAPSED_MS`.
+ * - `rush PREFIX SYNCS` follows a `poll`. It begins that many syncs at once, and then writes to the key `other`. It answers
+ *   `SEND_MS MEDIAN_SYNC_MS`, both from the start of that write. A call that fails ends the program.
  */
 describe('the cost of a feed (long)', function () {
   this.timeout(LIMIT_MS);
@@ -103,7 +111,10 @@ describe('the cost of a feed (long)', function () {
         await prepare(this, language);
         const command = await build();
         const message = await inProgram(command, measureMessages);
-        const poll = await inProgram(command, measurePolls);
+        const [poll, rush] = await inProgram(
+          command,
+          async (ask) => [await measurePolls(ask), await measureRush(ask)] as const,
+        );
         const memory = await inProgram(command, measureMemory);
         rows.push([
           name,
@@ -112,10 +123,12 @@ describe('the cost of a feed (long)', function () {
           poll.statementCount.toFixed(2),
           showRounded(Math.round(poll.rate)),
           poll.ratio.toFixed(2),
+          ...[rush.sendMs, rush.syncMs].map((ms) => ms.toFixed(0)),
           (memory.deviceBytes / 1000).toFixed(1),
         ]);
         expect(message.statementCount, 'statements for a message').to.be.at.most(STATEMENTS_PER_MESSAGE_MAX);
         expect(poll.statementCount, 'statements for an idle poll').to.be.below(0.001);
+        expect(rush.sendMs, 'a send among queued syncs, in ms').to.be.below(rush.syncMs);
         expect(memory.pageBytes, 'bytes that a page leaves behind').to.be.below(BYTES_PER_PAGE_MAX);
         if (name === 'Node') expect(memory.deviceBytes, 'bytes for a device').to.be.below(NODE_BYTES_PER_DEVICE_MAX);
       });
@@ -176,11 +189,18 @@ describe('the cost of a feed (long)', function () {
       return { rate: (1000 * pollCount!) / elapsedMs!, statementCount: statementCount! / pollCount! };
     };
     const rounds = [];
-    for (let round = 0; round <= POLL_ROUND_COUNT; round++) {
+    for (let round = -POLL_WARM_UP_ROUND_COUNT; round < POLL_ROUND_COUNT; round++) {
       const [feed, sql] = [await poll('feed'), await poll('sql')];
-      if (round > 0) rounds.push({ ...feed, ratio: feed.rate / sql.rate });
+      if (round >= 0) rounds.push({ ...feed, ratio: feed.rate / sql.rate });
     }
     return rounds.sort((one, other) => one.ratio - other.ratio)[POLL_ROUND_COUNT >> 1]!;
+  }
+
+  async function measureRush(ask: Ask) {
+    const rounds = [];
+    for (let round = 0; round < POLL_ROUND_COUNT; round++) rounds.push(await ask('rush', 'inbox/', RUSH_SYNC_COUNT));
+    const [sendMs, syncMs] = rounds.sort(([one], [other]) => one! - other!)[POLL_ROUND_COUNT >> 1]!;
+    return { sendMs: sendMs!, syncMs: syncMs! };
   }
 
   async function measureMemory(ask: Ask) {

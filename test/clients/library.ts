@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import type { Command, Env } from '../harness/processes/run.js';
 import { until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
-import { Program } from './program.js';
+import { Program } from '../harness/processes/program.js';
 
 /** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
 export const PROMPT_MS = 6_000;

@@ -10,7 +10,7 @@ import { type PostgresServer, startPostgresServer } from '../harness/processes/p
 import { skip } from '../harness/skip.js';
 import { violation } from '../harness/violation.js';
 import { Database, urlOf } from './applications/database.js';
-import { Program } from './program.js';
+import { Program } from '../harness/processes/program.js';
 import type { Delivery, Scenarios } from './stacks/driver.js';
 import { findMongod, startMongod } from './stacks/mongod.js';
 import { buildRecipes, commandOf, fetchStacks, type StackName, STACKS } from './stacks/recipes.js';

@@ -74,6 +74,7 @@ const STAGES: readonly Stage[] = [
     serial: timed(clientsJob, {
       applications: 13,
       'several-nodes': 3,
+      pipelines: 3,
       burst: 5,
       'feed-cost': 9,
       'connections --only Python': 7,
@@ -127,7 +128,14 @@ const STAGES: readonly Stage[] = [
   { name: 'scale', serial: timed(script, { scale: 0.2, 'scale:sets': 10 }) },
   {
     name: 'guards',
-    serial: timed(guardsJob, { rest: 2, '1x1,50x1,1x256,write': 5, 'redis,http': 4, growth: 5.5, 'online-turns': 24 }),
+    serial: timed(guardsJob, {
+      rest: 2,
+      '1x1,50x1,1x256,write': 5,
+      'redis,http': 4,
+      'go,asyncio,pipelines --rounds 7 --seconds 1': 5,
+      growth: 5.5,
+      'online-turns': 24,
+    }),
   },
   {
     name: 'model',

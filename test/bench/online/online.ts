@@ -1,12 +1,11 @@
-import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { SeqClient } from '../../../src/client/client.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { cpuMicrosOf, residentBytesOf } from '../../harness/processes/process-figures.js';
-import { type Command, run } from '../../harness/processes/run.js';
+import type { Command } from '../../harness/processes/run.js';
 import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { buildGoProgram } from '../../harness/releases/library-programs.js';
 import { NEWEST_RELEASE } from '../../harness/releases/released.js';
 import { pause } from '../../harness/until.js';
 import { BUILDS } from '../previous.js';
@@ -176,15 +175,6 @@ function nodeCommand(root: string): Promise<Command> {
   return Promise.resolve([process.execPath, fileURLToPath(new URL('./node-devices.js', import.meta.url)), root]);
 }
 
-/** Builds the application with the library of that checkout. */
-async function goCommand(root: string, stage: Stage): Promise<Command> {
-  const cwd = join(projectRoot, 'test/clients/go');
-  for (const name of ['go.mod', 'go.sum']) {
-    const text = readFileSync(join(cwd, name), 'utf8');
-    writeFileSync(join(stage.folder, name), text.replace('../../..', root));
-  }
-  const binary = join(stage.folder, 'devices');
-  const flags = ['-buildvcs=false', `-modfile=${join(stage.folder, 'go.mod')}`];
-  await run([stage.program('go'), 'build', ...flags, '-o', binary, './devices'], { cwd, env: { CGO_ENABLED: '0' } });
-  return [binary];
+function goCommand(checkout: string, { folder }: Stage): Promise<Command> {
+  return buildGoProgram('devices', { checkout, folder });
 }

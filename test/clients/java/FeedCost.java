@@ -18,6 +18,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
+import seqsvr.Counter;
 import seqsvr.Feed;
 import seqsvr.SeqClient;
 
@@ -30,6 +31,7 @@ public final class FeedCost {
   private record Message(long seq, double sentMs) {}
 
   private final HikariDataSource pool = new HikariDataSource();
+  private final SeqClient client;
   private final Feed<String, Message> feed;
   private final AtomicInteger statementCount = new AtomicInteger();
   private final Queue<Double> delaysMs = new ConcurrentLinkedQueue<>();
@@ -43,7 +45,7 @@ public final class FeedCost {
             .formatted(env.get("PGHOST"), env.get("PGPORT"), env.get("PGDATABASE")));
     pool.setUsername(env.get("PGUSER"));
     pool.setMaximumPoolSize(10);
-    var client = new SeqClient(RedisClient.create(env.get("SEQSVR_URL")));
+    client = new SeqClient(RedisClient.create(env.get("SEQSVR_URL")));
     feed = client.feed(this::read, Message::seq).shared(true).raiseMarks(this::raise);
   }
 
@@ -61,6 +63,8 @@ public final class FeedCost {
         return collect(Integer.parseInt(words[1]));
       case "poll":
         return poll(words[1], words[2], Integer.parseInt(words[3]), Long.parseLong(words[4]));
+      case "rush":
+        return rush(words[1], Integer.parseInt(words[2]));
       case "memory":
         return Long.toString(usedBytes());
       default:
@@ -140,6 +144,20 @@ public final class FeedCost {
       caller.get();
     callers.shutdown();
     return pollCount + " " + statementCount + " " + (System.nanoTime() - startNs) / 1e6;
+  }
+
+  private String rush(String prefix, int syncCount) throws Exception {
+    var syncs =
+        IntStream.range(0, syncCount)
+            .map(count -> count % cursors.size())
+            .mapToObj(at -> feed.syncAsync(prefix + at, cursors.get(at)))
+            .map(page -> page.thenApply(ignored -> System.nanoTime()))
+            .toList();
+    long startNs = System.nanoTime();
+    client.write(Counter.key("other"), seq -> {});
+    long sendNs = System.nanoTime() - startNs;
+    long medianNs = syncs.stream().map(end -> end.join()).sorted().toList().get(syncCount / 2);
+    return sendNs / 1e6 + " " + (medianNs - startNs) / 1e6;
   }
 
   /** Counts what the collection has left, without the buffers that threads have taken since. */

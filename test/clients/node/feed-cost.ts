@@ -60,9 +60,21 @@ async function poll(way: string, prefix: string, inboxCount: number, forMs: numb
   return [pollCount, statementCount, performance.now() - startMs];
 }
 
+async function rush(prefix: string, syncCount: number): Promise<number[]> {
+  const syncs = Array.from({ length: syncCount }, (_, count) => {
+    const at = count % cursors.length;
+    return feed.sync(prefix + at, cursors[at]).then(() => performance.now());
+  });
+  const startMs = performance.now();
+  await client.key('other').write(() => undefined);
+  const sendMs = performance.now() - startMs;
+  return [sendMs, (await Promise.all(syncs)).sort((one, other) => one - other)[syncCount >> 1]! - startMs];
+}
+
 async function answer([verb, ...args]: string[]): Promise<number[]> {
   if (verb === 'collect') return collect(Number(args[0]));
   if (verb === 'poll') return poll(args[0]!, args[1]!, Number(args[2]), Number(args[3]));
+  if (verb === 'rush') return rush(args[0]!, Number(args[1]));
   if (verb === 'memory') {
     gc!();
     return [process.memoryUsage().heapUsed];

@@ -4,7 +4,9 @@ import asyncio
 import gc
 import itertools
 import os
+import statistics
 import sys
+import threading
 import time
 import tracemalloc
 from collections.abc import Iterator
@@ -25,6 +27,7 @@ SELECT = "SELECT seq, sent FROM messages WHERE inbox = %s AND seq > %s ORDER BY 
 RAISE = "CALL seqsvr_mark.try_raise_inboxes(%s)"
 THREAD_COUNT = 8
 TASK_COUNT = 64
+RUSH_THREAD_COUNT = 200
 IDLE_S = 1
 IDLE_CPU_MAX_S = 0.05
 
@@ -66,8 +69,8 @@ class Polls:
 class Blocking:
     def __init__(self) -> None:
         self._pool = ConnectionPool(open=True, **POOL)
-        client = seqsvr.Client(redis.Redis.from_url(URL))
-        self._feed = client.feed(self._read, self._raise_marks, **FEED)
+        self._client = seqsvr.Client(redis.Redis.from_url(URL))
+        self._feed = self._client.feed(self._read, self._raise_marks, **FEED)
 
     def follow(self, inbox: str) -> None:
         self._feed.follow(inbox, 0, Device().receive)
@@ -87,6 +90,21 @@ class Blocking:
             list(threads.map(poll_in_turn, range(THREAD_COUNT)))
         return polls.result()
 
+    def rush(self, prefix: str, sync_count: int) -> list[float]:
+        def sync(at: int) -> float:
+            begin.wait()
+            self._feed.sync(f"{prefix}{at}", cursors[at])
+            return time.monotonic()
+
+        begin = threading.Event()
+        with ThreadPoolExecutor(RUSH_THREAD_COUNT) as threads:
+            ends = threads.map(sync, [count % len(cursors) for count in range(sync_count)])
+            begin.set()
+            first = next(ends)
+            started_at = time.monotonic()
+            self._client.write("other", lambda _: None)
+            return rush_result(started_at, time.monotonic(), [first, *ends])
+
     def _read(self, inbox: str, after: int, limit: int) -> list[Any]:
         return self._query(SELECT, inbox, after, limit)
 
@@ -102,8 +120,8 @@ class Blocking:
 class Async:
     def __init__(self, pool: AsyncConnectionPool) -> None:
         self._pool = pool
-        client = seqsvr.asyncio.Client(redis.asyncio.Redis.from_url(URL))
-        self._feed = client.feed(self._read, self._raise_marks, **FEED)
+        self._client = seqsvr.asyncio.Client(redis.asyncio.Redis.from_url(URL))
+        self._feed = self._client.feed(self._read, self._raise_marks, **FEED)
         self._tasks: list[asyncio.Task[None]] = []
 
     def follow(self, inbox: str) -> None:
@@ -125,6 +143,17 @@ class Async:
         await asyncio.gather(*(poll_in_turn() for _ in range(TASK_COUNT)))
         return polls.result()
 
+    async def rush(self, prefix: str, sync_count: int) -> list[float]:
+        async def sync(at: int) -> float:
+            await self._feed.sync(f"{prefix}{at}", cursors[at])
+            return time.monotonic()
+
+        ends = asyncio.gather(*(sync(count % len(cursors)) for count in range(sync_count)))
+        await asyncio.sleep(0)  # Each sync begins now.
+        started_at = time.monotonic()
+        await self._client.write("other", lambda _: asyncio.sleep(0))
+        return rush_result(started_at, time.monotonic(), await ends)
+
     async def _follow(self, inbox: str) -> None:
         device = Device()
         async for page in self._feed.follow(inbox):
@@ -140,6 +169,10 @@ class Async:
         statements.append(None)
         async with self._pool.connection() as connection:
             return await (await connection.execute(text, values)).fetchall()
+
+
+def rush_result(started_at: float, sent_at: float, ends: list[float]) -> list[float]:
+    return [1000 * (end - started_at) for end in (sent_at, statistics.median(ends))]
 
 
 async def collect(count: int) -> list[float]:
@@ -166,6 +199,9 @@ async def answer(service: Blocking | Async, verb: str, *args: str) -> list[float
         return await collect(int(args[0]))
     if verb == "poll":
         result = service.poll(args[0], args[1], int(args[2]), int(args[3]))
+        return result if isinstance(result, list) else await result
+    if verb == "rush":
+        result = service.rush(args[0], int(args[1]))
         return result if isinstance(result, list) else await result
     if verb == "memory":
         tracemalloc.start()  # Tracing is slow, so the other measurements run without it.

@@ -59,6 +59,8 @@ func main() {
 			collect(number(1))
 		case "poll":
 			poll(words[1], words[2], number(3), time.Duration(number(4))*time.Millisecond)
+		case "rush":
+			rush(words[1], number(2))
 		case "memory":
 			var memory runtime.MemStats
 			for range 3 { // Each collection halves the stacks that are too large.
@@ -130,6 +132,28 @@ func poll(way, prefix string, inboxCount int, duration time.Duration) {
 		}
 	})
 	fmt.Println(count, statements.Load(), time.Since(start).Milliseconds())
+}
+
+func rush(prefix string, syncCount int) {
+	var queued, running sync.WaitGroup
+	ends, begin := make([]time.Time, syncCount), make(chan struct{})
+	queued.Add(syncCount)
+	for n := range syncCount {
+		running.Go(func() {
+			<-begin
+			queued.Done()
+			must(feed.Sync(ctx, fmt.Sprint(prefix, n%len(cursors)), cursors[n%len(cursors)], 0))
+			ends[n] = time.Now()
+		})
+	}
+	close(begin)
+	queued.Wait()
+	start := time.Now()
+	must(client.Write(ctx, seqsvr.Key("other"), func(int64) error { return nil }))
+	send := time.Since(start)
+	running.Wait()
+	slices.SortFunc(ends, time.Time.Compare)
+	fmt.Println(send.Milliseconds(), ends[syncCount/2].Sub(start).Milliseconds())
 }
 
 // callWhile returns the number of calls.

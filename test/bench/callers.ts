@@ -1,0 +1,118 @@
+import { Program } from '../harness/processes/program.js';
+import type { Command } from '../harness/processes/run.js';
+import {
+  BEFORE_PIPELINES,
+  buildGoProgram,
+  buildPythonProgram,
+  type LibraryBuild,
+} from '../harness/releases/library-programs.js';
+import type { Generator } from './clients/generators.js';
+import { pipelinedCommands } from './clients/pipelined-commands.js';
+import { measureLoads, type Row } from './loads.js';
+import type { Cell } from './results.js';
+import { redisServer } from './servers/baselines.js';
+import { serverOf, startCluster } from './servers/seqsvr.js';
+import type { Server } from './servers/server.js';
+import type { Stage } from './stage.js';
+
+/** Each of them uses its own libraries and servers. */
+export const CALLER_BUILDS = ['seqsvr', BEFORE_PIPELINES] as const;
+export const CALLER_LOADS = ['next', 'write', 'poll'] as const;
+export const CALLER_COUNTS = [256, 1] as const;
+export const PIPELINED_LOADS = ['INCR', 'write', 'poll'] as const;
+
+/** `plain` names the clients that send `INCR` to Redis for comparison. */
+export const CALLER_LIBRARIES = {
+  Go: { part: 'go', plain: ['go-redis', 'rueidis'], build: (build: LibraryBuild) => buildGoProgram('callers', build) },
+  asyncio: { part: 'asyncio', plain: ['redis-py'], build: pythonWith('asyncio') },
+  'Python with threads': { part: 'threads', plain: ['redis-py'], build: pythonWith('threads') },
+  'Python with gevent': { part: 'threads', plain: ['redis-py'], build: pythonWith('gevent') },
+} as const;
+
+export function callerLoad(library: string, load: string, callerCount: number): string {
+  return `${library}, ${load}, 1 × ${callerCount}`;
+}
+
+export function pipelinedCell(load: string): Cell {
+  return [`pipelined ${load}`, CALLER_BUILDS[0]];
+}
+
+/** Measures the libraries of the selected parts on one node, beside the last release without pipelines. */
+export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boolean): Promise<void> {
+  const builds = [];
+  for (const system of CALLER_BUILDS) builds.push({ system, ...(await startNode(stage, system)) });
+  const redis = await redisServer(stage);
+  const rows: Row[] = [];
+  for (const [library, { part, plain, build }] of Object.entries(CALLER_LIBRARIES)) {
+    if (!stage.options.parts.includes(part)) continue;
+    const commands = [];
+    for (const { root } of builds) commands.push(await build({ checkout: root, folder: stage.folder }));
+    const rowOf = (cell: Cell, server: Server, options: CallersOptions): Row => ({
+      cell,
+      server: () => Promise.resolve(server),
+      generator: () => callers(stage, server, options),
+    });
+    for (const callerCount of CALLER_COUNTS) {
+      for (const load of CALLER_LOADS)
+        for (const [at, { system, server }] of builds.entries()) {
+          const cell: Cell = [callerLoad(library, load, callerCount), system];
+          rows.push(rowOf(cell, server, { command: commands[at]!, load, callerCount, prefix: cell[0] }));
+        }
+      for (const load of plain) {
+        const cell: Cell = [callerLoad(library, 'next', callerCount), load];
+        rows.push(rowOf(cell, redis, { command: commands[0]!, load, callerCount, prefix: cell[0] }));
+      }
+    }
+  }
+  await measureLoads(
+    stage,
+    rows.filter(({ cell }) => isWanted(cell)),
+  );
+}
+
+/** Measures the server's CPU time for the libraries' commands when they arrive in full pipelines. */
+export async function measurePipelinedCommands(stage: Stage): Promise<void> {
+  const { server } = await startNode(stage, CALLER_BUILDS[0]);
+  await measureLoads(
+    stage,
+    PIPELINED_LOADS.map((load) => ({
+      cell: pipelinedCell(load),
+      server: () => Promise.resolve(server),
+      generator: () => pipelinedCommands(stage, server, load),
+    })),
+  );
+}
+
+async function startNode(stage: Stage, system: string): Promise<{ root: string; server: Server }> {
+  const { root, main } = await stage.buildOf(system === BEFORE_PIPELINES ? system : undefined);
+  const cluster = await startCluster(stage, { stores: 1, allocs: 1, program: main });
+  return { root, server: serverOf(cluster, 'alloc-1', 'redis') };
+}
+
+interface CallersOptions {
+  readonly command: Command;
+  readonly load: string;
+  readonly callerCount: number;
+  /** Each load has keys of its own, because another's writes would end the idle polls. */
+  readonly prefix: string;
+}
+
+/**
+ * Starts a program that gets ADDRESS, LOAD and PREFIX. For each line `CALLERS MS`, that many callers make calls on 2,000
+ * counters for that long. It answers with the number of calls, and ends if one fails.
+ */
+async function callers(stage: Stage, server: Server, options: CallersOptions): Promise<Generator> {
+  const { command, load, callerCount, prefix } = options;
+  const program = new Program(command, { ADDRESS: server.addresses[0]!, LOAD: load, PREFIX: prefix });
+  await stage.keep({ stop: () => program.kill() });
+  const run = async (seconds: number): Promise<number> => {
+    program.write(`${callerCount} ${Math.round(1_000 * seconds)}`);
+    return Number(await program.read());
+  };
+  await run(0);
+  return { run, pids: [program.pid] };
+}
+
+function pythonWith(mode: string): (build: LibraryBuild) => Promise<Command> {
+  return async (build) => [...(await buildPythonProgram('callers', build)), mode];
+}

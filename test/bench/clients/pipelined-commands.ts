@@ -1,0 +1,60 @@
+import { randomUUID } from 'node:crypto';
+import { times } from '../../harness/feed/scene.js';
+import { RespClient, type Value } from '../../harness/interfaces/resp.js';
+import type { Target } from '../servers/server.js';
+import type { Stage } from '../stage.js';
+import type { Generator } from './generators.js';
+
+const CONNECTION_COUNT = 2;
+/** The longest pipeline of the libraries. */
+const PIPELINE_LENGTH = 64;
+const KEY_COUNT = 100 * PIPELINE_LENGTH;
+
+/** Sends the commands of a library's call in full pipelines. A `poll` finds nothing new. */
+export async function pipelinedCommands(
+  stage: Stage,
+  { addresses }: Target,
+  load: 'INCR' | 'write' | 'poll',
+): Promise<Generator> {
+  const connections = times(CONNECTION_COUNT, () => new RespClient(addresses[0]!));
+  await stage.keep({ stop: () => Promise.all(connections.map(({ socket, closed }) => (socket.destroy(), closed))) });
+  const keys = times(KEY_COUNT, (at) => `${load}/${at}`);
+  const cursors = new Map<string, bigint>();
+
+  async function write(connection: RespClient, some: readonly string[]): Promise<void> {
+    const commands = some.map((key) => `SEQ.RESERVE ID ${randomUUID()} key ${key}`);
+    const reserved = (await send(connection, commands)) as [ticket: string, seq: bigint][];
+    for (const [at, [, seq]] of reserved.entries()) cursors.set(some[at]!, seq);
+    await send(
+      connection,
+      reserved.map(([ticket]) => `SEQ.SETTLE ${ticket} 1`),
+    );
+  }
+  const commandOf = (key: string): string =>
+    load === 'INCR' ? `INCR ${key}` : `SEQ.STABLE EARLY key ${key} ${cursors.get(key)} 0`;
+
+  if (load === 'poll')
+    for (let first = 0; first < KEY_COUNT; first += PIPELINE_LENGTH)
+      await write(connections[0]!, keys.slice(first, first + PIPELINE_LENGTH));
+  const run = async (seconds: number): Promise<number> => {
+    const endMs = performance.now() + 1_000 * seconds;
+    let callCount = 0;
+    const callUntilEnd = async (connection: RespClient): Promise<void> => {
+      for (; performance.now() < endMs; callCount += PIPELINE_LENGTH) {
+        const some = times(PIPELINE_LENGTH, () => keys[Math.floor(Math.random() * KEY_COUNT)]!);
+        await (load === 'write' ? write(connection, some) : send(connection, some.map(commandOf)));
+      }
+    };
+    await Promise.all(connections.map(callUntilEnd));
+    return callCount;
+  };
+  return { run, pids: [] };
+}
+
+/** Throws if a command fails. */
+async function send(connection: RespClient, commands: readonly string[]): Promise<Value[]> {
+  const replies = await Promise.all(connection.pipeline(commands));
+  const error = replies.find((reply) => typeof reply === 'string' && reply.startsWith('-'));
+  if (error !== undefined) throw new Error(`a pipelined command failed: ${JSON.stringify(error)}`);
+  return replies;
+}

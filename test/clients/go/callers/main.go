@@ -1,0 +1,92 @@
+// The program of test/bench/callers.ts.
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+	"seqsvr"
+)
+
+const inboxCount = 2_000
+
+var (
+	ctx     = context.Background()
+	address = os.Getenv("ADDRESS")
+)
+
+func main() {
+	call := connect(os.Getenv("LOAD"))
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		var callerCount, forMs int
+		must(fmt.Sscan(lines.Text(), &callerCount, &forMs))
+		fmt.Println(callFor(time.Duration(forMs)*time.Millisecond, callerCount, call))
+	}
+}
+
+// connect returns a function that makes one call of a load, on the inbox with that index.
+func connect(load string) func(at int) {
+	keys := make([]string, inboxCount)
+	for at := range keys {
+		keys[at] = fmt.Sprint(os.Getenv("PREFIX"), at)
+	}
+	if load == "rueidis" {
+		client := must(rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{address}, DisableCache: true}))
+		return func(at int) { must(client.Do(ctx, client.B().Incr().Key(keys[at]).Build()).AsInt64()) }
+	}
+	rdb := redis.NewClient(&redis.Options{Addr: address})
+	if load == "go-redis" {
+		return func(at int) { must(rdb.Incr(ctx, keys[at]).Result()) }
+	}
+	client := seqsvr.New(rdb)
+	write := func(at int) int64 {
+		return must(client.Write(ctx, seqsvr.Key(keys[at]), func(int64) error { return nil }))
+	}
+	switch load {
+	case "next":
+		return func(at int) { must(client.Next(ctx, seqsvr.UID(uint64(at)))) }
+	case "write":
+		return func(at int) { write(at) }
+	}
+	feed := must(seqsvr.NewFeed(client, seqsvr.FeedOptions[string, int64]{
+		Read: func(context.Context, string, int64, int) ([]int64, error) { return nil, nil },
+		Seq:  func(seq int64) int64 { return seq },
+	}))
+	cursors := make([]int64, inboxCount)
+	for at := range cursors {
+		cursors[at] = write(at)
+	}
+	return func(at int) { must(feed.Sync(ctx, keys[at], cursors[at], 0)) }
+}
+
+// callFor returns the number of calls.
+func callFor(duration time.Duration, callerCount int, call func(at int)) int64 {
+	var callers sync.WaitGroup
+	var callCount atomic.Int64
+	var isOver atomic.Bool
+	time.AfterFunc(duration, func() { isOver.Store(true) })
+	for range callerCount {
+		callers.Go(func() {
+			for ; !isOver.Load(); callCount.Add(1) {
+				call(rand.N(inboxCount))
+			}
+		})
+	}
+	callers.Wait()
+	return callCount.Load()
+}
+
+func must[Value any](value Value, err error) Value {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}

@@ -1,0 +1,36 @@
+import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Command, run } from '../processes/run.js';
+import { projectRoot } from '../project-root.js';
+
+/** The last release whose libraries for Go and asyncio made a round trip for each command. */
+export const BEFORE_PIPELINES = '0.9.0';
+
+const PROGRAMS = join(projectRoot, 'test', 'clients');
+
+export interface LibraryBuild {
+  /** The checkout whose library the program uses. */
+  readonly checkout: string;
+  /** A scratch folder, which several builds may share. */
+  readonly folder: string;
+}
+
+/** Builds a program of test/clients/go with optimized code. */
+export async function buildGoProgram(name: string, { checkout, folder }: LibraryBuild): Promise<Command> {
+  const [cwd, output] = [join(PROGRAMS, 'go'), mkdtempSync(join(folder, 'go-'))];
+  for (const file of ['go.mod', 'go.sum'])
+    writeFileSync(join(output, file), readFileSync(join(cwd, file), 'utf8').replace('../../..', checkout));
+  const flags = ['-buildvcs=false', `-modfile=${join(output, 'go.mod')}`, '-o', join(output, name)];
+  await run(['go', 'build', ...flags, `./${name}`], { cwd, env: { CGO_ENABLED: '0' } });
+  return [join(output, name)];
+}
+
+/** Installs redis-py and gevent, and returns the command of a program in test/clients/python. */
+export async function buildPythonProgram(name: string, { checkout, folder }: LibraryBuild): Promise<Command> {
+  const [source, packages] = [join(PROGRAMS, 'python'), join(folder, 'python-packages')];
+  const pins = ['requirements.txt', 'recipes.txt'].flatMap((file) => ['-c', join(source, file)]);
+  const flags = ['--quiet', '--disable-pip-version-check', '--target', packages, ...pins];
+  if (!existsSync(packages)) await run(['python3', '-m', 'pip', 'install', ...flags, 'redis', 'gevent']);
+  const path = `PYTHONPATH=${packages}:${join(checkout, 'clients', 'python')}`;
+  return ['env', path, 'python3', '-B', join(source, `${name}.py`)];
+}
