@@ -28,8 +28,8 @@ const MESSAGE_EVERY_MS = 200;
 const INBOX_COUNT = 10_000;
 const POLL_MS = 2_000;
 const POLL_ROUND_COUNT = 3;
-/** The JVM needs this many to compile both ways of polling. */
-const POLL_WARM_UP_ROUND_COUNT = 3;
+/** On two slow cores, the JVM compiles the feed and Lettuce for about 20 s. */
+const JAVA_WARM_UP_ROUND_COUNT = 12;
 /** Fifty devices with 500 conversations each. */
 const RUSH_SYNC_COUNT = 25_000;
 /** One timer or closure that a page leaves behind takes several times as much. */
@@ -113,7 +113,7 @@ describe('the cost of a feed (long)', function () {
         const message = await inProgram(command, measureMessages);
         const [poll, rush] = await inProgram(
           command,
-          async (ask) => [await measurePolls(ask), await measureRush(ask)] as const,
+          async (ask) => [await measurePolls(ask, name === 'Java' ? JAVA_WARM_UP_ROUND_COUNT : 1), await measureRush(ask)] as const,
         );
         const memory = await inProgram(command, measureMemory);
         rows.push([
@@ -183,13 +183,13 @@ describe('the cost of a feed (long)', function () {
     return { statementCount: statementCount! / MESSAGE_COUNT, p50Ms: p50Ms!, p99Ms: p99Ms! };
   }
 
-  async function measurePolls(ask: Ask) {
+  async function measurePolls(ask: Ask, warmUpRoundCount: number) {
     const poll = async (way: string) => {
       const [pollCount, statementCount, elapsedMs] = await ask('poll', way, 'inbox/', INBOX_COUNT, POLL_MS);
       return { rate: (1000 * pollCount!) / elapsedMs!, statementCount: statementCount! / pollCount! };
     };
     const rounds = [];
-    for (let round = -POLL_WARM_UP_ROUND_COUNT; round < POLL_ROUND_COUNT; round++) {
+    for (let round = -warmUpRoundCount; round < POLL_ROUND_COUNT; round++) {
       const [feed, sql] = [await poll('feed'), await poll('sql')];
       if (round >= 0) rounds.push({ ...feed, ratio: feed.rate / sql.rate });
     }

@@ -136,7 +136,7 @@ final class Pool {
       idle.add(connection);
     } else {
       Lane lane = nextLane();
-      boolean isCrowd = limits.mayShare && lane.waiting.size() > limits.connectionsMax;
+      boolean isCrowd = limits.mayShare && lane.waiting.size() + lane.lentCount > lane.lentMax;
       if (isCrowd) lane.shared = connection;
       int count = isCrowd ? Math.min(lane.waiting.size(), lane.sharingMax) : 1;
       for (; count > 0; count--) lane.lendToNext(connection);

@@ -127,6 +127,15 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
+  void readersShareAConnectionOnceTheyOutnumberTheirConnections() {
+    var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
+    var held = Stream.generate(() -> pool.take(true).join()).limit(Pool.READERS_MAX).toList();
+    var waiting = List.of(pool.take(true), pool.take(true));
+    pool.giveBack(held.get(0));
+    for (var turn : waiting) assertSame(held.get(0), turn.getNow(null));
+  }
+
+  @Test
   void readersLeaveConnectionsForWritersWhoPassTheirQueue() {
     Pool pool = client.gateway.poolOf(client.gateway.nodes.current(), 0);
     var held = Stream.generate(() -> pool.take(true).join()).limit(Pool.READERS_MAX).toList();
