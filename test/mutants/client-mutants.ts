@@ -600,16 +600,16 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('feed-one-id-takes-all-reads', {
     rule: 'one id leaves room for the others',
     file: 'client/feed/callback-queue.ts',
-    from: '|| hasHalf(key, this.#running, this.#options.concurrency)',
+    from: '|| isAtKeyLimit(key, this.#running, this.#options.concurrency)',
     to: '',
     test: ['client/feed/feed.test.ts', 'serves other counters'],
   }),
   mutant('feed-joins-a-running-read', {
     rule: 'a request never joins a read that has begun',
     file: 'client/feed/callback-queue.ts',
-    from: 'jobs.get(name);',
-    to: `jobs.get(name) ?? [...this.#running].flatMap((batch) => batch.get(request.key) ?? [])
-      .find((job) => job.name === name && job.callers.size > 0);`,
+    from: 'jobs.get(sharingKey);',
+    to: `jobs.get(sharingKey) ?? [...this.#running].flatMap((batch) => batch.get(request.key) ?? [])
+      .find((job) => job.sharingKey === sharingKey && job.callers.size > 0);`,
     test: ['client/feed/feed.test.ts', 'seeds, half of them with readMany'],
   }),
   mutant('feed-shares-across-cursors', {
@@ -640,8 +640,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['client/feed/feed.test.ts', 'reads as soon as an idle counter'],
   }),
-  mutant('feed-keeps-a-lost-place', {
-    rule: 'a callback gives up its place at its timeout',
+  mutant('feed-keeps-a-lost-slot', {
+    rule: 'a callback gives up its slot at its timeout',
     file: 'client/feed/callback-queue.ts',
     from: 'this.#abandoned.add(batch);',
     to: 'this.#running.add(batch);',

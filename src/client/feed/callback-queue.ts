@@ -10,9 +10,9 @@ export const BATCH_MAX = 100;
 const WAITING_REQUESTS_MAX = 100_000;
 /** Under load, a batch that is not full starts this long after the previous one. */
 export const BATCH_EVERY_MS = 10;
-/** How many calls may run on after their timeout, besides ABANDONED_PER_PLACE. New requests are then rejected. */
+/** How many calls may run on after their timeout, besides ABANDONED_PER_SLOT. New requests are then rejected. */
 export const ABANDONED_MAX = 100;
-const ABANDONED_PER_PLACE = 10;
+const ABANDONED_PER_SLOT = 10;
 
 const POOL_ADVICE = 'give its query a timeout, and check that waiting requests hold no connections of its pool';
 
@@ -25,8 +25,8 @@ interface QueueOptions<Request, Answer> {
   readonly timeoutMs: number;
   /** Returns an answer for each request. */
   readonly call: (requests: Request[]) => Promise<readonly Answer[]>;
-  /** Waiting requests with the same key and the same result of this function become one. */
-  readonly shareBy?: ((request: Request) => string) | undefined;
+  /** Waiting requests with the same key and the same sharing key become one. Default: no request is shared. */
+  readonly sharingKeyOf?: ((request: Request) => string) | undefined;
   /** Returns the request that answers both. Default: the one that was waiting. */
   readonly merge?: (waiting: Request, added: Request) => Request;
 }
@@ -41,8 +41,8 @@ interface JobCaller<Answer> {
 /** One request, and all the callers that wait for its answer. */
 interface Job<Request, Answer> {
   request: Request;
-  /** Its name among the waiting jobs of its key. */
-  readonly name: string | number;
+  /** It is unique among the waiting jobs of the request's key. An unshared job has a serial number. */
+  readonly sharingKey: string | number;
   readonly callers: Set<JobCaller<Answer>>;
   readonly cancelTimer: () => void;
 }
@@ -50,17 +50,20 @@ interface Job<Request, Answer> {
 /** The jobs of one call, by key. */
 type Batch<Request, Answer> = ReadonlyMap<string, Job<Request, Answer>[]>;
 
-/** Limits the calls of an application's callback, and batches its requests. Requests with different keys take turns. */
+/**
+ * Limits the calls of an application's callback, and batches its requests. Each running call has one of `concurrency`
+ * slots. Keys are served round-robin, and the limit for each key is half of the slots.
+ */
 export class CallbackQueue<Request extends { readonly key: string }, Answer> {
   readonly #options: QueueOptions<Request, Answer>;
-  /** The key whose turn is next comes first. A job leaves BEFORE its call begins, so nobody joins an older read. */
+  /** The key to serve next comes first. A job leaves BEFORE its call begins, so nobody joins an older read. */
   readonly #waiting = new Map<string, Map<string | number, Job<Request, Answer>>>();
   readonly #running = new Set<Batch<Request, Answer>>();
   /** The calls that have timed out, and have not returned yet. */
   readonly #abandoned = new Set<Batch<Request, Answer>>();
   #waitingJobCount = 0;
   #waitingCallerCount = 0;
-  #lastName = 0;
+  #lastSerial = 0;
   #last = { startedAtMs: Number.NEGATIVE_INFINITY, keyCount: 0 };
   #isScheduled = false;
   #cancelPause: (() => void) | undefined;
@@ -69,7 +72,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     this.#options = options;
   }
 
-  /** Rejects with the callback's error, the signal's reason, RESOURCE_EXHAUSTED before its turn, or TIMEOUT in it. */
+  /** Rejects with the callback's error, the signal's reason, RESOURCE_EXHAUSTED without a slot, or TIMEOUT. */
   run(request: Request, signal: CancelSignal): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) throw signal.reason;
@@ -94,16 +97,16 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     const { name, concurrency } = this.#options;
     if (this.#waitingCallerCount >= WAITING_REQUESTS_MAX)
       throw busyError(`${WAITING_REQUESTS_MAX} requests already wait for ${name}`);
-    const abandonedMax = Math.max(ABANDONED_MAX, ABANDONED_PER_PLACE * concurrency);
-    if (this.#abandoned.size >= abandonedMax || hasHalf(key, this.#abandoned, abandonedMax))
+    const abandonedMax = Math.max(ABANDONED_MAX, ABANDONED_PER_SLOT * concurrency);
+    if (this.#abandoned.size >= abandonedMax || isAtKeyLimit(key, this.#abandoned, abandonedMax))
       throw busyError(`${this.#abandoned.size} calls of ${name} have timed out and still not returned`);
   }
 
   #jobFor(request: Request): Job<Request, Answer> {
-    const { clock, timeoutMs, shareBy, merge } = this.#options;
-    const name = shareBy?.(request) ?? ++this.#lastName;
+    const { clock, timeoutMs, sharingKeyOf, merge } = this.#options;
+    const sharingKey = sharingKeyOf?.(request) ?? ++this.#lastSerial;
     const jobs = this.#waiting.get(request.key) ?? new Map<string | number, Job<Request, Answer>>();
-    const waiting = jobs.get(name);
+    const waiting = jobs.get(sharingKey);
     if (waiting !== undefined) {
       if (merge !== undefined) waiting.request = merge(waiting.request, request);
       return waiting;
@@ -112,20 +115,20 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
       this.#remove(job);
       rejectAll([[job]], busyError(`${this.#options.name} could not start within ${timeoutMs} ms`));
     });
-    const job: Job<Request, Answer> = { request, name, callers: new Set(), cancelTimer };
-    this.#waiting.set(request.key, jobs.set(name, job));
+    const job: Job<Request, Answer> = { request, sharingKey, callers: new Set(), cancelTimer };
+    this.#waiting.set(request.key, jobs.set(sharingKey, job));
     this.#waitingJobCount += 1;
     return job;
   }
 
   #isWaiting(job: Job<Request, Answer>): boolean {
-    return this.#waiting.get(job.request.key)?.get(job.name) === job;
+    return this.#waiting.get(job.request.key)?.get(job.sharingKey) === job;
   }
 
   #remove(job: Job<Request, Answer>): void {
     const jobs = this.#waiting.get(job.request.key);
-    if (jobs?.get(job.name) !== job) return;
-    jobs.delete(job.name);
+    if (jobs?.get(job.sharingKey) !== job) return;
+    jobs.delete(job.sharingKey);
     if (jobs.size === 0) this.#waiting.delete(job.request.key);
     this.#waitingJobCount -= 1;
     this.#waitingCallerCount -= job.callers.size;
@@ -165,7 +168,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     // A key that has further jobs moves to the end, where this loop meets it again.
     for (const [key, jobs] of this.#waiting) {
       const [job] = jobs.values();
-      if (job === undefined || hasHalf(key, this.#running, this.#options.concurrency)) continue;
+      if (job === undefined || isAtKeyLimit(key, this.#running, this.#options.concurrency)) continue;
       this.#remove(job);
       if (jobs.size > 0 && this.#waiting.delete(key)) this.#waiting.set(key, jobs);
       if (batch.get(key)?.push(job) === undefined) batch.set(key, [job]);
@@ -174,7 +177,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
     return batch;
   }
 
-  /** A call gives up its place and its keys at its timeout, because its reply may be lost for good. */
+  /** A call gives up its slot and its keys at its timeout, because its reply may be lost for good. */
   async #serve(batch: Batch<Request, Answer>): Promise<void> {
     const { name, clock, timeoutMs } = this.#options;
     const groups = [...batch.values()];
@@ -228,7 +231,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
 }
 
 /** Whether a key is in half as many calls as `countMax`. One whose calls hang must leave room for the others. */
-function hasHalf(key: string, calls: ReadonlySet<ReadonlyMap<string, unknown>>, countMax: number): boolean {
+function isAtKeyLimit(key: string, calls: ReadonlySet<ReadonlyMap<string, unknown>>, countMax: number): boolean {
   if (calls.size < countMax / 2) return false;
   let callCount = 0;
   for (const batch of calls) if (batch.has(key)) callCount += 1;

@@ -103,7 +103,7 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
       clock,
       concurrency,
       timeoutMs,
-      shareBy: shared ? ({ after, limit }) => `${after} ${limit}` : undefined,
+      sharingKeyOf: shared ? ({ after, limit }) => `${after} ${limit}` : undefined,
       call: (reads) => this.#read(reads),
     });
   }

@@ -72,7 +72,7 @@ export class Marks<Id> {
       timeoutMs,
       concurrency: CONCURRENCY,
       batchMax: BATCH_MAX,
-      shareBy: () => '',
+      sharingKeyOf: () => '',
       merge: (waiting, added) => (added.upTo > waiting.upTo ? added : waiting),
       call: (raises) => this.#call(raises.map(({ key, upTo }) => `[${key},"${upTo}"]`)),
     });

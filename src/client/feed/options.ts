@@ -44,7 +44,7 @@ export interface FeedOptions<Row, Id = string> {
   readonly early?: boolean | undefined;
   /** How many reads run at once, in [1, 1000]. One id gets half of them. Raises add up to 3 calls. Default 8. */
   readonly concurrency?: number | undefined;
-  /** How long a callback may wait for its turn, and then run until it is abandoned; in [1, 600000]. Default 10000. */
+  /** How long a callback may wait for a free slot, and then run until it is abandoned; in [1, 600000]. Default 10000. */
   readonly timeoutMs?: number | undefined;
   /** Receives each failure that the feed retries. Default: the client's `onWarning`, at most once a second. */
   readonly onError?: ((error: unknown, id: Id) => unknown) | undefined;

@@ -63,7 +63,7 @@ const SHORT_RESULTS: Scenarios = {
     expect(ordered).to.deep.equal({ ...page, more: false });
   },
 
-  async 'gives each further read a new turn and timeout'({ a, b, table, open, write, until, pause }) {
+  async 'gives each further read a new slot and timeout'({ a, b, table, open, write, until, pause }) {
     for (const name of 'abcd') await write(a, name);
     table.onRead = (rows, { id }) => pause(id === a ? 500 : 0).then(() => rows.slice(0, 1));
     const feed = await open({ concurrency: 1, timeoutMs: 1_500 });
@@ -151,7 +151,7 @@ const LOST_REPLIES: Scenarios = {
   async 'serves the inboxes of raises whose replies were lost'({ a, table, open, write, until }) {
     const ids = times(10, (at) => `${a}/${at}`);
     const gate = new Gate();
-    // Two such calls would fill all places for raises.
+    // Two such calls would fill all slots for raises.
     table.onRaise = () => (table.raises.length <= 2 ? gate.opened : undefined);
     const feed = await open({ timeoutMs: 500 });
     const copies = ids.map((id) => Copy.following(feed.follow(id, '0')));
@@ -174,7 +174,7 @@ const LOST_REPLIES: Scenarios = {
     gate.open();
   },
 
-  async 'gives the place of a read to the next at its timeout, and interrupts no read without a time limit'(scene) {
+  async 'gives the slot of a read to the next at its timeout, and interrupts no read without a time limit'(scene) {
     const { a, table, write, until, pause } = scene;
     await write(a, 'row');
     for (const shared of [false, true]) {

@@ -313,7 +313,7 @@ const CALLERS: Scenarios = {
     const feed = await open({ concurrency: 1, timeoutMs: 500 });
     const outcomes = await Promise.all(times(6, (at) => outcomeOf(feed.sync(`${a}/${at}`, '0'))));
     const refusedCount = outcomes.filter((outcome) => outcome === 'RESOURCE_EXHAUSTED').length;
-    // The first read gives its place to a second one at its own timeout.
+    // The first read gives its slot to a second one at its own timeout.
     expect(refusedCount).to.be.at.least(3);
     expect(table.reads).to.have.length(6 - refusedCount);
   },
