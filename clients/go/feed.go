@@ -43,8 +43,8 @@ type FeedOptions[ID FeedID, Row any] struct {
 	InOrder bool
 	// Concurrency is how many reads run at once: 1 to 1,000, by default 8. One id gets half. Raises add up to 3 calls.
 	Concurrency int
-	// Timeout is how long a callback may wait for its turn, and then the deadline of its ctx, at which it gives up its
-	// place. The default is 10 s.
+	// Timeout is how long a callback may wait for a free slot, and then the deadline of its ctx, at which it gives the
+	// slot up. The default is 10 s.
 	Timeout time.Duration
 	// OnError receives each failure that the feed retries. The default logs a warning, at most once a second.
 	OnError func(id ID, err error)
@@ -62,7 +62,7 @@ type FeedOptions[ID FeedID, Row any] struct {
 type Feed[ID FeedID, Row any] struct {
 	client          *Client
 	options         FeedOptions[ID, Row]
-	turns           *turns
+	reads           *callbackQueue
 	marks           *marks
 	shared          *sharedReads[Row]
 	check           counterCheck
@@ -93,11 +93,11 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 	case options.Counter == nil:
 		options.Counter = func(id ID) Counter { return Key(reflect.ValueOf(id).String()) }
 	}
-	f := &Feed[ID, Row]{client: client, options: options, turns: newTurns(options.Concurrency, options.Timeout)}
+	f := &Feed[ID, Row]{client: client, options: options, reads: newCallbackQueue(options.Concurrency, options.Timeout)}
 	f.check.client = client
 	f.open, f.close = context.WithCancelCause(context.Background())
 	if options.Shared {
-		f.shared = &sharedReads[Row]{turns: f.turns, waiting: map[rowsRequest]*sharedRead[Row]{}}
+		f.shared = &sharedReads[Row]{queue: f.reads, waiting: map[rowsRequest]*sharedRead[Row]{}}
 	}
 	if options.RaiseMarks != nil {
 		f.marks = newMarks(newRaises(client.follower.ctx, f.raiseWhileOpen, options.Timeout))
@@ -109,7 +109,7 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 // for news, but early rows alone end the wait only after a second. It returns a callback's own error, TIMEOUT if a
 // shared read has overrun, or RESOURCE_EXHAUSTED if a callback could not start in time or too many have never returned.
 func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.Duration) (Page[Row], error) {
-	d, err := f.newDevice(ctx, id, cursor)
+	d, err := f.newDeviceReader(ctx, id, cursor)
 	if err != nil {
 		return Page[Row]{}, err
 	}
@@ -124,7 +124,7 @@ func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.D
 // Follow calls deliver whenever a connected device has new rows or a new cursor, and reads nothing while that runs.
 // It outlasts outages of the database. It ends with the error of deliver, or like [Client.Follow].
 func (f *Feed[ID, Row]) Follow(ctx context.Context, id ID, cursor any, deliver func(Page[Row]) error) error {
-	d, err := f.newDevice(ctx, id, cursor)
+	d, err := f.newDeviceReader(ctx, id, cursor)
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (f *Feed[ID, Row]) Follow(ctx context.Context, id ID, cursor any, deliver f
 func (f *Feed[ID, Row]) Close() { f.close(ErrClosed) }
 
 // serve runs a call that Close can end, whatever it is waiting for.
-func (f *Feed[ID, Row]) serve(d *device[ID, Row], call func() error) error {
+func (f *Feed[ID, Row]) serve(d *deviceReader[ID, Row], call func() error) error {
 	defer d.end(nil)
 	defer context.AfterFunc(f.open, func() { d.end(ErrClosed) })()
 	err := f.open.Err()
@@ -151,12 +151,12 @@ func (f *Feed[ID, Row]) serve(d *device[ID, Row], call func() error) error {
 func (f *Feed[ID, Row]) read(ctx context.Context, id ID, request rowsRequest) (rows []Row, err error) {
 	call := func(ctx context.Context) ([]Row, error) {
 		rows, err := f.options.Read(ctx, id, request.after, request.limit)
-		return slices.Clone(rows), err // The read that gets this turn next may reuse the slice.
+		return slices.Clone(rows), err // The read that gets this slot next may reuse the slice.
 	}
 	if f.shared != nil {
 		return f.shared.read(ctx, request, call)
 	}
-	err = f.turns.run(ctx, request.key, func(ctx context.Context) error {
+	err = f.reads.run(ctx, request.key, func(ctx context.Context) error {
 		// The caller gets the callback's own error, if any, so only the log can name the remedy.
 		advise := func() { f.warn(fmt.Sprintf("the feed of %v waits", id), timedOut("Read", f.options.Timeout)) }
 		defer time.AfterFunc(f.options.Timeout, advise).Stop()
@@ -173,7 +173,7 @@ func (f *Feed[ID, Row]) raiseWhileOpen(ctx context.Context, batch string) (strin
 	return f.options.RaiseMarks(ctx, batch)
 }
 
-func (f *Feed[ID, Row]) newDevice(ctx context.Context, id ID, cursor any) (*device[ID, Row], error) {
+func (f *Feed[ID, Row]) newDeviceReader(ctx context.Context, id ID, cursor any) (*deviceReader[ID, Row], error) {
 	id = cloneID(id)
 	key, idErr := encodeID(reflect.ValueOf(id))
 	after, cursorErr := parseCursor(cursor)
@@ -183,7 +183,7 @@ func (f *Feed[ID, Row]) newDevice(ctx context.Context, id ID, cursor any) (*devi
 	if outer := scopesOf(ctx); outer.isJoined && len(outer.chain.open()) > 0 {
 		return nil, invalid("a feed must not be read inside a transaction or scope, because an old snapshot can hide rows")
 	}
-	d := &device[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), upTo: after, safe: after}
+	d := &deviceReader[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), upTo: after, safe: after}
 	f.checkSpelling(key, d.counter)
 	d.paging = paging[Row]{size: f.options.PageSize, isEarly: !f.options.InOrder, seqOf: f.options.Seq, cursor: after}
 	d.ctx, d.end = context.WithCancelCause(ctx)

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A queue refuses new calls while abandonedMax run on after their timeout, or abandonedPerPlace for each of its places
+// A queue refuses new calls while abandonedMax run on after their timeout, or abandonedPerSlot for each of its slots
 // if that is more. One key gets half of that.
 const (
-	abandonedMax      = 100
-	abandonedPerPlace = 10
+	abandonedMax     = 100
+	abandonedPerSlot = 10
 )
 
 // abandoned counts the calls of a callback that have timed out, and have not returned yet.
@@ -22,8 +22,8 @@ type abandoned struct {
 	byKey map[string]int
 }
 
-func newAbandoned(name string, placeCount int) *abandoned {
-	return &abandoned{name: name, limit: max(abandonedMax, abandonedPerPlace*placeCount), byKey: map[string]int{}}
+func newAbandoned(name string, slotCount int) *abandoned {
+	return &abandoned{name: name, limit: max(abandonedMax, abandonedPerSlot*slotCount), byKey: map[string]int{}}
 }
 
 func (a *abandoned) checkRoom(key string) error {
@@ -35,7 +35,7 @@ func (a *abandoned) checkRoom(key string) error {
 	return nil
 }
 
-// watch counts a call from its timeout until the returned function is called. It then also releases its places.
+// watch counts a call from its timeout until the returned function is called. It then also releases its slots.
 func (a *abandoned) watch(timeout time.Duration, keys []string, releases ...func()) (end func()) {
 	timer := time.AfterFunc(timeout, func() {
 		a.count(keys, 1)

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// rowsRequest asks for the first limit rows of a key above after.
+// rowsRequest asks for the first limit rows of a key above after. It is also the sharing key of a read.
 type rowsRequest struct {
 	key   string
 	after int64
@@ -15,7 +15,7 @@ type rowsRequest struct {
 
 // sharedReads serves the callers that wait for the same rows with one call.
 type sharedReads[Row any] struct {
-	turns *turns
+	queue *callbackQueue
 
 	lock    sync.Mutex
 	waiting map[rowsRequest]*sharedRead[Row]
@@ -55,7 +55,7 @@ func (s *sharedReads[Row]) serve(
 ) {
 	defer shared.cancel()
 	runtime.Gosched() // The other devices that the same message has woken can then still join.
-	err := s.turns.run(ctx, request.key, func(ctx context.Context) error {
+	err := s.queue.run(ctx, request.key, func(ctx context.Context) error {
 		s.seal(request, shared)
 		shared.run(ctx, "Read", func() ([]Row, error) { return call(ctx) })
 		return nil

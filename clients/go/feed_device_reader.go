@@ -15,8 +15,8 @@ const (
 	backoffMax = 5 * time.Second
 )
 
-// device serves one call of Sync or Follow. It learns the stable number, THEN raises the mark, and THEN reads.
-type device[ID FeedID, Row any] struct {
+// deviceReader serves one call of Sync or Follow. It learns the stable number, THEN raises the mark, and THEN reads.
+type deviceReader[ID FeedID, Row any] struct {
 	paging[Row]
 	feed    *Feed[ID, Row]
 	id      ID
@@ -36,7 +36,7 @@ type device[ID FeedID, Row any] struct {
 	markChanged <-chan struct{}
 }
 
-func (d *device[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
+func (d *deviceReader[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
 	startedAt := time.Now()
 	d.upTo, d.latest, err = d.feed.check.ask(d.ctx, d.counter, d.cursor)
 	for err = withArgument("id", err); err == nil; {
@@ -62,7 +62,7 @@ func (d *device[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
 	return page, err
 }
 
-func (d *device[ID, Row]) follow(deliver func(Page[Row]) error) error {
+func (d *deviceReader[ID, Row]) follow(deliver func(Page[Row]) error) error {
 	for {
 		if !d.hasRest {
 			if err := d.await(nil); err != nil {
@@ -81,7 +81,7 @@ func (d *device[ID, Row]) follow(deliver func(Page[Row]) error) error {
 }
 
 // nextPage retries failed callbacks. Its page is empty if there is nothing to read.
-func (d *device[ID, Row]) nextPage() (page Page[Row], err error) {
+func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 	for backoff := backoffMin; d.ctx.Err() == nil; backoff = min(2*backoff, backoffMax) {
 		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest) {
 			page, err = d.read()
@@ -98,12 +98,12 @@ func (d *device[ID, Row]) nextPage() (page Page[Row], err error) {
 }
 
 // isIdle is false for a new device, which reads in case its rows are above the counter.
-func (d *device[ID, Row]) isIdle() bool { return d.cursor > 0 && d.latest == d.cursor }
+func (d *deviceReader[ID, Row]) isIdle() bool { return d.cursor > 0 && d.latest == d.cursor }
 
-func (d *device[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.acceptsEarlyRows() }
+func (d *deviceReader[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.acceptsEarlyRows() }
 
 // await returns when the counter or its mark has changed, or at the deadline.
-func (d *device[ID, Row]) await(deadline <-chan time.Time) error {
+func (d *deviceReader[ID, Row]) await(deadline <-chan time.Time) error {
 	if d.news == nil {
 		d.news = make(chan Range, 1)
 		go d.listen(d.cursor)
@@ -118,7 +118,7 @@ func (d *device[ID, Row]) await(deadline <-chan time.Time) error {
 	return context.Cause(d.ctx)
 }
 
-func (d *device[ID, Row]) listen(cursor int64) {
+func (d *deviceReader[ID, Row]) listen(cursor int64) {
 	err := d.feed.client.follow(d.ctx, d.counter, cursor, d.isEarly, func(next Range) error {
 		select {
 		case <-d.news:
@@ -131,7 +131,7 @@ func (d *device[ID, Row]) listen(cursor int64) {
 }
 
 // raise never passes on the device's own cursor, which could lock timely writers out.
-func (d *device[ID, Row]) raise() error {
+func (d *deviceReader[ID, Row]) raise() error {
 	if d.feed.marks == nil || d.upTo <= d.safe {
 		d.safe = d.upTo
 		return nil
@@ -141,7 +141,7 @@ func (d *device[ID, Row]) raise() error {
 	return err
 }
 
-func (d *device[ID, Row]) read() (Page[Row], error) {
+func (d *deviceReader[ID, Row]) read() (Page[Row], error) {
 	page, err := d.page(d.safe, d.scan)
 	d.hasHint = err != nil
 	return page, err
@@ -150,7 +150,7 @@ func (d *device[ID, Row]) read() (Page[Row], error) {
 // scan collects at least limit rows, or all up to safe. A store may cut its answers by size, so a short result is the
 // end only if it is empty or has reached safe. A further read adds no row above safe, which may be an edit of a
 // collected one. leftOut is the first number whose rows may be missing, or 0 at the end of the table.
-func (d *device[ID, Row]) scan(limit int) (rows []Row, leftOut int64, err error) {
+func (d *deviceReader[ID, Row]) scan(limit int) (rows []Row, leftOut int64, err error) {
 	after := d.cursor
 	isSame := func(one, other Row) bool { return d.seqOf(one) == d.seqOf(other) }
 	isUnsafe := func(row Row) bool { return d.seqOf(row) > d.safe }
