@@ -13,8 +13,9 @@ import redis.asyncio
 
 from ._callbacks import check_callback
 from ._errors import SeqError, UsageError, or_valkey
-from ._feed.device import Device
 from ._feed.paging import Page
+from ._feed.poll import Poll
+from ._feed.push import Push
 from ._feed.runtime import LoopRuntime
 from ._feed.table import (
     DEFAULT_CALLBACK_TIMEOUT_S,
@@ -318,7 +319,7 @@ class Feed:
 
     async def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Does `seqsvr.Feed.sync`, and also raises TIMEOUT if `read` runs too long."""
-        return await Device(self._table, id, cursor, copy_context(), is_sync=True).sync(wait_s)
+        return await Poll(self._table, id, cursor, copy_context()).run(wait_s)
 
     def follow(self, id: Id, cursor: Cursor = None) -> Follow:
         """Yields a page to `async for` whenever there are new rows or a new cursor.
@@ -338,9 +339,9 @@ class Follow:
 
     def __init__(self, table: Table, id: Id, cursor: Cursor) -> None:
         self._lock = asyncio.Lock()
-        self._device: Device | SeqError
+        self._device: Push | SeqError
         try:
-            self._device = device = Device(table, id, cursor, copy_context())
+            self._device = device = Push(table, id, cursor, copy_context())
             _call_when_dropped(self, device.end)
         except SeqError as error:
             self._device = error  # The loop raises it, as that of a Reader does.
@@ -360,7 +361,7 @@ class Follow:
 
     async def aclose(self) -> None:
         """Ends the iteration."""
-        if isinstance(self._device, Device):
+        if isinstance(self._device, Push):
             self._device.end()
 
 

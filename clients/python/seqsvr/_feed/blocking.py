@@ -11,8 +11,9 @@ from typing import Any
 from .._callbacks import check_callback, finish, resolve_blocking
 from .._errors import SeqError, log
 from .._transport.blocking_io import run
-from .device import Device
 from .paging import Page
+from .poll import Poll
+from .push import Push
 from .runtime import result_of
 from .table import WAIT_MAX_S, Cursor, Id, Table
 
@@ -39,7 +40,7 @@ class Feed:
         could not start within the feed's `timeout_s` or too many have never returned, and TIMEOUT
         if `raise_marks` or a shared read ran longer.
         """
-        return run(Device(self._table, id, cursor, copy_context(), is_sync=True).sync(wait_s))
+        return run(Poll(self._table, id, cursor, copy_context()).run(wait_s))
 
     def follow(
         self,
@@ -62,14 +63,14 @@ class Feed:
         check_callback("on_error", on_error)
         context = copy_context()
         try:
-            device = Device(self._table, id, cursor, context)
+            device = Push(self._table, id, cursor, context)
             run(device.check_caller())
         except SeqError as error:
             on_error(error)
             return Follow(None)
         try:
             device.listen()
-            device.runtime.spawn(_push(device, context, deliver, on_error))
+            device.runtime.spawn(_deliver_pages(device, context, deliver, on_error))
         except BaseException:
             device.end()
             raise
@@ -86,7 +87,7 @@ class Feed:
 class Follow:
     """A followed device. It runs in the process that began it, until it or its client is closed."""
 
-    def __init__(self, device: Device | None) -> None:
+    def __init__(self, device: Push | None) -> None:
         self._device = device
         self._pid = os.getpid()
 
@@ -102,8 +103,8 @@ class Follow:
         self.close()
 
 
-async def _push(
-    device: Device,
+async def _deliver_pages(
+    device: Push,
     context: Context,
     deliver: Callable[[Page], object],
     on_error: Callable[[Exception], object],

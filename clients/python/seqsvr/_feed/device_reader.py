@@ -1,11 +1,10 @@
-"""Serves one sync or follow. It learns the stable number, THEN raises the mark, and THEN reads."""
+"""The steps of a sync or follow: learn the stable number, THEN raise the mark, and THEN read."""
 
 import contextlib
 import math
-import random
-import time
 from collections.abc import Awaitable
 from contextvars import Context
+from enum import Enum, auto
 from functools import partial
 from typing import Any
 
@@ -27,27 +26,52 @@ from .counters import CONFIRM_EVERY_S
 from .paging import Groups, Page, Paging, parse_seq
 from .reads import Read
 from .runtime import Job, Outcome
-from .table import Cursor, Id, Table, check_seconds, copy_id, encode_id
-
-HOLD_BACK_S = 1
-"""A waiting sync holds an unmoved cursor back, because the device would ask again immediately."""
-BACKOFF_MIN_S = 0.2
-BACKOFF_MAX_S = 5
+from .table import Cursor, Id, Table, copy_id, encode_id
 
 
-class Device:
-    def __init__(
-        self, table: Table, id: Id, cursor: Cursor, context: Context, *, is_sync: bool = False
-    ) -> None:
+class RunsOn(Enum):
+    """Where the steps of a reader run at the moment."""
+
+    CALLER = auto()
+    """On the thread that called a blocking sync, which they may block."""
+    RUNTIME = auto()
+    """On the event loop, or on the thread that a blocking client's devices share."""
+
+
+class ReadMode(Enum):
+    SHARED = auto()
+    """A read serves all devices that wait for the same rows, in no caller's context."""
+    IN_REQUEST = auto()
+    """A read runs in the context of a sync, whose request releases its Django connection."""
+    AFTER_REQUEST = auto()
+    """A read runs in the context that began a follow, and must release its connection itself."""
+
+
+class Heard(Enum):
+    """What a reader has heard about its counter since its last read."""
+
+    NOTHING = auto()
+    IDLE = auto()
+    """The counter stands at the cursor, so no row is above it."""
+    HINT = auto()
+    """A row may have been committed."""
+
+
+class DeviceReader:
+    """Reads one id for one device. `Poll` and `Push` decide when it takes each step."""
+
+    _unshared_mode = ReadMode.IN_REQUEST
+
+    def __init__(self, table: Table, id: Id, cursor: Cursor, context: Context) -> None:
         self.runtime = table.get_runtime()
         self._table = table
         self._id = copy_id(id) if table.shared else id
         with checking("id"):
             self._key = encode_id(id)
         self._context = context
-        self._is_sync = is_sync
-        self._is_inline = is_sync and not table.can_await  # It now runs on the caller's thread.
-        self._is_shared = table.shared
+        may_block = self._unshared_mode is ReadMode.IN_REQUEST and not table.can_await
+        self._runs_on = RunsOn.CALLER if may_block else RunsOn.RUNTIME
+        self._read_mode = ReadMode.SHARED if table.shared else self._unshared_mode
         self._marks = table.marks_on(self.runtime)
         self._subscriber = Subscriber(table.counter_of(id), self._wake)
         table.check_spelling(id, self._subscriber.counter)
@@ -57,15 +81,12 @@ class Device:
         self._latest = self._start  # The counter's highest number, as far as this device has heard.
         self._up_to = self._start  # The stable number, or the first cursor while that is higher.
         self._safe = self._start  # How far the cursor may go: `up_to`, or a lower mark.
-        self._is_idle = False  # The counter stands at the cursor of this sync.
-        self._has_hint = False  # A row may have been committed since the last read began.
+        self._heard = Heard.NOTHING
         self._is_listening = False
         self._news: Latch[None] = Latch()
         self._mark_changed: Latch[None] = Latch()
         self._ended: Latch[SeqError | None] = Latch()
         self._own_error: SeqError | None = None  # It did not come from the subscription.
-        self._backoff_s = BACKOFF_MIN_S
-        self._retry_at = 0.0
 
     async def check_caller(self) -> None:
         is_test, is_atomic = await self.runtime.io.in_django_thread(
@@ -74,51 +95,13 @@ class Device:
         scope = self._context.get(current_scope)
         if is_test:
             self._marks = None  # The test's own transaction holds the lock that a raise needs.
-            self._is_shared = False  # Only the test's own connection sees its rows.
+            self._read_mode = self._unshared_mode  # Only the test's own connection sees its rows.
         elif is_atomic or (scope and any(it._is_open for it in scope._chain)):
             advice = ". Under ATOMIC_REQUESTS, mark the view with transaction.non_atomic_requests"
             raise UsageError(
                 "a feed must not be read inside a transaction or scope, "
                 f"because an old snapshot can hide rows{advice if is_atomic else ''}"
             )
-
-    async def sync(self, wait_s: float) -> Page:
-        check_seconds("wait_s", wait_s, least=0)
-        await self.check_caller()
-        self._table.check_open()
-        started_at, counter = time.monotonic(), self._subscriber.counter
-        with checking("id"):
-            self._up_to, latest = await self._table.counters.ask(counter, self._start)
-        self._latest = latest or self._up_to
-        # A new device reads anyway, in case its rows are above the counter.
-        self._is_idle = self._start > 0 and latest == self._start
-        self._subscriber.is_checked = True
-        try:
-            return await self._poll(started_at, wait_s)
-        finally:
-            if self._is_listening:
-                self.end()
-
-    async def _poll(self, started_at: float, wait_s: float) -> Page:
-        while True:
-            self._check_running()
-            await self._advance()
-            waited_s = time.monotonic() - started_at
-            if self._safe > self._start or waited_s >= wait_s:
-                if self._is_idle and not self._table.counters.take_sample():
-                    return Page(rows=[], cursor=str(self._start), more=False)
-                return await self._read()
-            self.listen()
-            if self._is_shared and self._is_inline:
-                # A message would wake the callers' threads one by one, each for a read of its own.
-                return await self._on_runtime(partial(self._poll, started_at, wait_s))
-            if waited_s >= HOLD_BACK_S and self._expects_early_rows:
-                page = await self._read()
-                if page.rows:
-                    return page
-            until_s = min(HOLD_BACK_S, wait_s) if self._expects_early_rows else wait_s
-            left_s = started_at + until_s - time.monotonic()
-            await self._wait_any(left_s, self._news, self._mark_changed)
 
     def listen(self) -> None:
         if self.runtime.is_closed:
@@ -127,43 +110,8 @@ class Device:
             self._is_listening = True
             self.runtime.subscriptions.add(self._subscriber, self._start)
 
-    async def next(self) -> Page | None:
-        """Returns the next page of a follow, or None once it has ended. It may be cancelled."""
-        paging = self._paging
-        while await self.is_ready():
-            try:
-                await self._advance()
-                after = paging.cursor
-                if self._safe > after or self._expects_early_rows or paging.has_rest:
-                    page = await self._read()
-                    self._backoff_s = BACKOFF_MIN_S
-                    if page.rows or paging.cursor > after:
-                        return page
-                else:
-                    await self._wait_any(math.inf, self._news, self._mark_changed)
-            except Exception as error:
-                await self.fail(error)
-        if self._ended.value:
-            raise self._ended.value
-        return None
-
-    async def is_ready(self) -> bool:
-        """Waits for the end of a backoff. Returns False once the follow has ended."""
-        if (left_s := self._retry_at - time.monotonic()) > 0:
-            await self._wait_any(left_s)
-        return self._is_running()
-
-    async def fail(self, error: Exception) -> None:
-        """Begins a backoff, or ends the follow if a retry cannot help."""
-        if isinstance(error, SeqError) and error.code == "INVALID_ARGUMENT":
-            self._own_error = error
-            self.end(error)
-        if self._is_running():
-            self._retry_at = time.monotonic() + self._backoff_s * random.uniform(0.5, 1)
-            self._backoff_s = min(2 * self._backoff_s, BACKOFF_MAX_S)
-            await self._table.report(self.runtime, error, self._id)
-
     def end(self, error: SeqError | None = None) -> None:
+        self._own_error = error or self._own_error
         self.runtime.subscriptions.end(self._subscriber, error)
 
     async def wait(self, latch: Latch[Any], limit_s: float) -> None:
@@ -172,7 +120,7 @@ class Device:
         self._check_running()
 
     def _wait_any(self, limit_s: float, *latches: Latch[Any]) -> Awaitable[None]:
-        wait = self.runtime.io.wait if self._is_inline else self.runtime.wait
+        wait = self.runtime.io.wait if self._runs_on is RunsOn.CALLER else self.runtime.wait
         return wait(self._ended, limit_s, self._table.closed, *latches)
 
     def _check_running(self) -> None:
@@ -197,7 +145,7 @@ class Device:
 
     @property
     def _expects_early_rows(self) -> bool:
-        return self._has_hint and self._paging.accepts_early_rows
+        return self._heard is Heard.HINT and self._paging.accepts_early_rows
 
     async def _advance(self) -> None:
         """Learns how far the cursor may go."""
@@ -221,18 +169,19 @@ class Device:
             self._news.set(None)
             raise
         if new:
-            self._up_to, self._has_hint, self._is_idle = new.up_to, True, False
+            self._up_to, self._heard = new.up_to, Heard.HINT
             self._latest = max(self._latest, new.show_up_to)
 
     async def _on_runtime(self, job: Job[T]) -> T:
         """Runs a job that uses what devices share, which belongs to one thread or loop."""
-        if not self._is_inline:
+        if self._runs_on is RunsOn.RUNTIME:
             return await job()
         outcome: Outcome[T] = Outcome()
-        self._is_inline = False  # It stays so after a signal's exception, because the job runs on.
+        # It stays so after a signal's exception, because the job runs on.
+        self._runs_on = RunsOn.RUNTIME
         self.runtime.spawn(outcome.capture(job))
         await self.runtime.io.wait(outcome, math.inf)  # The job has its own deadlines.
-        self._is_inline = True
+        self._runs_on = RunsOn.CALLER
         return outcome.result()
 
     async def _read(self) -> Page:
@@ -242,7 +191,7 @@ class Device:
                 await self._confirm(last)
             self._table.check_open()
             if page := self._paging.cut(groups, left_out, self._safe):
-                self._has_hint = False
+                self._heard = Heard.NOTHING
                 return page
 
     async def _scan(self) -> tuple[Groups, int]:
@@ -275,15 +224,17 @@ class Device:
     async def _query(self, after: int) -> Groups:
         self._check_running()
         read = Read(self._table, self.runtime, self._id, self._key, after, self._paging.limit)
-        if self._is_shared:
+        if self._read_mode is ReadMode.SHARED:
             return await self._on_runtime(partial(read.share, self.wait))
-        if self._is_inline:
+        if self._runs_on is RunsOn.CALLER:
             return await read.run_inline(self.wait)
-        start = partial(self.runtime.start, read.query, owns_connection=not self._is_sync)
+        owns_connection = self._read_mode is ReadMode.AFTER_REQUEST
+        start = partial(self.runtime.start, read.query, owns_connection=owns_connection)
         return await read.run(partial(self._context.run, start), self.wait)
 
     async def _confirm(self, seq: int) -> None:
         if self._table.counters.take_confirmation():
             job = partial(self._table.counters.confirm, self._id, self._subscriber.counter, seq)
             with contextlib.suppress(DeadlineError):  # The job still warns when it gets a thread.
-                await (job() if self._is_inline else self.runtime.send(job, CONFIRM_EVERY_S))
+                may_block = self._runs_on is RunsOn.CALLER
+                await (job() if may_block else self.runtime.send(job, CONFIRM_EVERY_S))

@@ -1,0 +1,53 @@
+"""Serves one follow: it finds a page whenever there is news, and retries failed callbacks."""
+
+import math
+import random
+import time
+
+from .._errors import SeqError
+from .device_reader import DeviceReader, ReadMode
+from .paging import Page
+
+BACKOFF_MIN_S = 0.2
+BACKOFF_MAX_S = 5
+
+
+class Push(DeviceReader):
+    _unshared_mode = ReadMode.AFTER_REQUEST
+    _backoff_s: float = BACKOFF_MIN_S
+    _retry_at = 0.0
+
+    async def next(self) -> Page | None:
+        """Returns the next page, or None once the follow has ended. It may be cancelled."""
+        paging = self._paging
+        while await self.is_ready():
+            try:
+                await self._advance()
+                after = paging.cursor
+                if self._safe > after or self._expects_early_rows or paging.has_rest:
+                    page = await self._read()
+                    self._backoff_s = BACKOFF_MIN_S
+                    if page.rows or paging.cursor > after:
+                        return page
+                else:
+                    await self._wait_any(math.inf, self._news, self._mark_changed)
+            except Exception as error:
+                await self.fail(error)
+        if self._ended.value:
+            raise self._ended.value
+        return None
+
+    async def is_ready(self) -> bool:
+        """Waits for the end of a backoff. Returns False once the follow has ended."""
+        if (left_s := self._retry_at - time.monotonic()) > 0:
+            await self._wait_any(left_s)
+        return self._is_running()
+
+    async def fail(self, error: Exception) -> None:
+        """Begins a backoff, or ends the follow if a retry cannot help."""
+        if isinstance(error, SeqError) and error.code == "INVALID_ARGUMENT":
+            self.end(error)
+        if self._is_running():
+            self._retry_at = time.monotonic() + self._backoff_s * random.uniform(0.5, 1)
+            self._backoff_s = min(2 * self._backoff_s, BACKOFF_MAX_S)
+            await self._table.report(self.runtime, error, self._id)
