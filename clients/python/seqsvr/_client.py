@@ -198,7 +198,7 @@ class Client:
 
         A page has `page_size` rows (1 to 10,000). Without `early`, rows arrive once and in order.
         Up to `concurrency` reads (1 to 1,000) run at once, and half of them for one id. A callback
-        may wait for `timeout_s` (0.001 to 600), and then run as long before it loses its place.
+        may wait for `timeout_s` (0.001 to 600), and then run as long before it loses its slot.
         Once 100 such calls have not returned (or 10 times `concurrency` reads, if that is more),
         or half as many for one id, new ones fail with RESOURCE_EXHAUSTED. `on_error(error, id)`
         gets each failure that the feed retries, in place of a logged warning.

@@ -235,8 +235,8 @@ async def test_batch_that_has_timed_out_is_not_split(async_client):
 
 
 def test_one_id_gets_half_of_the_raises_that_may_be_abandoned(gateway, client, monkeypatch):
-    monkeypatch.setattr("seqsvr._feed.turns.ABANDONED_MAX", 4)
-    monkeypatch.setattr("seqsvr._feed.turns.ABANDONED_PER_PLACE", 1)
+    monkeypatch.setattr("seqsvr._feed.callback_queue.ABANDONED_MAX", 4)
+    monkeypatch.setattr("seqsvr._feed.callback_queue.ABANDONED_PER_SLOT", 1)
     released, codes = threading.Event(), []
     feed = client.feed(read, lambda _: released.wait(LIMIT_S), timeout_s=0.2)
     for id in "aaabbc":

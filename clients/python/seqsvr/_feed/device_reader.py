@@ -22,7 +22,7 @@ from .._scope import current_scope
 from .._subscriptions import Subscriber
 from .._transport.io import T
 from .._waiting import Latch
-from .counters import CONFIRM_EVERY_S
+from .counter_check import CONFIRM_EVERY_S
 from .paging import Groups, Page, Paging, parse_seq
 from .reads import Read
 from .runtime import Job, Outcome
@@ -233,8 +233,8 @@ class DeviceReader:
         return await read.run(partial(self._context.run, start), self.wait)
 
     async def _confirm(self, seq: int) -> None:
-        if self._table.counters.take_confirmation():
-            job = partial(self._table.counters.confirm, self._id, self._subscriber.counter, seq)
+        if self._table.check.take_confirmation():
+            job = partial(self._table.check.confirm, self._id, self._subscriber.counter, seq)
             with contextlib.suppress(DeadlineError):  # The job still warns when it gets a thread.
                 may_block = self._runs_on is RunsOn.CALLER
                 await (job() if may_block else self.runtime.send(job, CONFIRM_EVERY_S))

@@ -19,7 +19,7 @@ class Poll(DeviceReader):
         self._table.check_open()
         started_at, counter = time.monotonic(), self._subscriber.counter
         with checking("id"):
-            self._up_to, latest = await self._table.counters.ask(counter, self._start)
+            self._up_to, latest = await self._table.check.ask(counter, self._start)
         self._latest = latest or self._up_to
         # A new device reads anyway, in case its rows are above the counter.
         if self._start > 0 and latest == self._start:
@@ -37,7 +37,7 @@ class Poll(DeviceReader):
             await self._advance()
             waited_s = time.monotonic() - started_at
             if self._safe > self._start or waited_s >= wait_s:
-                if self._heard is Heard.IDLE and not self._table.counters.take_sample():
+                if self._heard is Heard.IDLE and not self._table.check.take_sample():
                     return Page(rows=[], cursor=str(self._start), more=False)
                 return await self._read()
             self.listen()

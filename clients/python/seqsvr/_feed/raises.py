@@ -9,8 +9,8 @@ from itertools import islice
 
 from .._errors import ArgumentError, ClosedError, DeadlineError, TryAgainError
 from .._waiting import Latch
+from .callback_queue import REQUESTS_MAX, Abandoned
 from .runtime import Outcome, Runtime, Wait, result_of, timeout_text
-from .turns import REQUESTS_MAX, Abandoned
 
 BATCH_MAX = 100
 """Each counter of a call takes an entry in PostgreSQL's lock table."""
@@ -92,7 +92,7 @@ class Raises:
         return [int(mark) for mark in marks]
 
     async def _work(self) -> None:
-        """A batch gives up its place and its keys at its timeout, because its reply may be lost."""
+        """A batch gives up its slot and its keys at its timeout, because its reply may be lost."""
         while batch := self._take():
             end = time.monotonic() + self._timeout_s
             try:

@@ -1,4 +1,4 @@
-"""Calls a feed's `read` in its turn: on the caller's thread, in its context, or for many."""
+"""Calls a feed's `read` in a free slot: on the caller's thread, in its context, or for many."""
 
 import asyncio
 import math
@@ -37,36 +37,36 @@ class Read:
     limit: int
 
     async def run_inline(self, wait: Wait) -> Groups:
-        """It has no time limit, but loses its place at the timeout, and warns when it ends."""
-        turns, turn = self.table.turns.get(), Latch[float]()
+        """It has no time limit, but loses its slot at the timeout, and warns when it ends."""
+        queue, claim = self.table.reads.get(), Latch[float]()
         try:
-            await turns.take(self.key, turn, wait)
+            await queue.take(self.key, claim, wait)
             return await self.query()
         finally:
-            turns.leave(self.key, turn)
-            if turn.is_set and time.monotonic() >= turn.value:
+            queue.leave(self.key, claim)
+            if claim.is_set and time.monotonic() >= claim.value:
                 self.table.warn(timeout_text("read", self.table.timeout_s))
 
     async def run(self, start: Callable[[], Future], wait: Wait) -> Groups:
         """`start` must begin `query` in a task or thread."""
-        turns, turn = self.table.turns.get(), Latch[float]()
+        queue, claim = self.table.reads.get(), Latch[float]()
         future = None
         try:
-            await turns.take(self.key, turn, wait)
+            await queue.take(self.key, claim, wait)
             future = start()
             return cast(Groups, await result_of("read", future, wait, self.table.timeout_s))
         finally:
             if future and not future.done():  # The database may still be working on it.
-                future.add_done_callback(lambda _: turns.leave(self.key, turn))
+                future.add_done_callback(lambda _: queue.leave(self.key, claim))
             else:
-                turns.leave(self.key, turn)
+                queue.leave(self.key, claim)
 
     async def share(self, wait: Wait) -> Groups:
         """Joins an equal read that still waits. It must run on the runtime's thread or loop."""
-        name = (self.runtime, type(self.id), self.key, self.after, self.limit)
-        if not (outcome := self.table.waiting_reads.get(name)):
-            outcome = self.table.waiting_reads[name] = Outcome()
-            self.runtime.spawn(outcome.capture(partial(self._serve, name, outcome)))
+        sharing_key = (self.runtime, type(self.id), self.key, self.after, self.limit)
+        if not (outcome := self.table.waiting_reads.get(sharing_key)):
+            outcome = self.table.waiting_reads[sharing_key] = Outcome()
+            self.runtime.spawn(outcome.capture(partial(self._serve, sharing_key, outcome)))
         await wait(outcome, math.inf)
         return outcome.result()
 
@@ -102,12 +102,12 @@ class Read:
             for transaction in _sqlalchemy.open_transactions():
                 transaction.close()  # Unlike a rollback, this leaves the rows loaded.
 
-    async def _serve(self, name: object, outcome: Outcome[Groups]) -> Groups:
+    async def _serve(self, sharing_key: object, outcome: Outcome[Groups]) -> Groups:
         waiting = self.table.waiting_reads
 
         def start() -> Future:
             # It leaves BEFORE it begins, or it could be older than a device's stable number.
-            del waiting[name]
+            del waiting[sharing_key]
             self.table.check_open()
             if not outcome.wakers:
                 raise AbortedError("all devices have left before their read began")
@@ -117,5 +117,5 @@ class Read:
             await self.runtime.wait(Latch(), 0)  # The devices that woke together join first.
             return await self.run(start, self.runtime.wait)
         finally:
-            if waiting.get(name) is outcome:
-                del waiting[name]
+            if waiting.get(sharing_key) is outcome:
+                del waiting[sharing_key]

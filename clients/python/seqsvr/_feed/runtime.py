@@ -94,7 +94,7 @@ class LoopRuntime(Runtime):
         return self._start_task(work())
 
     def _start_task(self, work: Work[object]) -> Future:
-        """A loop holds tasks weakly, and a read that is collected would never free its place."""
+        """A loop holds tasks weakly, and a read that is collected would never free its slot."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

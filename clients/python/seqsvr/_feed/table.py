@@ -16,12 +16,12 @@ from .._errors import ArgumentError, ClosedError, log
 from .._transport.commands import Commands, Counter, plain
 from .._transport.io import PerProcess
 from .._waiting import Latch
-from .counters import Counters
+from .callback_queue import CallbackQueue
+from .counter_check import CounterCheck
 from .marks import Marks
 from .paging import ROWS_PER_NUMBER_MAX, Groups, Row
 from .raises import Raises
 from .runtime import Outcome, Runtime, result_of
-from .turns import Turns
 
 DEFAULT_PAGE_SIZE = 500
 DEFAULT_CONCURRENCY = 8
@@ -68,8 +68,8 @@ class Table:
         if self.shared:
             _sqlalchemy.listen()
         self.closed: Latch[None] = Latch()
-        self.counters = Counters(self.commands, self.check_open)
-        self.turns = PerProcess(lambda: Turns(self.concurrency, self.timeout_s))
+        self.check = CounterCheck(self.commands, self.check_open)
+        self.reads = PerProcess(lambda: CallbackQueue(self.concurrency, self.timeout_s))
         self.waiting_reads: dict[object, Outcome[Groups]] = {}  # Only shared ones.
         self._marks: dict[Runtime, Marks] = {}
         self._warned_at = -math.inf

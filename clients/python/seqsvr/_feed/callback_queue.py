@@ -14,53 +14,53 @@ from .runtime import Wait
 REQUESTS_MAX = 100_000
 """Further reads, and further raises, of one feed are rejected."""
 ABANDONED_MAX = 100
-"""How many calls may run on after their timeout, unless ABANDONED_PER_PLACE allows more."""
-ABANDONED_PER_PLACE = 10
+"""How many calls may run on after their timeout, unless ABANDONED_PER_SLOT allows more."""
+ABANDONED_PER_SLOT = 10
 
-Turn = Latch[float]
-"""Is set when a read may start, to the time at which that read loses its place."""
+Claim = Latch[float]
+"""A read's claim to a slot. It is set when the read may start, to when it loses that slot."""
 
 
-class Turns:
-    """A read first needs a place in its key's share, so one key leaves room for the others.
+class CallbackQueue:
+    """Each running read has a slot. The limit for each key is half of them.
 
-    A read on its caller's thread has no timer, so the reads that wait take away overdue places.
+    A read on its caller's thread has no timer, so the reads that wait take away overdue slots.
     """
 
     def __init__(self, concurrency: int, timeout_s: float) -> None:
         self._concurrency = concurrency
         self._timeout_s = timeout_s
         self._lock = threading.RLock()
-        self._turns: set[Turn] = set()
-        self._by_key: dict[str, OrderedDict[Turn, None]] = {}
-        self._line: OrderedDict[Turn, str] = OrderedDict()
+        self._claims: set[Claim] = set()
+        self._by_key: dict[str, OrderedDict[Claim, None]] = {}
+        self._line: OrderedDict[Claim, str] = OrderedDict()
         self._abandoned = Abandoned("read", concurrency)
 
-    async def take(self, key: str, turn: Turn, wait: Wait) -> None:
+    async def take(self, key: str, claim: Claim, wait: Wait) -> None:
         """Returns when the read may start, or raises RESOURCE_EXHAUSTED."""
         end = time.monotonic() + self._timeout_s
-        with_lock(self._lock, self._join, key, turn)
-        while not turn.is_set:
+        with_lock(self._lock, self._join, key, claim)
+        while not claim.is_set:
             overdue_at = with_lock(self._lock, self._abandon_overdue)
-            if not turn.is_set and time.monotonic() >= end:
+            if not claim.is_set and time.monotonic() >= end:
                 raise TryAgainError(f"read could not start within {self._timeout_s} s")
-            await wait(turn, min(end, overdue_at) - time.monotonic())
+            await wait(claim, min(end, overdue_at) - time.monotonic())
 
-    def leave(self, key: str, turn: Turn) -> None:
+    def leave(self, key: str, claim: Claim) -> None:
         """Must follow every `take`, also one that has failed."""
         try:
-            with_lock(self._lock, self._leave, key, turn)
-        except BaseException:  # The exception of a signal handler must not cost a place.
-            with_lock(self._lock, self._leave, key, turn)
+            with_lock(self._lock, self._leave, key, claim)
+        except BaseException:  # The exception of a signal handler must not cost a slot.
+            with_lock(self._lock, self._leave, key, claim)
             raise
 
-    def _join(self, key: str, turn: Turn) -> None:
-        if len(self._turns) >= REQUESTS_MAX:
+    def _join(self, key: str, claim: Claim) -> None:
+        if len(self._claims) >= REQUESTS_MAX:
             raise TryAgainError(f"{REQUESTS_MAX} requests already wait for read")
         self._abandon_overdue()
         self._abandoned.check_room(key)
-        self._turns.add(turn)
-        self._by_key.setdefault(key, OrderedDict())[turn] = None
+        self._claims.add(claim)
+        self._by_key.setdefault(key, OrderedDict())[claim] = None
         self._admit(key)
 
     def _abandon_overdue(self) -> float:
@@ -73,22 +73,22 @@ class Turns:
             self._abandoned.calls[oldest] = [key]
         return math.inf
 
-    def _leave(self, key: str, turn: Turn) -> None:
-        self._abandoned.calls.pop(turn, None)
-        self._turns.discard(turn)
-        self._line.pop(turn, None)
+    def _leave(self, key: str, claim: Claim) -> None:
+        self._abandoned.calls.pop(claim, None)
+        self._claims.discard(claim)
+        self._line.pop(claim, None)
         if key in self._by_key:
-            self._by_key[key].pop(turn, None)
+            self._by_key[key].pop(claim, None)
             self._admit(key)
             if not self._by_key[key]:
                 del self._by_key[key]
 
     def _admit(self, key: str) -> None:
-        for turn in islice(self._by_key[key], (self._concurrency + 1) // 2):
-            self._line.setdefault(turn, key)
-        for turn in islice(self._line, self._concurrency):
-            if not turn.is_set:
-                turn.set(time.monotonic() + self._timeout_s)
+        for claim in islice(self._by_key[key], (self._concurrency + 1) // 2):
+            self._line.setdefault(claim, key)
+        for claim in islice(self._line, self._concurrency):
+            if not claim.is_set:
+                claim.set(time.monotonic() + self._timeout_s)
 
 
 class Abandoned:
@@ -97,7 +97,7 @@ class Abandoned:
     def __init__(self, name: str, concurrency: int) -> None:
         self.calls: dict[object, Collection[str]] = {}
         self._name = name
-        self._count_max = max(ABANDONED_MAX, ABANDONED_PER_PLACE * concurrency)
+        self._count_max = max(ABANDONED_MAX, ABANDONED_PER_SLOT * concurrency)
 
     def check_room(self, key: str) -> None:
         if (count := len(self.calls)) < self._count_max / 2:

@@ -16,7 +16,7 @@ EARLY_AGAIN_AFTER_S = 60
 """How long a feed does without EARLY after a server has refused or ignored it."""
 
 
-class Counters:
+class CounterCheck:
     def __init__(self, commands: Commands, check_open: Callable[[], None]) -> None:
         self._commands = commands
         self._check_open = check_open
