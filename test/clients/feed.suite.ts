@@ -2,7 +2,7 @@ import { systemClock } from '../../src/base/clock.js';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { openNodeFeed } from '../harness/feed/node-feed.js';
+import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
 import { FEED_SCENARIOS } from '../harness/feed/scenarios.js';
 import { type Backend, Scene } from '../harness/feed/scene.js';
 import { skip } from '../harness/skip.js';
@@ -25,7 +25,8 @@ describe('feed', function () {
 
   before(async () => {
     const allocConfig = { limits: { advanceMax: ADVANCE_MAX, uidLiftPerSecond: 0, sectionLiftPerSecond: 0 } };
-    cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'], allocConfig });
+    const extraPorts = ['redisListen', 'adminListen'] as const;
+    cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts, allocConfig });
     client = await SeqClient.connect({ endpoints: cluster.endpoints });
   });
 
@@ -69,20 +70,26 @@ describe('feed', function () {
 
   function declareScenarios(name: string, open: Backend['open']): void {
     const awaitsSlowReads = AWAIT_SLOW_READS.includes(name);
+    // The unit test of the Node client counts its frames.
+    const commandCount = name === 'Node' ? undefined : countRedisCommands;
+    const backend = { clock: systemClock, scaled, awaitsSlowReads, commandCount, open, reserve };
     for (const [title, run] of Object.entries(FEED_SCENARIOS))
-      it(title, () => run(new Scene({ clock: systemClock, scaled, awaitsSlowReads, open, reserve }))).timeout(
-        SCENARIO_LIMIT_MS,
-      );
+      it(title, () => run(new Scene(backend))).timeout(SCENARIO_LIMIT_MS);
   }
 
-  async function reserve(key: string): ReturnType<Backend['reserve']> {
-    const counter = client.key(key);
-    if (key.startsWith('large/')) {
+  async function countRedisCommands(): Promise<number> {
+    const page = await fetch(`http://${cluster.addressOf('gateway-1', 'adminListen')}/metrics`);
+    return Number(/^seqsvr_redis_commands_total (\d+)/m.exec(await page.text())?.[1]);
+  }
+
+  async function reserve(id: string): ReturnType<Backend['reserve']> {
+    const counter = mappedCounterOf(client, id);
+    if (id.startsWith('large/')) {
       for (let { seq } = await counter.current(); seq < 2n ** 53n; )
         seq = await counter.advance(seq + BigInt(ADVANCE_MAX), { timeoutMs: SCENARIO_LIMIT_MS });
       await counter.stable({ after: 2n ** 53n - 1n, waitMs: 30_000 });
     }
-    const { id, seq } = await counter.reserve();
-    return { seq, settle: () => counter.settle(id, { seq }) };
+    const { id: reservation, seq } = await counter.reserve();
+    return { seq, settle: () => counter.settle(reservation, { seq }) };
   }
 });

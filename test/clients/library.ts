@@ -7,7 +7,7 @@ import { Program } from '../harness/processes/program.js';
 /** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
 export const PROMPT_MS = 6_000;
 
-type Verb = 'next' | 'write' | 'follow' | 'followEarly' | 'transaction' | 'feed' | 'sync' | 'close';
+type Verb = 'next' | 'write' | 'follow' | 'followEarly' | 'transaction' | 'feed' | 'sync' | 'syncMany' | 'close';
 type Word = string | number | bigint;
 
 /**

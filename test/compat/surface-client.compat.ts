@@ -42,7 +42,10 @@ const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
   ClosableFeed: '<object>',
   Feed: '<object>',
   FeedOptions: '<object>',
+  IdPage: '<object>',
   Page: '<object>',
+  SyncManyFeed: '<object>',
+  SyncManyResult: '<object>',
   Work: '<object, string>',
 };
 

@@ -27,6 +27,7 @@ export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly clientClosing: CancelSignal;
   readonly feedClosing: CancelSignal;
   readonly marks: Marks<Id> | undefined;
+  readonly timeoutMs: number;
   readonly report: (error: unknown, id: Id) => void;
   readonly warn: (message: string) => void;
 }
@@ -41,7 +42,10 @@ interface Device<Row, Id> {
   readonly read: (after: bigint, limit: number, signal: CancelSignal) => Promise<readonly Row[]>;
 }
 
-/** Serves one call of sync() or follow(). It learns the stable number, THEN raises the mark, and THEN reads. */
+/**
+ * Serves one call of sync() or follow(), or one id of syncMany(). It learns the stable number, THEN raises the mark,
+ * and THEN reads.
+ */
 export class DeviceReader<Row, Id> implements WatchReader {
   readonly #feed: FeedParts<Row, Id>;
   readonly #device: Device<Row, Id>;
@@ -71,20 +75,42 @@ export class DeviceReader<Row, Id> implements WatchReader {
     this.#safe = device.cursor;
   }
 
+  get id(): Id {
+    return this.#device.id;
+  }
+
+  /** No row is above a cursor that equals `latest`. */
+  get isIdle(): boolean {
+    const { cursor } = this.#device;
+    return this.#latest === cursor && this.#safe === cursor;
+  }
+
+  get hasStableNews(): boolean {
+    return this.#upTo > this.#device.cursor;
+  }
+
+  /** Whether the stable number and the mark are both above the first cursor. */
+  get canMove(): boolean {
+    return this.#safe > this.#device.cursor;
+  }
+
+  get hasMoved(): boolean {
+    return this.#paging.cursor > this.#device.cursor;
+  }
+
   async sync(waitMs: number): Promise<Page<Row>> {
-    const { clock, clientClosing } = this.#feed;
-    const { cursor, signal } = this.#device;
+    const { clock } = this.#feed;
     const startedAtMs = clock.nowMs();
-    this.#attach(() => this.end(clientClosing.aborted ? closedError() : abortedError(signal).with({ definite: true })));
+    this.#attach(() => this.end(stopErrorOf(this.#feed, this.#device.signal)));
     try {
-      await this.#ask();
+      await this.ask();
       for (;;) {
-        await this.#raise();
+        await this.raise();
         const waitedMs = clock.nowMs() - startedAtMs;
-        if (this.#safe > cursor || waitedMs >= waitMs) return await this.#readUnlessIdle();
+        if (this.canMove || waitedMs >= waitMs) return await this.#readUnlessIdle();
         this.#listen({ isChecked: true });
         if (waitedMs >= HOLD_BACK_MS && this.#expectsEarlyRows) {
-          const page = await this.#read();
+          const page = await this.read();
           if (page.rows.length > 0) return page;
         }
         const untilMs = startedAtMs + (this.#expectsEarlyRows ? Math.min(HOLD_BACK_MS, waitMs) : waitMs);
@@ -105,10 +131,10 @@ export class DeviceReader<Row, Id> implements WatchReader {
     for (let attempt = 0; !this.#ended.aborted; ) {
       try {
         if (attempt === 0 && !this.#paging.hasRest) await this.#untilDue();
-        await this.#raise();
+        await this.raise();
         const after = this.#paging.cursor;
         if (this.#safe > after || this.#expectsEarlyRows || this.#paging.hasRest) {
-          const page = await this.#read();
+          const page = await this.read();
           if (page.rows.length > 0 || this.#paging.cursor > after) return page;
         }
         attempt = 0;
@@ -165,7 +191,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
     if (clientClosing.aborted || feedClosing.aborted || signal?.aborted) onClose();
   }
 
-  async #ask(): Promise<void> {
+  async ask(): Promise<void> {
     const { reader } = this.#feed;
     const { target, cursor } = this.#device;
     try {
@@ -197,7 +223,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
     return this.#isDue ? undefined : new Promise((resolve) => (this.#resume = resolve));
   }
 
-  async #raise(): Promise<void> {
+  async raise(): Promise<void> {
     if (this.#ended.aborted) throw this.#ended.reason;
     const { marks } = this.#feed;
     const { id, key } = this.#device;
@@ -208,16 +234,14 @@ export class DeviceReader<Row, Id> implements WatchReader {
     else this.#safe = higherOf(this.#safe, await marks.raise({ id, key, upTo }, this.#ended, this.#wake));
   }
 
-  /**
-   * No row is above a cursor that equals `latest`. A new device reads anyway, in case its rows are above the counter.
-   */
+  /** A new device reads anyway, in case its rows are above the counter. */
   #readUnlessIdle(): Page<Row> | Promise<Page<Row>> {
     const { cursor } = this.#device;
-    const isIdle = cursor > 0n && this.#latest === cursor && this.#safe === cursor;
-    return isIdle && !this.#feed.check.takeSample() ? { rows: [], cursor: String(cursor), more: false } : this.#read();
+    const mustRead = cursor === 0n || !this.isIdle || this.#feed.check.takeSample();
+    return mustRead ? this.read() : { rows: [], cursor: String(cursor), more: false };
   }
 
-  async #read(): Promise<Page<Row>> {
+  async read(): Promise<Page<Row>> {
     this.#hasHint = false;
     for (;;) {
       const scan = this.#paging.newScan(this.#safe);
@@ -234,4 +258,11 @@ export class DeviceReader<Row, Id> implements WatchReader {
       if (page !== undefined) return page;
     }
   }
+}
+
+/** Returns the error that ends a call of this feed, or `undefined` while the call may go on. */
+export function stopErrorOf<Row, Id>(feed: FeedParts<Row, Id>, signal: AbortSignal | undefined): unknown {
+  if (feed.feedClosing.aborted) return feed.feedClosing.reason;
+  if (feed.clientClosing.aborted) return closedError();
+  return signal?.aborted ? abortedError(signal).with({ definite: true }) : undefined;
 }

@@ -7,11 +7,20 @@ import type { ClientCore } from '../core.js';
 import { CounterHandle, targetOf } from '../counter.js';
 import { checkObject, checkSignal, parseCursor, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import type { Target } from '../routing/table.js';
+import { BatchPoll, type SyncManyResult } from './batch-poll.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 import { CounterCheck } from './counter-check.js';
 import { DeviceReader, type FeedParts } from './device-reader.js';
 import { Marks } from './marks.js';
-import { encodeId, type FeedOptions, parseFeedOptions, type RowsRequest, withArgument } from './options.js';
+import {
+  encodeId,
+  type FeedCursors,
+  type FeedOptions,
+  parseCursors,
+  parseFeedOptions,
+  type RowsRequest,
+  withArgument,
+} from './options.js';
 import type { Page } from './paging.js';
 
 /**
@@ -36,12 +45,25 @@ export interface Feed<Row, Id = string> {
   follow(id: Id, cursor?: SeqLike | null, options?: Pick<SyncOptions, 'signal'>): AsyncIterableIterator<Page<Row>>;
 }
 
-/**
- * What SeqClient.feed() returns. Code that only serves devices can take a Feed, which is easier to replace in tests.
- */
+/** A feed that its server can close when it begins to stop. */
 export interface ClosableFeed<Row, Id = string> extends Feed<Row, Id> {
   /** Fails all running and later syncs and follows with CLOSED. The client's writes go on. Idempotent. */
   close(): void;
+}
+
+/**
+ * What SeqClient.feed() returns. Code that needs only sync() and follow() can take a Feed, which is easier to replace
+ * in tests.
+ */
+export interface SyncManyFeed<Row, Id = string> extends ClosableFeed<Row, Id> {
+  /**
+   * Does sync() without a wait for up to 10,000 ids, and makes no query for a counter that has not moved. It starts no
+   * further read once it has `pageSize` rows or has read 100 ids, so call it again while `more` is true.
+   *
+   * Ids fail individually. The whole call rejects with INVALID_ARGUMENT for too many ids or inside a transaction, with
+   * ABORTED or CLOSED, and like Counter.stable() if seqsvr answers for no id.
+   */
+  syncMany(cursors: FeedCursors<Id>, options?: Pick<SyncOptions, 'signal'>): Promise<SyncManyResult<Row, Id>>;
 }
 
 export interface SyncOptions {
@@ -53,8 +75,8 @@ export interface SyncOptions {
 
 /** One outage can fail thousands of readers, so a feed warns at most this often. */
 const WARN_EVERY_MS = 1_000;
-const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
-const SYNC_KEYS: ReadonlySet<string> = new Set(['waitMs', ...FOLLOW_KEYS]);
+const SIGNAL_KEYS: ReadonlySet<string> = new Set(['signal']);
+const SYNC_KEYS: ReadonlySet<string> = new Set(['waitMs', ...SIGNAL_KEYS]);
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
 const DONE = { done: true, value: undefined } as const;
 
@@ -64,7 +86,7 @@ interface QueuedRead<Id> extends RowsRequest<Id> {
   readonly context: AsyncResource | undefined;
 }
 
-export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
+export class TableFeed<Row, Id> implements SyncManyFeed<Row, Id> {
   readonly #core: ClientCore;
   readonly #options: FeedOptions<Row, Id>;
   readonly #parts: FeedParts<Row, Id>;
@@ -94,6 +116,7 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
       marks: raiseMarks && new Marks({ clock, random, closing, timeoutMs, raiseMarks, report }),
       report,
       warn: (message) => this.#warn(message),
+      timeoutMs,
       pageSize,
       early,
       seqOf,
@@ -111,12 +134,21 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
   async sync(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): Promise<Page<Row>> {
     checkObject(options, 'options of sync', SYNC_KEYS);
     const waitMs = parseInteger(options.waitMs ?? 0, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
+    this.#checkCaller(options);
     return this.#readerOf(id, cursor, options).sync(waitMs);
+  }
+
+  async syncMany(cursors: FeedCursors<Id>, options: SyncOptions = {}): Promise<SyncManyResult<Row, Id>> {
+    checkObject(options, 'options of syncMany', SIGNAL_KEYS);
+    this.#checkCaller(options);
+    const readerOf = (id: Id, cursor: unknown): DeviceReader<Row, Id> => this.#readerOf(id, cursor, options);
+    return new BatchPoll(this.#parts, { signal: options.signal, readerOf }).run(parseCursors(cursors));
   }
 
   /** A generator could not return while it waits, and would keep its last page in memory. */
   follow(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): AsyncIterableIterator<Page<Row>> {
-    checkObject(options, 'options of follow', FOLLOW_KEYS);
+    checkObject(options, 'options of follow', SIGNAL_KEYS);
+    this.#checkCaller(options);
     const reader = this.#readerOf(id, cursor, options);
     let pending: Promise<Page<Row> | undefined> | undefined;
     const iterator: AsyncIterableIterator<Page<Row>> = {
@@ -143,14 +175,17 @@ export class TableFeed<Row, Id> implements ClosableFeed<Row, Id> {
     this.#closing.abort(new SeqError('CLOSED', 'the feed was closed'));
   }
 
+  #checkCaller({ signal }: SyncOptions): void {
+    checkSignal(signal);
+    if (this.#core.writer.scopes.innermost?.isInTransaction)
+      throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
+  }
+
   #readerOf(id: Id, cursor: unknown, { signal }: SyncOptions): DeviceReader<Row, Id> {
     const { counter, read, shared } = this.#options;
     const key = parse('id', () => encodeId(id));
-    checkSignal(signal);
     if (counter === undefined && typeof id !== 'string')
       throw invalid(`an id must be a string unless the feed has the option counter, got ${show(id)}`);
-    if (this.#core.writer.scopes.innermost?.isInTransaction)
-      throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
     const given = parse('id', () =>
       counter === undefined ? new CounterHandle(this.#core, parseKey(id)) : counter(id),
     );

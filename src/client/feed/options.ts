@@ -13,6 +13,16 @@ export interface RowsRequest<Id = string> {
   readonly limit: number;
 }
 
+/** How many ids one call of syncMany() takes. */
+export const SYNC_IDS_MAX = 10_000;
+
+export type IdCursor<Id> = readonly [id: Id, cursor: SeqLike | null | undefined];
+
+/** The cursor of each id: a Map, a list of pairs, or an object if the ids are strings. */
+export type FeedCursors<Id = string> =
+  | Iterable<IdCursor<Id>>
+  | (Id extends string ? { readonly [Key in Id]?: SeqLike | null | undefined } : never);
+
 type Awaitable<Value> = Value | PromiseLike<Value>;
 
 export interface FeedOptions<Row, Id = string> {
@@ -44,7 +54,7 @@ export interface FeedOptions<Row, Id = string> {
   readonly early?: boolean | undefined;
   /** How many reads run at once, in [1, 1000]. One id gets half of them. Raises add up to 3 calls. Default 8. */
   readonly concurrency?: number | undefined;
-  /** How long a callback may wait for a free slot, and then run until it is abandoned; in [1, 600000]. Default 10000. */
+  /** How long a callback may wait for a slot, and then run until it is abandoned; in [1, 600000]. Default 10000. */
   readonly timeoutMs?: number | undefined;
   /** Receives each failure that the feed retries. Default: the client's `onWarning`, at most once a second. */
   readonly onError?: ((error: unknown, id: Id) => unknown) | undefined;
@@ -75,6 +85,21 @@ export function parseFeedOptions<Row, Id>(options: FeedOptions<Row, Id>): FeedSe
     concurrency: parseInteger(options.concurrency ?? 8, { what: 'concurrency', min: 1, max: 1_000 }),
     timeoutMs: parseInteger(options.timeoutMs ?? 10_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
   };
+}
+
+/** Checks only the shape and the size, because a wrong id or cursor must not fail the others. */
+export function parseCursors<Id>(cursors: FeedCursors<Id>): IdCursor<Id>[] {
+  const refuse = (rule: string, got: string): unknown => withArgument(invalid(`${rule}, got ${got}`), 'cursor');
+  const isIterable = typeof cursors === 'object' && cursors !== null && Symbol.iterator in cursors;
+  if (!isIterable && Object.prototype.toString.call(cursors) !== '[object Object]')
+    throw refuse('the cursors must be an object, a Map or a list of pairs', show(cursors));
+  const pairs: IdCursor<Id>[] = [];
+  for (const pair of isIterable ? (cursors as Iterable<unknown>) : Object.entries(cursors)) {
+    if (!Array.isArray(pair) || pair.length !== 2) throw refuse('a list of cursors must hold [id, cursor]', show(pair));
+    if (pairs.length === SYNC_IDS_MAX) throw refuse(`syncMany takes at most ${SYNC_IDS_MAX} cursors`, 'more');
+    pairs.push([pair[0] as Id, pair[1] as SeqLike]);
+  }
+  return pairs;
 }
 
 /** Names the device's argument in an error that came from checking it, or from asking about its counter. */

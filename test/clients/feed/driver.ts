@@ -4,23 +4,27 @@ import { createInterface } from 'node:readline';
 import { expect } from 'chai';
 import type { Page } from '../../../src/client/client.js';
 import type { MemoryTable, RowText } from '../../harness/feed/memory-table.js';
-import type { Settings, SyncTerms, TestedFeed, TestedFollow } from '../../harness/feed/scene.js';
+import type { Cursors, ManyPages, Settings, SyncTerms, TestedFeed, TestedFollow } from '../../harness/feed/scene.js';
 import { until } from '../../harness/until.js';
 import type { Library, LibraryCall } from '../library.js';
 
 const LIMIT_MS = 60_000;
 const WARNING = 'warning ';
+const RESULT = 'result ';
 
 /**
- * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys.
+ * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys, or
+ * with MAPS_IDS follow counterNameOf().
  *
- * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED`, with `true` or `false`, creates a feed and
- *   prints `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line that the
- *   library logs until the next feed is created. FEED is the id of this call.
+ * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED MAPS_IDS`, with `true` or `false`, creates a
+ *   feed and prints `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line
+ *   that the library logs until the next feed is created. FEED is the id of this call.
  * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`, and then overwrites the
  *   page's list of rows.
  * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.
- * - Both keep CALLER in their context. If they fail, they print `error CODE ARGUMENT: MESSAGE`, where ARGUMENT may be
+ * - `syncMany FEED IDS CURSORS CALLER 0 IS_IN_TRANSACTION` prints `result JSON`. Each item of its two lists follows a
+ *   comma, and each list begins with `-`.
+ * - All keep CALLER in their context. If they fail, they print `error CODE ARGUMENT: MESSAGE`, where ARGUMENT may be
  *   empty, or `error database` for a callback.
  * - `close FEED` closes the feed, writes to the key `other` with its client, and prints `ok`.
  *
@@ -41,7 +45,7 @@ export class DrivenFeed implements TestedFeed {
   }
 
   static async open(library: Library, table: MemoryTable, settings: Settings): Promise<DrivenFeed> {
-    const { pageSize, concurrency, timeoutMs, early, hasMark, shared } = settings;
+    const { pageSize, concurrency, timeoutMs, early, hasMark, shared, mapsIds } = settings;
     const server = createServer((socket) => {
       const drop = () => socket.destroy();
       const lines = createInterface({ input: socket.on('error', drop) }).on('error', drop);
@@ -50,7 +54,8 @@ export class DrivenFeed implements TestedFeed {
     });
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const { port } = server.address() as AddressInfo;
-    const call = library.begin('feed', port, pageSize, concurrency, timeoutMs, ...[early, hasMark, shared].map(String));
+    const flags = [early, hasMark, shared, mapsIds].map(String);
+    const call = library.begin('feed', port, pageSize, concurrency, timeoutMs, ...flags);
     await call.expect('ok', undefined, LIMIT_MS).catch(() => expect.fail(library.errorText));
     return new DrivenFeed(library, call, server);
   }
@@ -67,6 +72,15 @@ export class DrivenFeed implements TestedFeed {
     const { caller = '-', waitMs = 0, isInTransaction = false } = terms;
     const call = this.#library.begin('sync', this.#call.id, id, cursor, caller, waitMs, String(isInTransaction));
     return pageOf(await call.take(LIMIT_MS));
+  }
+
+  async syncMany(cursors: Cursors, { caller = '-', isInTransaction = false }: SyncTerms = {}): Promise<ManyPages> {
+    const lists = [Object.keys(cursors), Object.values(cursors)].map((items) => ['-', ...items].join());
+    const call = this.#library.begin('syncMany', this.#call.id, ...lists, caller, 0, String(isInTransaction));
+    const line = await call.take(LIMIT_MS);
+    if (!line.startsWith(RESULT)) throw errorOf(line);
+    // Python and Java give an absent argument as null.
+    return JSON.parse(line.slice(RESULT.length), (_key, value: unknown) => value ?? undefined) as ManyPages;
   }
 
   follow(id: string, cursor: string, caller = '-'): TestedFollow {
@@ -107,5 +121,9 @@ async function answer(table: MemoryTable, line: string): Promise<string> {
 function pageOf(line: string): Page<RowText> {
   const [event, cursor = '', more, ...rows] = line.trimEnd().split(' ');
   if (event === 'page') return { rows, cursor, more: more === 'true' };
-  throw new Error(line.replace(/^error |\s*:.*/g, ''), { cause: line });
+  throw errorOf(line);
+}
+
+function errorOf(line: string): Error {
+  return new Error(line.replace(/^error |\s*:.*/g, ''), { cause: line });
 }

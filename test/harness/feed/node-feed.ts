@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { type Counter, type Page, type RowsRequest, type SeqClient, SeqError } from '../../../src/client/client.js';
 import type { MemoryTable, RowText } from './memory-table.js';
-import type { Settings, TestedFeed } from './scene.js';
+import { counterNameOf, type ManyPages, type Settings, type SyncTerms, type TestedFeed } from './scene.js';
 
 const callers = new AsyncLocalStorage<string>();
 
@@ -19,12 +19,13 @@ interface NodeSettings extends Settings {
 export function openNodeFeed(
   client: SeqClient,
   table: MemoryTable,
-  { hasMark, isBatched = false, warnings, write, ...settings }: NodeSettings,
+  { hasMark, mapsIds, isBatched = false, warnings, write, ...settings }: NodeSettings,
 ): TestedFeed {
   const reported: string[] = [];
   const earlierCount = warnings.length;
   const read = (request: RowsRequest) => table.read({ ...request, caller: callers.getStore() ?? 'nobody' });
   const feed = client.feed<RowText>({
+    counter: mapsIds ? (id) => mappedCounterOf(client, id) : undefined,
     ...settings,
     read: isBatched ? undefined : (id, after, limit) => read({ id, after, limit }),
     readMany: isBatched ? (requests) => Promise.all(requests.map(read)) : undefined,
@@ -32,15 +33,18 @@ export function openNodeFeed(
     seq: (row) => row.split(':')[0]!,
     onError: (_error, id) => reported.push(id),
   });
+  const call = <Result>({ caller = '-', isInTransaction = false }: SyncTerms, work: () => Promise<Result>) => {
+    const asCaller = () => callers.run(caller, work);
+    return (isInTransaction ? client.transaction((run) => run(undefined), asCaller) : asCaller()).catch(throwCode);
+  };
   return {
     reported,
     get warnings() {
       return warnings.slice(earlierCount);
     },
-    sync(id, cursor, { waitMs, caller = '-', isInTransaction = false } = {}) {
-      const sync = () => callers.run(caller, () => feed.sync(id, cursor, { waitMs }).then(takeRows));
-      return (isInTransaction ? client.transaction((run) => run(undefined), sync) : sync()).catch(throwCode);
-    },
+    sync: (id, cursor, terms = {}) => call(terms, () => feed.sync(id, cursor, { waitMs: terms.waitMs }).then(takeRows)),
+    syncMany: (cursors, terms = {}) =>
+      call(terms, async () => JSON.parse(JSON.stringify(await feed.syncMany(cursors))) as ManyPages),
     follow(id, cursor, caller = '-') {
       const stop = new AbortController();
       const pages = callers.run(caller, async () => feed.follow(id, cursor, { signal: stop.signal }));
@@ -55,6 +59,11 @@ export function openNodeFeed(
       await write();
     },
   };
+}
+
+export function mappedCounterOf(client: SeqClient, id: string): Counter {
+  const name = counterNameOf(id);
+  return typeof name === 'string' ? client.key(name) : client.uid(name);
 }
 
 /** Empties the page's list, which must not affect another device. */

@@ -16,14 +16,15 @@ const CATCH_UP_LIMIT_MS = 30_000;
 /**
  * Runs random inserts, edits, deletes, slow writers, failing callbacks and reconnects with tiny pages, and checks that
  * every device's copy ends equal to the table. With the mark, some writers also settle before they commit. The seed
- * also selects the mark, early rows, shared reads and a store that cuts its results.
+ * also selects the mark, early rows, shared reads and a store that cuts its results. With `usesSyncMany`, every device
+ * has all of four inboxes, and mostly asks for them in one call.
  */
-export async function runRandomTraffic(scene: Scene, seed: number): Promise<void> {
+export async function runRandomTraffic(scene: Scene, seed: number, { usesSyncMany = false } = {}): Promise<void> {
   const { table, pause } = scene;
   const random = new SeededRandom(seed);
   const [hasMark, early, shared, isCut] = [seed % 2 === 0, seed % 4 < 2, seed % 16 >= 8, seed % 3 > 0];
   const feed = await scene.open({ hasMark, early, shared, pageSize: 1 + random.below(3) });
-  const ids = [scene.a, scene.b];
+  const ids = [scene.a, scene.b, ...(usesSyncMany ? [`${scene.a}/2`, `${scene.b}/2`] : [])];
   const delay = () => pause(random.below(random.chance(0.03) ? 700 : 15));
   /** The last number of each inbox, once the writers have ended. */
   const lasts = new Map<string, string>();
@@ -59,18 +60,28 @@ export async function runRandomTraffic(scene: Scene, seed: number): Promise<void
     return Promise.all([copy.follow(follow, delay), pause(random.below(800)).then(() => follow.hangUp())]);
   }
 
-  let endMs = Number.POSITIVE_INFINITY;
-  async function runDevice(id: string): Promise<void> {
-    const copy = new Copy();
-    while (copy.cursor !== lasts.get(id)) {
-      expect(scene.nowMs(), 'the device catches up').to.be.below(endMs);
-      await connectOnce(id, copy);
-    }
-    const differs = violation(`with seed ${seed}, a copy differs from the table`);
-    expect([...copy.rows.values()].sort(), differs).to.deep.equal(table.rowsOf(id).sort());
+  async function syncAll(copies: ReadonlyMap<string, Copy>): Promise<void> {
+    const cursors = Object.fromEntries([...copies].map(([id, { cursor }]) => [id, cursor]));
+    const { pages, errors, more } = await feed.syncMany(cursors);
+    expect(errors.filter(({ code }) => code !== 'UNAVAILABLE')).to.deep.equal([]);
+    expect(!more || pages.some(({ id, cursor }) => cursor !== cursors[id]), 'more needs a moved cursor').to.equal(true);
+    for (const page of pages) if (random.chance(0.9)) copies.get(page.id)!.receive(page);
+    if (!more) await pause(random.below(100));
   }
 
-  const deviceCount = shared ? SHARING_DEVICES_PER_INBOX : DEVICES_PER_INBOX;
+  let endMs = Number.POSITIVE_INFINITY;
+  async function runDevice(ownId: string): Promise<void> {
+    const copies = new Map((usesSyncMany ? ids : [ownId]).map((id) => [id, new Copy()]));
+    while ([...copies].some(([id, { cursor }]) => cursor !== lasts.get(id))) {
+      expect(scene.nowMs(), 'the device catches up').to.be.below(endMs);
+      await (usesSyncMany && random.chance(0.9) ? syncAll(copies) : connectOnce(ownId, copies.get(ownId)!));
+    }
+    const differs = violation(`with seed ${seed}, a copy differs from the table`);
+    for (const [id, { rows }] of copies)
+      expect([...rows.values()].sort(), differs).to.deep.equal(table.rowsOf(id).sort());
+  }
+
+  const deviceCount = usesSyncMany ? 1 : shared ? SHARING_DEVICES_PER_INBOX : DEVICES_PER_INBOX;
   const writing = Promise.all(times(WRITER_COUNT, writeAll))
     .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));

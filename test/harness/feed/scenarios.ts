@@ -7,6 +7,7 @@ import { FAULT_SCENARIOS } from './fault-scenarios.js';
 import type { RowText } from './memory-table.js';
 import { runRandomTraffic } from './random-traffic.js';
 import { Copy, failDatabase, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
+import { SYNC_MANY_SCENARIOS } from './sync-many-scenarios.js';
 
 const PAGES: Scenarios = {
   async 'returns a history in pages, and then nothing'({ a, open, write }) {
@@ -389,4 +390,5 @@ export const FEED_SCENARIOS: Scenarios = {
   ...CALLERS,
   ...COST_SCENARIOS,
   ...FAULT_SCENARIOS,
+  ...SYNC_MANY_SCENARIOS,
 };

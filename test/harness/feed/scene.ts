@@ -1,19 +1,41 @@
 import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
 import { type Clock, sleep } from '../../../src/base/clock.js';
-import type { Page } from '../../../src/client/client.js';
+import type { IdPage, Page } from '../../../src/client/client.js';
+import { BATCH_ITEMS_MAX } from '../../../src/model/operation.js';
 import type { scaled } from '../slowdown.js';
 import { violation } from '../violation.js';
 import { MemoryTable, type RowText } from './memory-table.js';
 
 const POLL_EVERY_MS = 10;
 const UNTIL_LIMIT_MS = 8_000;
-const DEFAULTS = { pageSize: 4, concurrency: 4, timeoutMs: 10_000, early: true, hasMark: true, shared: false };
+const DEFAULTS = {
+  pageSize: 4,
+  concurrency: 4,
+  timeoutMs: 10_000,
+  early: true,
+  hasMark: true,
+  shared: false,
+  mapsIds: false,
+};
 /** How long a scenario watches for something that must not happen. */
 export const QUIET_MS = 400;
 
+/** No scenario uses a uid from here on twice. */
+let nextUid = 100;
+
+/** With `mapsIds`, the feed has a counter function that follows counterNameOf(). */
 export type Settings = typeof DEFAULTS;
 export type Scenarios = Readonly<Record<string, (scene: Scene) => Promise<void>>>;
+
+export type Cursors = Record<string, string>;
+
+/** The result of syncMany after a round trip through JSON. */
+export interface ManyPages {
+  readonly pages: IdPage<RowText>[];
+  readonly errors: { readonly id: string; readonly code: string; readonly argument?: string }[];
+  readonly more: boolean;
+}
 
 export interface SyncTerms {
   readonly waitMs?: number;
@@ -32,6 +54,7 @@ export interface TestedFeed {
   /** What its library has logged since it was opened. */
   readonly warnings: readonly string[];
   sync(id: string, cursor: string, terms?: SyncTerms): Promise<Page<RowText>>;
+  syncMany(cursors: Cursors, terms?: Omit<SyncTerms, 'waitMs'>): Promise<ManyPages>;
   follow(id: string, cursor: string, caller?: string): TestedFollow;
   /** Closes the feed, and then writes with its client. */
   close(): Promise<void>;
@@ -49,6 +72,10 @@ export interface Backend {
   readonly scaled?: typeof scaled;
   /** Whether an unshared sync uses the result of a read that has outlasted the feed's timeout. */
   readonly awaitsSlowReads: boolean;
+  /** Counts the commands or frames with which feeds have asked for stable numbers, if the backend can see them. */
+  readonly commandCount?: (() => Promise<number>) | undefined;
+  /** The number of counters at which a command or frame is sent without waiting for more. Default 1,000. */
+  readonly countersPerCommand?: number;
   open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
   reserve(id: string): Promise<{ readonly seq: bigint; readonly settle: () => Promise<unknown> }>;
 }
@@ -59,11 +86,13 @@ export class Scene {
   readonly b = randomUUID();
   readonly table: MemoryTable;
   readonly awaitsSlowReads: boolean;
+  readonly countersPerCommand: number;
   readonly #backend: Backend;
 
   constructor(backend: Backend) {
     this.#backend = backend;
     this.awaitsSlowReads = backend.awaitsSlowReads;
+    this.countersPerCommand = backend.countersPerCommand ?? BATCH_ITEMS_MAX;
     this.table = new MemoryTable(backend.clock);
   }
 
@@ -71,6 +100,9 @@ export class Scene {
   readonly scaled: typeof scaled = (limitMs, options) => this.#backend.scaled?.(limitMs, options) ?? limitMs;
   readonly pause = (ms: number) => sleep(this.#backend.clock, ms);
   readonly reserve = (id: string) => this.#backend.reserve(id);
+  readonly commandCount = async () => this.#backend.commandCount?.();
+  /** Unlike keys, these ids never share a counter. They need `mapsIds`. */
+  readonly unusedUids = (count: number) => times(count, () => `uid:${nextUid++}`);
   readonly open = (settings: Partial<Settings> = {}) =>
     this.#backend.open(this.table, { ...DEFAULTS, ...settings }).then(withCheckedPages);
 
@@ -115,6 +147,11 @@ function withCheckedPages(feed: TestedFeed): TestedFeed {
       return feed.warnings;
     },
     sync: (id, cursor, terms) => feed.sync(id, cursor, terms).then(check),
+    async syncMany(cursors, terms) {
+      const result = await feed.syncMany(cursors, terms);
+      result.pages.forEach(check);
+      return result;
+    },
     follow(id, cursor, caller) {
       const follow = feed.follow(id, cursor, caller);
       return { next: () => follow.next().then(check), hangUp: () => follow.hangUp() };
@@ -157,6 +194,12 @@ export class Copy {
       await afterPage?.();
     }
   }
+}
+
+/** Returns the key or uid of an id, which is `KEY` or `uid:NUMBER`, optionally followed by `#` and any text. */
+export function counterNameOf(id: string): string | number {
+  const [name = ''] = id.split('#');
+  return name.startsWith('uid:') ? Number(name.slice('uid:'.length)) : name;
 }
 
 export function namesOf(page: Page<RowText> | undefined): string[] {

@@ -42,6 +42,60 @@ describe('client/feed', () => {
     }
   });
 
+  it(`keeps all copies equal to the table with syncMany and ${SEED_COUNT / 2} seeds, also with readMany`, async () => {
+    for (let seed = 0; seed < SEED_COUNT / 2; seed++) {
+      owner = new VirtualOwner();
+      await owner.run(runRandomTraffic(owner.newScene({ isBatched: seed % 8 >= 4 }), seed, { usesSyncMany: true }));
+    }
+  });
+
+  scenario('takes the cursors of syncMany as an object, a Map or pairs, and names any other shape', async (scene) => {
+    await Promise.all([scene.write('__proto__'), scene.write('b')]);
+    const feed = feedOf({ read });
+    const pairs = [['__proto__', null] as const, ['b', 0n] as const];
+    for (const cursors of [pairs, new Map<string, bigint | null>(pairs), Object.fromEntries(pairs)])
+      expect((await feed.syncMany(cursors)).pages.map(({ id }) => id)).to.have.members(['__proto__', 'b']);
+    for (const [cursors, message] of [
+      [undefined, 'must be an object, a Map or a list of pairs, got undefined'],
+      ['ab', "must be an object, a Map or a list of pairs, got 'ab'"],
+      [Promise.resolve({}), 'must be an object, a Map or a list of pairs'],
+      [['ab'], "must hold [id, cursor], got 'ab'"],
+    ] as const)
+      expect(await outcomeOf(feed.syncMany(cursors as never))).to.include(message);
+    expect(await outcomeOf(feed.syncMany({}, { waitMs: 1 } as never))).to.include("unknown key 'waitMs'");
+  });
+
+  scenario("gives the caller of syncMany a callback's own error, and keeps it out of JSON", async ({ a, write }) => {
+    await write(a);
+    const error = Object.assign(new Error('database'), { query: 'SELECT secret' });
+    const { errors } = await feedOf({ read: () => Promise.reject(error) }).syncMany([[a, 0]]);
+    expect([errors[0]?.error, JSON.stringify(errors)]).to.deep.equal([error, `[{"id":"${a}","code":"UNAVAILABLE"}]`]);
+  });
+
+  scenario('serves the other ids of syncMany while an owner is silent, and fails if all are', async (scene) => {
+    const { a, b, write } = scene;
+    await Promise.all([write(a), write(b)]);
+    const [feed, { answer }, silent] = [feedOf({ read }), owner, Number(owner.counterOf(b).uid)];
+    owner.answer = (op) => (Number(op.frame.uids[op.at]) === silent ? 'lost' : answer(op));
+    const { pages, errors } = await feed.syncMany({ [a]: 0, [b]: 0 });
+    expect([pages.map(({ id }) => id), errors]).to.deep.equal([[a], [{ id: b, code: 'TIMEOUT' }]]);
+    owner.answer = () => 'lost';
+    const error = await feed.syncMany({ [a]: 0, [b]: 0 }).catch((thrown: unknown) => thrown);
+    expect(error).to.include({ code: 'TIMEOUT' });
+  });
+
+  scenario('ends a syncMany with its signal and with the client', async ({ a, b, write, pause }) => {
+    await Promise.all([write(a), write(b)]);
+    const [feed, stop] = [feedOf({ read: () => pause(1_000).then(read) }), new AbortController()];
+    const calls = [stop.signal, undefined].map((signal) => outcomeOf(feed.syncMany({ [a]: 0, [b]: 0 }, { signal })));
+    await pause(100);
+    stop.abort();
+    expect(await calls[0]).to.include('aborted by its signal');
+    await owner.client.close();
+    expect(await calls[1]).to.equal('the client was closed');
+    await pause(1_000);
+  });
+
   it('names the value and the rule of an invalid option', () => {
     for (const [options, message] of [
       [{}, 'either read or readMany, got neither'],

@@ -1,10 +1,11 @@
 import { every } from '../../../../src/base/clock.js';
 import type { Counter } from '../../../../src/client/client.js';
+import { FLUSH_THRESHOLD_OPS } from '../../../../src/client/transport/stream.js';
 import { parseKey } from '../../../../src/model/keys.js';
 import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
 import type { WatchedCounter } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { openNodeFeed } from '../../../harness/feed/node-feed.js';
-import { Scene } from '../../../harness/feed/scene.js';
+import { counterNameOf, Scene } from '../../../harness/feed/scene.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { ScriptedCluster } from '../scripted-cluster.js';
 import { tableOf } from '../tables.js';
@@ -41,6 +42,8 @@ export class VirtualOwner extends ScriptedCluster {
     return new Scene({
       clock: this.clock,
       awaitsSlowReads: false,
+      commandCount: async () => new Set(this.ops.map(({ frame }) => frame)).size,
+      countersPerCommand: FLUSH_THRESHOLD_OPS,
       open: async (table, settings) => {
         // This owner answers only questions about the stable number.
         const write = () => this.counterOf('other').stable({ after: 0n });
@@ -65,7 +68,8 @@ export class VirtualOwner extends ScriptedCluster {
     await expectIdle(() => this.client.close(), this.client, this.clock);
   }
 
-  #uidOf(id: unknown): number {
+  #uidOf(given: unknown): number {
+    const id = typeof given === 'string' ? counterNameOf(given) : given;
     const latest = String(id).startsWith('large/') ? 2n ** 53n : 0n;
     if (!this.#uids.has(id)) this.#uids.set(id, this.#counters.push({ latest, token: 1n, open: new Set() }) - 1);
     return this.#uids.get(id)!;
