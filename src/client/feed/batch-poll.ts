@@ -1,0 +1,173 @@
+import { onAbort } from '../../base/cancellation.js';
+import { type ErrorCode, type FeedArgument, SeqError } from '../../base/errors.js';
+import { fraction } from '../../base/random.js';
+import { BATCH_ITEMS_MAX } from '../../model/operation.js';
+import { type DeviceReader, type FeedParts, stopErrorOf } from './device-reader.js';
+import type { IdCursor } from './options.js';
+import type { Page } from './paging.js';
+
+/** How many ids one call reads. It also raises this many marks at a time, and gives up after as many failed raises. */
+export const READ_IDS_MAX = 100;
+/** No read starts once the reads have taken this many of the feed's timeouts, as when the database hangs. */
+export const READ_TIMEOUTS_MAX = 3;
+
+/** What syncMany() returns. It is ready for JSON.stringify(), unless ids or rows hold a bigint. */
+export interface SyncManyResult<Row, Id = string> {
+  /** A page for each id that has rows or a new cursor, in no particular order. All other ids keep their cursors. */
+  readonly pages: IdPage<Row, Id>[];
+  readonly errors: IdFailure<Id>[];
+  /** True if the device should save the pages, and ask again immediately with all its ids. */
+  readonly more: boolean;
+}
+
+export interface IdPage<Row, Id = string> extends Page<Row> {
+  readonly id: Id;
+}
+
+export interface IdFailure<Id = string> {
+  readonly id: Id;
+  /** The code of `error`, or UNAVAILABLE for a callback's own error. */
+  readonly code: ErrorCode;
+  /** Set if the device's id or cursor is wrong. */
+  readonly argument?: FeedArgument;
+  /** What sync() would have thrown. It is not enumerable, so JSON does not show a database's message to a device. */
+  readonly error: unknown;
+}
+
+interface BatchPollOptions<Row, Id> {
+  readonly signal: AbortSignal | undefined;
+  /** Throws if the id or the cursor is invalid. */
+  readonly readerOf: (id: Id, cursor: unknown) => DeviceReader<Row, Id>;
+}
+
+/** Serves one call of syncMany(). It takes each id through the steps of sync(), and decides which ids are read. */
+export class BatchPoll<Row, Id> {
+  readonly #feed: FeedParts<Row, Id>;
+  readonly #options: BatchPollOptions<Row, Id>;
+  readonly #readers: DeviceReader<Row, Id>[] = [];
+  /** The readers whose cursors can move, now that their marks are raised. */
+  readonly #movable: DeviceReader<Row, Id>[] = [];
+  readonly #errors: IdFailure<Id>[] = [];
+  #failedRaiseCount = 0;
+  /** Whether an id that may have news was not asked about, raised or read. */
+  #hasRest = false;
+
+  constructor(feed: FeedParts<Row, Id>, options: BatchPollOptions<Row, Id>) {
+    this.#feed = feed;
+    this.#options = options;
+  }
+
+  async run(cursors: readonly IdCursor<Id>[]): Promise<SyncManyResult<Row, Id>> {
+    const { random, clientClosing, feedClosing } = this.#feed;
+    const endReaders = (): void => this.#readers.forEach((reader) => reader.end());
+    const detach = onAbort([clientClosing, feedClosing, this.#options.signal], endReaders);
+    try {
+      this.#checkRunning();
+      // With a fixed start, busy ids at the front would fill every call.
+      const start = Math.floor(fraction(random) * cursors.length);
+      return await this.#read(await this.#select([...cursors.slice(start), ...cursors.slice(0, start)]));
+    } finally {
+      detach();
+      endReaders();
+    }
+  }
+
+  /** Returns the readers that are worth a query, beginning with those whose cursors can move. */
+  async #select(cursors: readonly IdCursor<Id>[]): Promise<DeviceReader<Row, Id>[]> {
+    const { early, check } = this.#feed;
+    const unmoved: DeviceReader<Row, Id>[] = [];
+    for (const group of this.#groupsOf(cursors, BATCH_ITEMS_MAX)) {
+      const answered = await this.#ask(group);
+      if (answered === undefined) break;
+      const withNews = answered.filter((reader) => reader.hasStableNews);
+      for (const batch of this.#groupsOf(withNews, READ_IDS_MAX)) {
+        const raised = await this.#each(batch, (reader) => reader.raise());
+        this.#failedRaiseCount += batch.length - raised.length;
+        for (const reader of raised) (reader.canMove ? this.#movable : unmoved).push(reader);
+      }
+      unmoved.push(...answered.filter((reader) => !reader.hasStableNews));
+    }
+    const selected = [...this.#movable, ...unmoved.filter((reader) => early && !reader.isIdle)];
+    const sample = selected.length === 0 ? unmoved.find((reader) => reader.isIdle) : undefined;
+    return sample !== undefined && check.takeSample() ? [sample] : selected;
+  }
+
+  /** Yields groups of items until the call has enough ids to read. */
+  *#groupsOf<Item>(items: readonly Item[], size: number): Generator<Item[]> {
+    let at = 0;
+    for (; at < items.length && this.#movable.length + this.#failedRaiseCount < READ_IDS_MAX; at += size)
+      yield items.slice(at, at + size);
+    this.#hasRest ||= at < items.length;
+  }
+
+  /**
+   * Returns the readers that got an answer. If seqsvr answers none, further questions would wait as long, so it returns
+   * `undefined`, or throws if the call has no news to deliver.
+   */
+  async #ask(group: readonly IdCursor<Id>[]): Promise<DeviceReader<Row, Id>[] | undefined> {
+    const readers: DeviceReader<Row, Id>[] = [];
+    for (const [id, cursor] of group) {
+      try {
+        readers.push(this.#options.readerOf(id, cursor));
+      } catch (error) {
+        this.#errors.push(failureOf(id, error));
+      }
+    }
+    this.#readers.push(...readers);
+    const errorCount = this.#errors.length;
+    // Questions that begin together share a frame for each owner.
+    const answered = await this.#each(readers, (reader) => reader.ask());
+    const failures = this.#errors.slice(errorCount);
+    const [outage] = failures;
+    if (outage === undefined || answered.length > 0 || failures.some(({ argument }) => argument)) return answered;
+    if (this.#movable.length === 0) throw outage.error;
+    this.#hasRest = true;
+    return undefined;
+  }
+
+  /** Reads one id at a time, so that a call takes one slot, and the caller's context serves one query at a time. */
+  async #read(selected: readonly DeviceReader<Row, Id>[]): Promise<SyncManyResult<Row, Id>> {
+    const { clock, pageSize, timeoutMs } = this.#feed;
+    const endMs = clock.nowMs() + READ_TIMEOUTS_MAX * timeoutMs;
+    const pages: IdPage<Row, Id>[] = [];
+    let rowCount = 0;
+    for (const [readCount, reader] of selected.entries()) {
+      if (readCount === READ_IDS_MAX || rowCount >= pageSize || clock.nowMs() >= endMs) {
+        this.#hasRest = true;
+        break;
+      }
+      await this.#each([reader], async () => {
+        const page = await reader.read();
+        if (page.rows.length > 0 || reader.hasMoved) pages.push({ id: reader.id, ...page });
+        rowCount += page.rows.length;
+      });
+    }
+    const isAnyLeft = this.#hasRest || pages.some(({ more }) => more);
+    return { pages, errors: this.#errors, more: isAnyLeft && selected.some((reader) => reader.hasMoved) };
+  }
+
+  /** Runs a step of all readers at once. Returns those that have passed it, and records the errors of the others. */
+  async #each(
+    readers: readonly DeviceReader<Row, Id>[],
+    step: (reader: DeviceReader<Row, Id>) => Promise<void>,
+  ): Promise<DeviceReader<Row, Id>[]> {
+    this.#checkRunning();
+    const outcomes = await Promise.allSettled(readers.map(step));
+    this.#checkRunning();
+    return readers.filter((reader, at) => {
+      const outcome = outcomes[at];
+      if (outcome?.status === 'rejected') this.#errors.push(failureOf(reader.id, outcome.reason));
+      return outcome?.status === 'fulfilled';
+    });
+  }
+
+  #checkRunning(): void {
+    const error = stopErrorOf(this.#feed, this.#options.signal);
+    if (error !== undefined) throw error;
+  }
+}
+
+function failureOf<Id>(id: Id, error: unknown): IdFailure<Id> {
+  const { code, argument } = SeqError.is(error) ? error : { code: 'UNAVAILABLE' as const, argument: undefined };
+  return Object.defineProperty({ id, code, ...(argument && { argument }), error }, 'error', { enumerable: false });
+}
