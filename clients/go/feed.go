@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"reflect"
 	"regexp"
 	"slices"
@@ -56,15 +57,16 @@ type FeedOptions[ID FeedID, Row any] struct {
 // Feed sends devices the rows of a table in pages, and misses none. It is safe for concurrent use.
 //
 // A cursor is that of the device's last page, as a decimal string or an integer. A new device has 0 or "".
-// Both methods return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an invalid
-// id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a number.
-// [Argument] tells a device's mistakes from the others.
+// Sync and Follow return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an
+// invalid id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a
+// number. [Argument] tells a device's mistakes from the others.
 type Feed[ID FeedID, Row any] struct {
 	client          *Client
 	options         FeedOptions[ID, Row]
 	reads           *callbackQueue
 	marks           *marks
 	shared          *sharedReads[Row]
+	owners          owners
 	check           counterCheck
 	warnings        pace
 	spellingWarning sync.Once
@@ -94,7 +96,7 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 		options.Counter = func(id ID) Counter { return Key(reflect.ValueOf(id).String()) }
 	}
 	f := &Feed[ID, Row]{client: client, options: options, reads: newCallbackQueue(options.Concurrency, options.Timeout)}
-	f.check.client = client
+	f.owners.client, f.check.owners = client, &f.owners
 	f.open, f.close = context.WithCancelCause(context.Background())
 	if options.Shared {
 		f.shared = &sharedReads[Row]{queue: f.reads, waiting: map[rowsRequest]*sharedRead[Row]{}}
@@ -114,11 +116,32 @@ func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.D
 		return Page[Row]{}, err
 	}
 	var page Page[Row]
-	err = f.serve(d, func() (err error) {
+	err = f.serve(d.end, func() (err error) {
 		page, err = d.sync(wait)
 		return err
 	})
 	return page, err
+}
+
+// SyncMany does Sync without a wait for up to 10,000 ids, such as maps.All(cursors), and makes no query for a counter
+// that has not moved. It starts no further read once it has PageSize rows or has read 100 ids, so call it again while
+// More is true.
+//
+// Ids fail individually. The whole call returns the code INVALID_ARGUMENT for too many ids or inside a [Transaction],
+// ErrClosed, the cause of ctx, or the error of [Client.Stable] if seqsvr answers for no id.
+func (f *Feed[ID, Row]) SyncMany(ctx context.Context, cursors iter.Seq2[ID, string]) (SyncManyResult[ID, Row], error) {
+	if cursors == nil {
+		return SyncManyResult[ID, Row]{}, invalid("SyncMany needs cursors, got nil")
+	}
+	if err := checkCaller(ctx); err != nil {
+		return SyncManyResult[ID, Row]{}, err
+	}
+	ctx, end := context.WithCancelCause(ctx)
+	poll := batchPoll[ID, Row]{feed: f, ctx: ctx}
+	if err := f.serve(end, func() error { return poll.run(cursors) }); err != nil {
+		return SyncManyResult[ID, Row]{}, err
+	}
+	return poll.result, nil
 }
 
 // Follow calls deliver whenever a connected device has new rows or a new cursor, and reads nothing while that runs.
@@ -128,16 +151,16 @@ func (f *Feed[ID, Row]) Follow(ctx context.Context, id ID, cursor any, deliver f
 	if err != nil {
 		return err
 	}
-	return f.serve(d, func() error { return d.follow(deliver) })
+	return f.serve(d.end, func() error { return d.follow(deliver) })
 }
 
-// Close ends all running and later calls of Sync and Follow with ErrClosed. The client's writes go on.
+// Close ends all running and later calls of the feed with ErrClosed. The client's writes go on.
 func (f *Feed[ID, Row]) Close() { f.close(ErrClosed) }
 
 // serve runs a call that Close can end, whatever it is waiting for.
-func (f *Feed[ID, Row]) serve(d *deviceReader[ID, Row], call func() error) error {
-	defer d.end(nil)
-	defer context.AfterFunc(f.open, func() { d.end(ErrClosed) })()
+func (f *Feed[ID, Row]) serve(end context.CancelCauseFunc, call func() error) error {
+	defer end(nil)
+	defer context.AfterFunc(f.open, func() { end(ErrClosed) })()
 	err := f.open.Err()
 	if err == nil {
 		err = call()
@@ -180,14 +203,21 @@ func (f *Feed[ID, Row]) newDeviceReader(ctx context.Context, id ID, cursor any) 
 	if err := cmp.Or(withArgument("id", idErr), withArgument("cursor", cursorErr)); err != nil {
 		return nil, err
 	}
-	if outer := scopesOf(ctx); outer.isJoined && len(outer.chain.open()) > 0 {
-		return nil, invalid("a feed must not be read inside a transaction or scope, because an old snapshot can hide rows")
+	if err := checkCaller(ctx); err != nil {
+		return nil, err
 	}
 	d := &deviceReader[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), upTo: after, safe: after}
 	f.checkSpelling(key, d.counter)
 	d.paging = paging[Row]{size: f.options.PageSize, isEarly: !f.options.InOrder, seqOf: f.options.Seq, cursor: after}
 	d.ctx, d.end = context.WithCancelCause(ctx)
 	return d, nil
+}
+
+func checkCaller(ctx context.Context) error {
+	if outer := scopesOf(ctx); outer.isJoined && len(outer.chain.open()) > 0 {
+		return invalid("a feed must not be read inside a transaction or scope, because an old snapshot can hide rows")
+	}
+	return nil
 }
 
 // checkSpelling warns once. A database gives both spellings of a UUID one mark, but as keys they are two counters.

@@ -2,14 +2,9 @@ package seqsvr
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 const (
@@ -17,35 +12,12 @@ const (
 	sampleEvery = time.Minute
 	// confirmEvery is how often a feed asks the owner about a row, and how long that row may wait for the answer.
 	confirmEvery = time.Second
-	// unknownLatest equals no cursor that has a row above it, and no row exceeds it.
-	unknownLatest = math.MaxInt64
 )
 
-// counterCheck tells a feed where its counters stand, and notices rows that got their numbers from another counter.
+// counterCheck notices a feed whose rows got their numbers from another counter than the one that it follows.
 type counterCheck struct {
-	client                 *Client
-	isEarlyRefused         atomic.Bool
+	owners                 *owners
 	samples, confirmations pace
-}
-
-// ask returns the stable number, which is at least after, and the counter's highest number.
-func (c *counterCheck) ask(ctx context.Context, counter Counter, after int64) (upTo, latest int64, err error) {
-	if err := counter.check(); err != nil {
-		return after, unknownLatest, err
-	}
-	if !c.isEarlyRefused.Load() {
-		args := []any{"SEQ.STABLE", "EARLY", counter.kind, counter.name, after, 0}
-		reply := c.client.do(ctx, command{args: args, limit: resendFor})
-		_, isReply := errors.AsType[redis.Error](reply.Err())
-		if code := Code(reply.Err()); !isReply || (code != "" && code != "INVALID_ARGUMENT") {
-			return parseStable(reply, after)
-		}
-	}
-	// A proxy or a test double may know only the plain form. An invalid counter fails here too.
-	if upTo, err = c.client.Stable(ctx, counter, after); err == nil {
-		c.isEarlyRefused.Store(true)
-	}
-	return upTo, unknownLatest, err
 }
 
 // confirm warns if a row is above its counter. Call it AFTER the read, because the row may be newer than the last
@@ -56,7 +28,7 @@ func (c *counterCheck) confirm(ctx context.Context, id any, counter Counter, seq
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmEvery)
 	defer cancel()
-	if _, latest, err := c.ask(ctx, counter, 0); err == nil && latest < seq {
+	if _, latest, err := c.owners.ask(ctx, counter, 0); err == nil && latest < seq {
 		warn(fmt.Sprintf("the feed of %v read a row with the number %d, but the counter of %s %s stands at %d",
 			id, seq, counter.kind, counter.name, latest),
 			"devices will miss rows: give the feed the writers' counter, or advance this one")

@@ -15,7 +15,8 @@ const (
 	backoffMax = 5 * time.Second
 )
 
-// deviceReader serves one call of Sync or Follow. It learns the stable number, THEN raises the mark, and THEN reads.
+// deviceReader serves one call of Sync or Follow, or one id of SyncMany. It learns the stable number, THEN raises the
+// mark, and THEN reads.
 type deviceReader[ID FeedID, Row any] struct {
 	paging[Row]
 	feed    *Feed[ID, Row]
@@ -38,14 +39,15 @@ type deviceReader[ID FeedID, Row any] struct {
 
 func (d *deviceReader[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
 	startedAt := time.Now()
-	d.upTo, d.latest, err = d.feed.check.ask(d.ctx, d.counter, d.cursor)
+	d.upTo, d.latest, err = d.feed.owners.ask(d.ctx, d.counter, d.cursor)
 	for err = withArgument("id", err); err == nil; {
 		if err = d.raise(); err != nil {
 			break
 		}
 		waited := time.Since(startedAt)
 		isOver := d.safe > d.cursor || waited >= wait
-		if isOver && d.isIdle() && !d.feed.check.samples.take(sampleEvery) {
+		// A new device reads anyway, in case its rows are above the counter.
+		if isOver && d.cursor > 0 && d.isIdle() && !d.feed.check.samples.take(sampleEvery) {
 			return Page[Row]{Rows: []Row{}, Cursor: fmt.Sprint(d.cursor)}, nil
 		}
 		if isOver || (waited >= holdBack && d.expectsEarlyRows()) {
@@ -97,8 +99,8 @@ func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 	return page, context.Cause(d.ctx)
 }
 
-// isIdle is false for a new device, which reads in case its rows are above the counter.
-func (d *deviceReader[ID, Row]) isIdle() bool { return d.cursor > 0 && d.latest == d.cursor }
+// isIdle reports whether the counter stands at the cursor, so that no row is above it.
+func (d *deviceReader[ID, Row]) isIdle() bool { return d.latest == d.cursor }
 
 func (d *deviceReader[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.acceptsEarlyRows() }
 
@@ -132,11 +134,19 @@ func (d *deviceReader[ID, Row]) listen(cursor int64) {
 
 // raise never passes on the device's own cursor, which could lock timely writers out.
 func (d *deviceReader[ID, Row]) raise() error {
-	if d.feed.marks == nil || d.upTo <= d.safe {
+	if d.upTo <= d.safe {
+		return nil
+	}
+	return d.awaitRaise(d.feed.marks.queue(map[string]int64{d.key: d.upTo})[d.key])
+}
+
+// awaitRaise learns how far the cursor may go. queued is nil if the feed has no mark.
+func (d *deviceReader[ID, Row]) awaitRaise(queued *raise) error {
+	if queued == nil {
 		d.safe = d.upTo
 		return nil
 	}
-	mark, changed, err := d.feed.marks.raise(d.ctx, d.key, d.upTo, func(err error) { d.feed.report(d.id, err) })
+	mark, changed, err := d.feed.marks.await(d.ctx, queued, d.upTo, func(err error) { d.feed.report(d.id, err) })
 	d.safe, d.markChanged = max(d.safe, mark), changed
 	return err
 }

@@ -49,9 +49,18 @@ type busyCounter struct {
 
 func newMarks(raises *raises) *marks { return &marks{raises: raises, busy: map[string]*busyCounter{}} }
 
-// raise returns how far a cursor may go. If that is below upTo, the channel closes when it is worth asking again.
-func (m *marks) raise(ctx context.Context, key string, upTo int64, report func(error)) (int64, <-chan struct{}, error) {
-	mark, err := m.raises.await(ctx, m.raises.add(map[string]int64{key: upTo})[0])
+// queue begins to raise each key to its stable number. A feed without the mark has no marks, and gets no raises.
+func (m *marks) queue(upTos map[string]int64) map[string]*raise {
+	if m == nil {
+		return nil
+	}
+	return m.raises.add(upTos)
+}
+
+// await returns how far a cursor may go. If that is below upTo, the channel closes when it is worth asking again.
+func (m *marks) await(ctx context.Context, own *raise, upTo int64, report func(error)) (int64, <-chan struct{}, error) {
+	key := own.key
+	mark, err := m.raises.await(ctx, own)
 	m.lock.Lock()
 	defer m.lock.Unlock()
 	busy := m.busy[key]

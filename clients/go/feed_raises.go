@@ -49,7 +49,8 @@ func newRaises(ctx context.Context, call func(context.Context, string) (string, 
 }
 
 // add queues counters together, each with the number to raise it to.
-func (r *raises) add(upTos map[string]int64) (added []*raise) {
+func (r *raises) add(upTos map[string]int64) map[string]*raise {
+	added := make(map[string]*raise, len(upTos))
 	r.lock.Lock()
 	defer r.lock.Unlock()
 	for key, upTo := range upTos {
@@ -65,7 +66,7 @@ func (r *raises) add(upTos map[string]int64) (added []*raise) {
 			}
 		}
 		next.upTo = max(next.upTo, upTo)
-		added = append(added, next)
+		added[key] = next
 	}
 	if r.workerCount < batchesAtOnceMax {
 		r.workerCount++

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -214,4 +215,61 @@ func TestAReadThatRunsAloneMayReuseItsSlice(t *testing.T) {
 			devices.Wait()
 		})
 	}
+}
+
+// manyFeed returns a feed without rows or the mark. The id "uid" has a uid, and every other id is a key.
+func manyFeed(t *testing.T, g *gateway) *seqsvr.Feed[string, int64] {
+	options := feedOptions[string](g, nil)
+	options.RaiseMarks = nil
+	options.Counter = func(id string) seqsvr.Counter {
+		if id == "uid" {
+			return seqsvr.UID(7)
+		}
+		return seqsvr.Key(id)
+	}
+	feed, err := seqsvr.NewFeed(g.client, options)
+	is(t, err, nil)
+	return feed
+}
+
+func TestSyncManyFailsAsAWholeOnlyIfSeqsvrAnswersForNoID(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed := manyFeed(t, g)
+		g.script = func(_ string, args []string) rule {
+			if args[1] == "uid" {
+				return rule{reply: "*1\r\n" + array("7", "5", "5", "1")}
+			}
+			return rule{reply: loading}
+		}
+		result, err := feed.SyncMany(t.Context(), maps.All(map[string]string{"ada": "0", "uid": "0"}))
+		is(t, err, nil)
+		equal(t, []string{result.Pages[0].ID, result.Errors[0].ID}, []string{"uid", "ada"})
+		_, err = feed.SyncMany(t.Context(), maps.All(map[string]string{"ada": "0", "bob": "0"}))
+		equal(t, seqsvr.Code(err), "UNAVAILABLE")
+	})
+}
+
+func TestSyncManyAsksWithoutEarlyIfThatIsRefused(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed := manyFeed(t, g)
+		g.on("SEQ.STABLE EARLY", rule{reply: "-ERR syntax error\r\n"})
+		result, err := feed.SyncMany(t.Context(), maps.All(map[string]string{"inbox": "0", "other": "0"}))
+		is(t, err, nil)
+		equal(t, []any{len(result.Pages), result.Pages[0].Cursor, len(g.sent("SEQ.STABLE key"))}, []any{1, "5", 1})
+	})
+}
+
+func TestSyncManyRejectsARowOfACounterThatItDidNotName(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		_, err := manyFeed(t, g).SyncMany(t.Context(), maps.All(map[string]string{"ada": "0", "bob": "0"}))
+		equal(t, seqsvr.Code(err), "PROTOCOL")
+	})
+}
+
+func TestSyncManyEndsWithItsContext(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		feed := sharedFeed(t, g, func(ctx context.Context) { <-ctx.Done() })
+		cursors := maps.All(map[string]string{"ada": "0", "bob": "0"})
+		is(t, errorOf(feed.SyncMany(within(t, time.Second), cursors)), context.DeadlineExceeded)
+	})
 }

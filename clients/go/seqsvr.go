@@ -129,17 +129,17 @@ func (c *Client) Advance(ctx context.Context, counter Counter, to int64) (int64,
 // cursor. after is 0 or an earlier result. Stable returns after if nothing above it is known to be stable, and
 // ErrCursorAhead if it is above the counter.
 func (c *Client) Stable(ctx context.Context, counter Counter, after int64) (upTo int64, err error) {
-	upTo, _, err = parseStable(c.doOn(ctx, "SEQ.STABLE", counter, after), after)
+	rows, err := c.doOn(ctx, "SEQ.STABLE", counter, after).Slice()
+	if err != nil || len(rows) == 0 {
+		return after, err
+	}
+	upTo, _, err = parseStableRow(rows[0], after)
 	return upTo, err
 }
 
-// parseStable reads the reply for one counter. latest is valid only if the command had EARLY and the token 0.
-func parseStable(reply *redis.Cmd, after int64) (upTo, latest int64, err error) {
-	rows, err := reply.Slice()
-	if err != nil || len(rows) == 0 {
-		return after, after, err
-	}
-	if row, _ := rows[0].([]any); len(row) >= 2 {
+// parseStableRow reads the row of one counter. latest is unknownLatest unless the command had EARLY.
+func parseStableRow(reply any, after int64) (upTo, latest int64, err error) {
+	if row, _ := reply.([]any); len(row) >= 2 {
 		switch value := row[1].(type) {
 		case string:
 			latest = unknownLatest
@@ -154,7 +154,7 @@ func parseStable(reply *redis.Cmd, after int64) (upTo, latest int64, err error) 
 			return after, after, value
 		}
 	}
-	return after, after, unexpectedReply("SEQ.STABLE", rows)
+	return after, after, unexpectedReply("SEQ.STABLE", reply)
 }
 
 // WaitStable is Stable for a long poll: if there is no news, it waits up to wait for some, and then returns after.

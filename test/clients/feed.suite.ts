@@ -72,7 +72,9 @@ describe('feed', function () {
     const awaitsSlowReads = AWAIT_SLOW_READS.includes(name);
     // The unit test of the Node client counts its frames.
     const commandCount = name === 'Node' ? undefined : countRedisCommands;
-    const backend = { clock: systemClock, scaled, awaitsSlowReads, commandCount, open, reserve };
+    // On the application's pool, Go sends INFO together with a command, to check the node's identity.
+    const commandsPerQuestion = name === 'Go' ? 2 : 1;
+    const backend = { clock: systemClock, scaled, awaitsSlowReads, commandCount, commandsPerQuestion, open, reserve };
     for (const [title, run] of Object.entries(FEED_SCENARIOS))
       it(title, () => run(new Scene(backend))).timeout(SCENARIO_LIMIT_MS);
   }

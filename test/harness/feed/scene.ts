@@ -2,7 +2,6 @@ import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
 import { type Clock, sleep } from '../../../src/base/clock.js';
 import type { IdPage, Page } from '../../../src/client/client.js';
-import { BATCH_ITEMS_MAX } from '../../../src/model/operation.js';
 import type { scaled } from '../slowdown.js';
 import { violation } from '../violation.js';
 import { MemoryTable, type RowText } from './memory-table.js';
@@ -74,8 +73,8 @@ export interface Backend {
   readonly awaitsSlowReads: boolean;
   /** Counts the commands or frames with which feeds have asked for stable numbers, if the backend can see them. */
   readonly commandCount?: (() => Promise<number>) | undefined;
-  /** The number of counters at which a command or frame is sent without waiting for more. Default 1,000. */
-  readonly countersPerCommand?: number;
+  /** How many commands or frames a question about 500 counters may take. Default 1. */
+  readonly commandsPerQuestion?: number;
   open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
   reserve(id: string): Promise<{ readonly seq: bigint; readonly settle: () => Promise<unknown> }>;
 }
@@ -86,13 +85,13 @@ export class Scene {
   readonly b = randomUUID();
   readonly table: MemoryTable;
   readonly awaitsSlowReads: boolean;
-  readonly countersPerCommand: number;
+  readonly commandsPerQuestion: number;
   readonly #backend: Backend;
 
   constructor(backend: Backend) {
     this.#backend = backend;
     this.awaitsSlowReads = backend.awaitsSlowReads;
-    this.countersPerCommand = backend.countersPerCommand ?? BATCH_ITEMS_MAX;
+    this.commandsPerQuestion = backend.commandsPerQuestion ?? 1;
     this.table = new MemoryTable(backend.clock);
   }
 

@@ -161,7 +161,7 @@ const COSTS: Scenarios = {
       const costs = [await costOf(asked), await costOf(asked), await costOf(asked)];
       for (const cost of costs) expect(cost).to.include(expected);
       const counts = costs.flatMap(({ commands }) => commands ?? []);
-      if (counts.length > 0) expect(Math.min(...counts)).to.be.within(1, Math.ceil(500 / scene.countersPerCommand));
+      if (counts.length > 0) expect(Math.min(...counts)).to.be.within(1, scene.commandsPerQuestion);
     };
     // The first call takes the sample of this minute.
     expect(await costOf(cursors)).to.include({ pages: 0, reads: 1 });

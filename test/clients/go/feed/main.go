@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +19,8 @@ import (
 	"github.com/redis/go-redis/v9"
 	"seqsvr"
 )
+
+const lineBytesMax = 1 << 20
 
 var errDatabase = errors.New("database")
 
@@ -36,7 +39,9 @@ func main() {
 	log.SetFlags(0)
 	client := seqsvr.New(redis.NewClient(must(redis.ParseURL(os.Getenv("SEQSVR_URL")))))
 	feeds, calls := map[string]feed{}, map[string]call{}
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, lineBytesMax)
+	for lines.Scan() {
 		words := strings.Split(lines.Text(), " ")
 		switch id, verb, args := words[0], words[1], words[2:]; verb {
 		case "feed":
@@ -83,7 +88,18 @@ func open(client *seqsvr.Client, callID string, args []string) feed {
 	if args[5] == "true" {
 		options.RaiseMarks = func(_ context.Context, batch string) (string, error) { return ask(args[0], "raise", batch) }
 	}
+	if args[7] == "true" {
+		options.Counter = counterOf
+	}
 	return must(seqsvr.NewFeed(client, options))
+}
+
+func counterOf(id string) seqsvr.Counter {
+	name, _, _ := strings.Cut(id, "#")
+	if uid, isUID := strings.CutPrefix(name, "uid:"); isUID {
+		return seqsvr.UID(must(strconv.ParseUint(uid, 10, 64)))
+	}
+	return seqsvr.Key(name)
 }
 
 func (it call) run(ctx context.Context, own feed, verb string, args []string) error {
@@ -98,6 +114,9 @@ func (it call) run(ctx context.Context, own feed, verb string, args []string) er
 		})
 	}
 	sync := func(ctx context.Context, _ any) error {
+		if verb == "syncMany" {
+			return it.syncMany(ctx, own, strings.Split(args[1], ",")[1:], strings.Split(args[2], ",")[1:])
+		}
 		page, err := own.Sync(ctx, args[1], args[2], must(time.ParseDuration(args[4]+"ms")))
 		if err == nil {
 			it.print(page)
@@ -108,6 +127,18 @@ func (it call) run(ctx context.Context, own feed, verb string, args []string) er
 		return seqsvr.Transaction(ctx, func(_ context.Context, run func(any) error) error { return run(nil) }, sync)
 	}
 	return sync(ctx, nil)
+}
+
+func (it call) syncMany(ctx context.Context, own feed, ids, cursors []string) error {
+	// A map would hide a fixed start, because its own order is random.
+	result, err := own.SyncMany(ctx, func(yield func(string, string) bool) {
+		for at := 0; at < len(ids) && yield(ids[at], cursors[at]); at++ {
+		}
+	})
+	if err == nil {
+		fmt.Println(it.id, "result", string(must(json.Marshal(result))))
+	}
+	return err
 }
 
 func (it call) print(page seqsvr.Page[string]) {

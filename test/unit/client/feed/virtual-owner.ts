@@ -43,7 +43,7 @@ export class VirtualOwner extends ScriptedCluster {
       clock: this.clock,
       awaitsSlowReads: false,
       commandCount: async () => new Set(this.ops.map(({ frame }) => frame)).size,
-      countersPerCommand: FLUSH_THRESHOLD_OPS,
+      commandsPerQuestion: Math.ceil(500 / FLUSH_THRESHOLD_OPS),
       open: async (table, settings) => {
         // This owner answers only questions about the stable number.
         const write = () => this.counterOf('other').stable({ after: 0n });

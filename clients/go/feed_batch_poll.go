@@ -1,0 +1,206 @@
+package seqsvr
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	syncIDsMax = 10_000
+	// readIDsMax limits the ids that one call reads. It also raises this many marks at a time, and gives up after as
+	// many failed raises.
+	readIDsMax = 100
+	// No read starts once the reads have taken readTimeoutsMax of the feed's timeouts, as when the database hangs.
+	readTimeoutsMax = 3
+)
+
+// SyncManyResult is what [Feed.SyncMany] returns. It is ready for encoding/json.
+type SyncManyResult[ID FeedID, Row any] struct {
+	// Pages has a page for each id with rows or a new cursor, in no particular order. All other ids keep their cursors.
+	Pages  []IDPage[ID, Row] `json:"pages"`
+	Errors []IDFailure[ID]   `json:"errors"`
+	// More tells the device to save the pages, and to ask again immediately with all its ids.
+	More bool `json:"more"`
+}
+
+// IDPage is the page of one id.
+type IDPage[ID FeedID, Row any] struct {
+	ID ID `json:"id"`
+	Page[Row]
+}
+
+// IDFailure says why one id got no page.
+type IDFailure[ID FeedID] struct {
+	ID ID `json:"id"`
+	// Code is the [Code] of Err, or "UNAVAILABLE" if that has none.
+	Code string `json:"code"`
+	// Argument is "id" or "cursor" if the device has sent a wrong one.
+	Argument string `json:"argument,omitempty"`
+	// Err is what Sync would have returned. JSON leaves it out, so that no device sees a database's message.
+	Err error `json:"-"`
+}
+
+type idCursor[ID FeedID] struct {
+	id     ID
+	cursor string
+}
+
+// batchPoll serves one call of SyncMany. It takes each id through the steps of Sync, and decides which ids are read.
+type batchPoll[ID FeedID, Row any] struct {
+	feed   *Feed[ID, Row]
+	ctx    context.Context
+	result SyncManyResult[ID, Row]
+	// The cursors of the movable readers can move, now that their marks are raised.
+	movable, unmoved []*deviceReader[ID, Row]
+	failedRaiseCount int
+	// hasRest is true if an id that may have news was not asked about, raised or read.
+	hasRest bool
+}
+
+func (b *batchPoll[ID, Row]) run(cursors iter.Seq2[ID, string]) error {
+	b.result.Pages, b.result.Errors = []IDPage[ID, Row]{}, []IDFailure[ID]{}
+	var all []idCursor[ID]
+	for id, cursor := range cursors {
+		if len(all) == syncIDsMax {
+			return withArgument("cursor", invalid("SyncMany takes at most %d cursors, got more", syncIDsMax))
+		}
+		all = append(all, idCursor[ID]{cloneID(id), cursor})
+	}
+	// With a fixed start, busy ids at the front would fill every call.
+	start := rand.N(max(1, len(all)))
+	selected, err := b.choose(slices.Concat(all[start:], all[:start]))
+	if err == nil {
+		b.read(selected)
+	}
+	return cmp.Or(err, context.Cause(b.ctx))
+}
+
+// choose returns the readers that are worth a query, beginning with those whose cursors can move.
+func (b *batchPoll[ID, Row]) choose(cursors []idCursor[ID]) ([]*deviceReader[ID, Row], error) {
+	for group := range slices.Chunk(cursors, questionsMax) {
+		if b.hasEnough() {
+			break
+		}
+		withNews, outage := b.ask(group)
+		if outage != nil && len(b.movable) == 0 {
+			return nil, outage
+		}
+		if outage != nil {
+			b.hasRest = true // Further questions would wait as long.
+			break
+		}
+		for batch := range slices.Chunk(withNews, readIDsMax) {
+			if b.hasEnough() {
+				break
+			}
+			b.raise(batch)
+		}
+	}
+	selected := b.movable
+	for _, d := range b.unmoved {
+		if d.isEarly && !d.isIdle() {
+			selected = append(selected, d)
+		}
+	}
+	at := slices.IndexFunc(b.unmoved, (*deviceReader[ID, Row]).isIdle)
+	if len(selected) == 0 && at >= 0 && b.feed.check.samples.take(sampleEvery) {
+		return b.unmoved[at : at+1], nil
+	}
+	return selected, nil
+}
+
+// hasEnough is called before each further question or raise, which it then notes as left out.
+func (b *batchPoll[ID, Row]) hasEnough() bool {
+	b.hasRest = len(b.movable)+b.failedRaiseCount >= readIDsMax || b.ctx.Err() != nil
+	return b.hasRest
+}
+
+// ask returns the readers whose stable numbers are above their cursors. outage is set if seqsvr has answered none.
+func (b *batchPoll[ID, Row]) ask(group []idCursor[ID]) (withNews []*deviceReader[ID, Row], outage error) {
+	var readers []*deviceReader[ID, Row]
+	var questions []question
+	for _, it := range group {
+		d, err := b.feed.newDeviceReader(b.ctx, it.id, it.cursor)
+		if err == nil {
+			err = withArgument("id", d.counter.check())
+		}
+		if b.succeeded(it.id, err) {
+			readers, questions = append(readers, d), append(questions, question{d.counter, d.cursor})
+		}
+	}
+	answers, isAnswered := b.feed.owners.askAll(b.ctx, questions), false
+	for at, d := range readers {
+		it := answers[questions[at]]
+		err := withArgument("id", it.err)
+		isAnswered, outage = isAnswered || err == nil || Argument(err) != "", err
+		if !b.succeeded(d.id, err) {
+			continue
+		}
+		if d.upTo, d.latest = it.upTo, it.latest; d.upTo > d.cursor {
+			withNews = append(withNews, d)
+		} else {
+			b.unmoved = append(b.unmoved, d)
+		}
+	}
+	if isAnswered {
+		return withNews, nil
+	}
+	return nil, outage
+}
+
+// raise queues the marks together, so that they share one call.
+func (b *batchPoll[ID, Row]) raise(readers []*deviceReader[ID, Row]) {
+	errs := make([]error, len(readers))
+	upTos := map[string]int64{}
+	for _, d := range readers {
+		upTos[d.key] = max(upTos[d.key], d.upTo)
+	}
+	var raising sync.WaitGroup
+	queued := b.feed.marks.queue(upTos)
+	for at, d := range readers {
+		raising.Go(func() { errs[at] = d.awaitRaise(queued[d.key]) })
+	}
+	raising.Wait()
+	for at, d := range readers {
+		switch {
+		case !b.succeeded(d.id, errs[at]):
+			b.failedRaiseCount++
+		case d.safe > d.cursor:
+			b.movable = append(b.movable, d)
+		default:
+			b.unmoved = append(b.unmoved, d)
+		}
+	}
+}
+
+// read reads one id at a time, so that a call takes one slot, and the caller's context serves one query at a time.
+func (b *batchPoll[ID, Row]) read(selected []*deviceReader[ID, Row]) {
+	startedAt, rowCount, hasMoved := time.Now(), 0, false
+	for readCount, d := range selected {
+		isLate := time.Since(startedAt)/readTimeoutsMax >= b.feed.options.Timeout || b.ctx.Err() != nil
+		if readCount == readIDsMax || rowCount >= b.feed.options.PageSize || isLate {
+			b.hasRest = true
+			break
+		}
+		before := d.cursor
+		if page, err := d.read(); b.succeeded(d.id, err) && (len(page.Rows) > 0 || d.cursor > before) {
+			b.result.Pages = append(b.result.Pages, IDPage[ID, Row]{d.id, page})
+			rowCount += len(page.Rows)
+			hasMoved, b.hasRest = hasMoved || d.cursor > before, b.hasRest || page.More
+		}
+	}
+	b.result.More = hasMoved && b.hasRest
+}
+
+// succeeded records the error of an id, if there is one.
+func (b *batchPoll[ID, Row]) succeeded(id ID, err error) bool {
+	if err != nil {
+		b.result.Errors = append(b.result.Errors, IDFailure[ID]{id, cmp.Or(Code(err), "UNAVAILABLE"), Argument(err), err})
+	}
+	return err == nil
+}
