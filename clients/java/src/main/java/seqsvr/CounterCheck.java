@@ -34,7 +34,7 @@ final class CounterCheck {
   }
 
   /** Warns if a row is above its counter. Call it AFTER the read, because the row may be new. */
-  CompletableFuture<Void> confirm(FeedDevice<?, ?> device, long seq) {
+  CompletableFuture<Void> confirm(DeviceReader<?, ?> device, long seq) {
     if (!nextQuestion.hasPassed()) return CompletableFuture.completedFuture(null);
     nextQuestion = Deadline.inMs(CONFIRM_EVERY_MS);
     Counter counter = device.counter;

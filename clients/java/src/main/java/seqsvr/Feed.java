@@ -130,9 +130,9 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
-   * Sets how long a callback may wait for its turn: 1 ms to 10 minutes, by default 10 s. A read or
-   * raise that then runs as long gives up its place, but is not interrupted. While 100 such calls,
-   * or 10 times the concurrency if that is more, have not returned, new ones fail with
+   * Sets how long a callback may wait for a free slot: 1 ms to 10 minutes, by default 10 s. A read
+   * or raise that then runs as long gives up its slot, but is not interrupted. While 100 such
+   * calls, or 10 times the concurrency if that is more, have not returned, new ones fail with
    * RESOURCE_EXHAUSTED. One id gets half of that number.
    */
   public Feed<Id, Row> timeout(Duration limit) {
@@ -164,7 +164,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
    * shared. It makes no query if the counter has not moved, except for the cursor 0 and once a
    * minute. It waits 0 to 10 minutes for news, but early rows alone end the wait only after a
    * second. It throws a callback's unchecked exception, UNAVAILABLE around a checked one,
-   * RESOURCE_EXHAUSTED if a callback had no turn or a raise no answer within the timeout, or
+   * RESOURCE_EXHAUSTED if a callback had no slot or a raise no answer within the timeout, or
    * TIMEOUT if a shared read had none.
    *
    * @throws IllegalArgumentException inside a transaction, except that of a Spring test
@@ -208,7 +208,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   public Subscription follow(
       Id id, Object cursor, Deliver<Row> deliver, Consumer<RuntimeException> onEnd) {
     Objects.requireNonNull(deliver);
-    var device = new FeedPush<>(this, id, cursor, deliver, Objects.requireNonNull(onEnd));
+    var device = new Push<>(this, id, cursor, deliver, Objects.requireNonNull(onEnd));
     device.run(context);
     return device;
   }
@@ -274,11 +274,11 @@ public final class Feed<Id, Row> implements AutoCloseable {
     return this;
   }
 
-  private FeedPoll<Id, Row> pollOf(Id id, Object cursor, Duration wait) {
+  private Poll<Id, Row> pollOf(Id id, Object cursor, Duration wait) {
     long waitMs = SeqClient.toMs("wait", wait, Duration.ZERO, WAIT_MAX);
     if (Scope.CURRENT.get() != null || (Spring.isInTransaction() && !Spring.isInTestTransaction()))
       throw Errors.invalid("sync must not run in a transaction, whose snapshot can hide rows");
-    return new FeedPoll<>(this, id, cursor, waitMs);
+    return new Poll<>(this, id, cursor, waitMs);
   }
 
   private void warn(Id id, Throwable error) {

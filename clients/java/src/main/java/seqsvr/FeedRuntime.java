@@ -17,7 +17,7 @@ final class FeedRuntime<Row> {
   /** Limits the requests in each of a feed's queues. */
   static final int WAITING_MAX = 100_000;
 
-  /** How many calls of deliver may block at once. Further devices wait for their turn. */
+  /** How many calls of deliver may block at once. Further devices wait for a free slot. */
   static final int DELIVERIES_MAX = 1_000;
 
   /** An unused thread or connection ends after this time. */
@@ -29,7 +29,7 @@ final class FeedRuntime<Row> {
   final EventLoop loop = new EventLoop();
   final KeepAlive keepAlive = new KeepAlive();
 
-  /** Runs unshared reads and raises, whose Turns limit how many there are. */
+  /** Runs unshared reads and raises, whose queues limit how many there are. */
   final Executor threads =
       new ThreadPoolExecutor(
           0,
@@ -43,10 +43,10 @@ final class FeedRuntime<Row> {
   final Executor workers = new Workers(threads);
 
   /** A request starts its read. */
-  final Turns<Supplier<CompletableFuture<Scan.Result<Row>>>, Scan.Result<Row>> reads;
+  final CallbackQueue<Supplier<CompletableFuture<Scan.Result<Row>>>, Scan.Result<Row>> reads;
 
-  /** The answer grants a place, which the device holds until it completes its request. */
-  final Turns<CompletableFuture<Void>, Void> deliveries;
+  /** The answer grants a slot, which the device holds until it completes its request. */
+  final CallbackQueue<CompletableFuture<Void>, Void> deliveries;
 
   /** It is null without the mark. */
   final Marks marks;
@@ -56,20 +56,20 @@ final class FeedRuntime<Row> {
   final CounterCheck check;
 
   /** The long polls and follows that close() must end. */
-  final Set<FeedDevice<?, ?>> waiting = new HashSet<>();
+  final Set<DeviceReader<?, ?>> waiting = new HashSet<>();
 
   volatile boolean isClosed;
 
   FeedRuntime(SeqClient client, Feed.RaiseMarks raiseMarks, int concurrency, long timeoutMs) {
     reads =
-        new Turns<>(
+        new CallbackQueue<>(
             loop,
-            new Turns.Limits("read", concurrency, 1, timeoutMs, "TIMEOUT"),
+            new CallbackQueue.Limits("read", concurrency, 1, timeoutMs, "TIMEOUT"),
             only -> only.get(0).request.get());
     deliveries =
-        new Turns<>(
+        new CallbackQueue<>(
             loop,
-            new Turns.Limits("deliver", DELIVERIES_MAX, 1, timeoutMs, null),
+            new CallbackQueue.Limits("deliver", DELIVERIES_MAX, 1, timeoutMs, null),
             only -> {
               only.get(0).answer.complete(null);
               return only.get(0).request;

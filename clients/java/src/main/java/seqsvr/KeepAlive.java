@@ -10,7 +10,7 @@ import java.util.Set;
  * them. All other threads of a feed are daemons. Any thread may call it.
  */
 final class KeepAlive {
-  private final Set<FeedDevice<?, ?>> devices = new HashSet<>();
+  private final Set<DeviceReader<?, ?>> devices = new HashSet<>();
 
   /** The pause after the last device lets its callback finish, or begin another. */
   private Deadline idleEnd = Deadline.inMs(0);
@@ -18,7 +18,7 @@ final class KeepAlive {
   private boolean isRunning;
   private boolean isClosed;
 
-  synchronized void add(FeedDevice<?, ?> device) {
+  synchronized void add(DeviceReader<?, ?> device) {
     if (!isRunning && !device.isCallerDaemon) {
       Thread thread = FeedRuntime.newThread(this::awaitIdle);
       thread.setDaemon(false);
@@ -28,7 +28,7 @@ final class KeepAlive {
     devices.add(device);
   }
 
-  synchronized void remove(FeedDevice<?, ?> device) {
+  synchronized void remove(DeviceReader<?, ?> device) {
     if (!devices.remove(device) || !devices.isEmpty()) return;
     idleEnd = Deadline.inMs(FeedRuntime.IDLE_MAX_MS);
     notifyAll();

@@ -6,7 +6,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import seqsvr.Turns.Job;
+import seqsvr.CallbackQueue.Job;
 
 /** Calls the mark's procedure. Counters that arrive during a call form the next batch. */
 final class Raises {
@@ -18,33 +18,34 @@ final class Raises {
 
   private final FeedRuntime<?> runtime;
   private final Feed.RaiseMarks raiseMarks;
-  private final Turns<Long, Long> batches;
-  private final Turns<String, Long> waits;
+  private final CallbackQueue<Long, Long> batches;
+  private final CallbackQueue<String, Long> waits;
 
   Raises(FeedRuntime<?> runtime, Feed.RaiseMarks raiseMarks, long timeoutMs) {
     this.runtime = runtime;
     this.raiseMarks = raiseMarks;
     batches =
-        new Turns<>(
+        new CallbackQueue<>(
             runtime.loop,
-            new Turns.Limits("raiseMarks", CONCURRENCY, BATCH_MAX, timeoutMs, "RESOURCE_EXHAUSTED"),
+            new CallbackQueue.Limits(
+                "raiseMarks", CONCURRENCY, BATCH_MAX, timeoutMs, "RESOURCE_EXHAUSTED"),
             batch -> supplyAsync(() -> serve(batch), runtime.threads));
     waits =
-        new Turns<>(
+        new CallbackQueue<>(
             runtime.loop,
-            new Turns.Limits("raiseMarks", 1, 1, timeoutMs + Marks.WAIT_MAX_MS, "TIMEOUT"),
+            new CallbackQueue.Limits("raiseMarks", 1, 1, timeoutMs + Marks.WAIT_MAX_MS, "TIMEOUT"),
             only -> supplyAsync(() -> call(List.of(only.get(0).request))[0], runtime.threads));
   }
 
   /** Returns the counter's mark. Waiting raises of one counter become the highest of them. */
   CompletableFuture<Long> add(String key, long upTo) {
-    return batches.run(new Turns.Terms(key, "", false), upTo, Math::max);
+    return batches.run(new CallbackQueue.SharingKey(key, "", false), upTo, Math::max);
   }
 
   /** Does {@link #add} in a call of its own, which waits for the counter's open writers. */
   CompletableFuture<Long> addWaiting(String key, long upTo, long waitMs) {
     String entry = "[" + key + ",\"" + upTo + "\"," + waitMs + "]";
-    return waits.run(new Turns.Terms(key, "", false), entry);
+    return waits.run(new CallbackQueue.SharingKey(key, "", false), entry);
   }
 
   private long[] call(List<String> entries) {
@@ -81,7 +82,9 @@ final class Raises {
     try {
       long[] marks =
           call(
-              batch.stream().map(it -> "[" + it.terms.key() + ",\"" + it.request + "\"]").toList());
+              batch.stream()
+                  .map(it -> "[" + it.sharingKey.key() + ",\"" + it.request + "\"]")
+                  .toList());
       runtime.loop.execute(
           () -> {
             for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);

@@ -161,7 +161,7 @@ public final class SeqClient implements AutoCloseable {
   final WriteLimiter limiter;
 
   /** The running follows of the owner and all its copies. */
-  final Set<FeedPush<?, ?>> follows;
+  final Set<Push<?, ?>> follows;
 
   final boolean isIndependent;
   final Scope scope;

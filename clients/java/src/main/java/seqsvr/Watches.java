@@ -14,7 +14,7 @@ final class Watches {
   private static final long BEFORE_ALL = -1;
 
   private static final class Watch {
-    final Set<FeedDevice<?, ?>> devices = new HashSet<>();
+    final Set<DeviceReader<?, ?>> devices = new HashSet<>();
     Follower.Reader reader;
     Follower.Range last;
 
@@ -35,7 +35,7 @@ final class Watches {
     this.loop = loop;
   }
 
-  void join(FeedDevice<?, ?> device) {
+  void join(DeviceReader<?, ?> device) {
     idleTimer.cancel(false);
     if (follower == null) follower = new Follower(client, loop);
     Counter counter = device.counter;
@@ -47,7 +47,7 @@ final class Watches {
           follower.addEarly(counter, BEFORE_ALL, watch::tell, error -> fail(counter, watch, error));
   }
 
-  void leave(FeedDevice<?, ?> device) {
+  void leave(DeviceReader<?, ?> device) {
     Watch watch = watches.get(device.counter);
     if (watch == null || !watch.devices.remove(device) || !watch.devices.isEmpty()) return;
     watch.reader.close();

@@ -9,24 +9,24 @@ import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 
 /** Serves one follow: it delivers page after page, and has a thread only during a callback. */
-final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscription {
+final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscription {
   private static final long BACKOFF_MIN_MS = 200;
   private static final long BACKOFF_MAX_MS = 5_000;
 
   private final Feed.Deliver<Row> deliver;
   private final Consumer<RuntimeException> onEnd;
 
-  /** Completing it frees the device's place among the deliveries. */
-  private CompletableFuture<Void> place = completedFuture(null);
+  /** Completing it frees the device's slot among the deliveries. */
+  private CompletableFuture<Void> slot = completedFuture(null);
 
   private CompletableFuture<Void> delivery = completedFuture(null);
 
-  /** A page that has been read, and waits for its place. */
+  /** A page that has been read, and waits for its slot. */
   private Feed.Page<Row> unsent;
 
   private long backoffMs = BACKOFF_MIN_MS;
 
-  FeedPush(
+  Push(
       Feed<Id, Row> feed,
       Id id,
       Object cursor,
@@ -62,7 +62,7 @@ final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscr
 
   @Override
   void onFailure(Throwable failure) {
-    place.complete(null);
+    slot.complete(null);
     RuntimeException error = errorOf(failure);
     boolean isRefused = !isChecked && !SeqError.isRetryable(error);
     if (isRefused || error instanceof Errors.Invalid) ended.completeExceptionally(error);
@@ -81,7 +81,7 @@ final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscr
     unsent = null;
     delivery.thenRun(
         () -> {
-          place.complete(null);
+          slot.complete(null);
           if (error != null) runtime.call(() -> onEnd.accept(errorOf(error)));
         });
   }
@@ -93,7 +93,7 @@ final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscr
   }
 
   private void awaitNews() {
-    place.complete(null);
+    slot.complete(null);
     backoffMs = BACKOFF_MIN_MS;
     if (paging.hasRest) step();
     else await(due, none -> step());
@@ -101,24 +101,26 @@ final class FeedPush<Id, Row> extends FeedDevice<Id, Row> implements Feed.Subscr
 
   /** The node may lag, so only the owner can reject a cursor. */
   private void step() {
-    if (unsent != null) takePlace(this::send);
+    if (unsent != null) takeSlot(this::send);
     else if (isChecked) raise(this::readIfDue);
     else ask(this::step);
   }
 
   /**
-   * An unshared read waits for a place, which limits the pages in memory. A shared one does not,
+   * An unshared read waits for a slot, which limits the pages in memory. A shared one does not,
    * because that would split the devices of one message into several reads.
    */
   private void readIfDue() {
     if (safe == paging.cursor && !expectsEarlyRows() && !paging.hasRest) awaitNews();
-    else if (isShared) readNews(() -> takePlace(this::send));
-    else takePlace(() -> readNews(this::send));
+    else if (isShared) readNews(() -> takeSlot(this::send));
+    else takeSlot(() -> readNews(this::send));
   }
 
-  private void takePlace(Runnable next) {
-    place = new CompletableFuture<>();
-    await(runtime.deliveries.run(new Turns.Terms(key, this, true), place), none -> next.run());
+  private void takeSlot(Runnable next) {
+    slot = new CompletableFuture<>();
+    await(
+        runtime.deliveries.run(new CallbackQueue.SharingKey(key, this, true), slot),
+        none -> next.run());
   }
 
   private void readNews(Runnable next) {

@@ -7,7 +7,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.UnaryOperator;
 
 /** Serves one sync: it finds one page, and may wait for it. */
-final class FeedPoll<Id, Row> extends FeedDevice<Id, Row> {
+final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   /** A waiting sync holds an unmoved cursor back, because the device would ask again at once. */
   private static final long HOLD_BACK_MS = 1_000;
 
@@ -18,7 +18,7 @@ final class FeedPoll<Id, Row> extends FeedDevice<Id, Row> {
   /** The read that a blocked caller must run, or the empty task that ends its wait. */
   private final BlockingQueue<Runnable> callerTasks = new LinkedBlockingQueue<>();
 
-  FeedPoll(Feed<Id, Row> feed, Id id, Object cursor, long waitMs) {
+  Poll(Feed<Id, Row> feed, Id id, Object cursor, long waitMs) {
     super(feed, id, cursor);
     mayWait = waitMs > 0;
     end = Deadline.inMs(waitMs);
@@ -60,7 +60,7 @@ final class FeedPoll<Id, Row> extends FeedDevice<Id, Row> {
 
   @Override
   void onEnd(Throwable error) {
-    // A read that the caller has left behind does nothing now, except free its place.
+    // A read that the caller has left behind does nothing now, except free its slot.
     for (Runnable read; (read = callerTasks.poll()) != null; ) read.run();
     callerTasks.add(() -> {});
   }

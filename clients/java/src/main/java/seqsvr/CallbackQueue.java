@@ -15,14 +15,15 @@ import java.util.function.BinaryOperator;
 import java.util.function.Function;
 
 /**
- * Limits the calls of one callback, and batches its requests. Keys take turns, and one key gets at
- * most half of the places. It runs on the event loop.
+ * Limits the calls of one callback, and batches its requests. Each running call has a slot. Keys
+ * are served round-robin, and the limit for each key is half of the slots. It runs on the event
+ * loop.
  */
-final class Turns<Request, Answer> {
-  /** How many calls may run on after their timeout, unless ABANDONED_PER_PLACE allows more. */
+final class CallbackQueue<Request, Answer> {
+  /** How many calls may run on after their timeout, unless ABANDONED_PER_SLOT allows more. */
   private static final int ABANDONED_MAX = 100;
 
-  private static final int ABANDONED_PER_PLACE = 10;
+  private static final int ABANDONED_PER_SLOT = 10;
 
   private static final String OVERRUN =
       "%s did not return within %d ms: give its query a timeout, and check that waiting requests"
@@ -30,68 +31,68 @@ final class Turns<Request, Answer> {
 
   /**
    * A request may wait for {@code timeoutMs}. Its call may then run as long before it gives up its
-   * place and fails with {@code overrunCode}. If that is null, a call has no time limit.
+   * slot and fails with {@code overrunCode}. If that is null, a call has no time limit.
    */
-  record Limits(
-      String callback, int placeCount, int batchMax, long timeoutMs, String overrunCode) {}
+  record Limits(String callback, int slotCount, int batchMax, long timeoutMs, String overrunCode) {}
 
   /**
-   * Waiting requests with equal terms become one. With {@code awaitsOverrun}, a request still gets
-   * the result of a call that has given up its place.
+   * Waiting requests with equal sharing keys become one. With {@code awaitsOverrun}, a request
+   * still gets the result of a call that has given up its slot.
    */
-  record Terms(String key, Object sharedBy, boolean awaitsOverrun) {}
+  record SharingKey(String key, Object sharedBy, boolean awaitsOverrun) {}
 
   /** One request, and the answer for all its callers. */
   static final class Job<Request, Answer> {
-    final Terms terms;
+    final SharingKey sharingKey;
     final CompletableFuture<Answer> answer = new CompletableFuture<>();
     Request request;
     private int callerCount;
     private Future<?> timer;
 
-    Job(Terms terms) {
-      this.terms = terms;
+    Job(SharingKey sharingKey) {
+      this.sharingKey = sharingKey;
     }
   }
 
   private final EventLoop loop;
   private final Limits limits;
   private final Function<List<Job<Request, Answer>>, CompletableFuture<Answer>> call;
-  private final Places running;
-  private final Places abandoned;
+  private final Slots running;
+  private final Slots abandoned;
 
   /** The next key comes first. A job leaves BEFORE its call begins, so none joins an older read. */
-  private final Map<String, Map<Terms, Job<Request, Answer>>> waiting = new LinkedHashMap<>();
+  private final Map<String, Map<SharingKey, Job<Request, Answer>>> waiting = new LinkedHashMap<>();
 
   private int waitingCount;
   private boolean isScheduled;
 
   /** The result of {@code call} ends it, and answers the jobs that it has not answered itself. */
-  Turns(
+  CallbackQueue(
       EventLoop loop,
       Limits limits,
       Function<List<Job<Request, Answer>>, CompletableFuture<Answer>> call) {
     this.loop = loop;
     this.limits = limits;
     this.call = call;
-    running = new Places(limits.placeCount);
-    abandoned = new Places(Math.max(ABANDONED_MAX, ABANDONED_PER_PLACE * limits.placeCount));
+    running = new Slots(limits.slotCount);
+    abandoned = new Slots(Math.max(ABANDONED_MAX, ABANDONED_PER_SLOT * limits.slotCount));
   }
 
-  CompletableFuture<Answer> run(Terms terms, Request request) {
-    return run(terms, request, (first, added) -> first);
+  CompletableFuture<Answer> run(SharingKey sharingKey, Request request) {
+    return run(sharingKey, request, (first, added) -> first);
   }
 
-  /** Cancelling the result withdraws only this caller. Without a turn, it is RESOURCE_EXHAUSTED. */
-  CompletableFuture<Answer> run(Terms terms, Request request, BinaryOperator<Request> merge) {
+  /** Cancelling the result withdraws only this caller. Without a slot, it is RESOURCE_EXHAUSTED. */
+  CompletableFuture<Answer> run(
+      SharingKey sharingKey, Request request, BinaryOperator<Request> merge) {
     if (waitingCount >= FeedRuntime.WAITING_MAX)
       return exhausted(waitingCount + " requests already wait for " + limits.callback);
-    if (!abandoned.hasRoomFor(terms.key))
+    if (!abandoned.hasRoomFor(sharingKey.key))
       return exhausted(
           "%d calls of %s have timed out and still not returned"
               .formatted(abandoned.usedCount, limits.callback));
-    var jobs = waiting.computeIfAbsent(terms.key, unused -> new LinkedHashMap<>());
-    var job = jobs.computeIfAbsent(terms, this::newJob);
+    var jobs = waiting.computeIfAbsent(sharingKey.key, unused -> new LinkedHashMap<>());
+    var job = jobs.computeIfAbsent(sharingKey, this::newJob);
     job.request = job.callerCount++ == 0 ? request : merge.apply(job.request, request);
     var answer = job.answer.copy();
     answer.whenComplete(
@@ -102,8 +103,8 @@ final class Turns<Request, Answer> {
     return answer;
   }
 
-  private Job<Request, Answer> newJob(Terms terms) {
-    var job = new Job<Request, Answer>(terms);
+  private Job<Request, Answer> newJob(SharingKey sharingKey) {
+    var job = new Job<Request, Answer>(sharingKey);
     Runnable expire =
         () -> {
           remove(job);
@@ -116,9 +117,9 @@ final class Turns<Request, Answer> {
   }
 
   private void remove(Job<Request, Answer> job) {
-    var jobs = waiting.get(job.terms.key);
-    if (jobs == null || !jobs.remove(job.terms, job)) return;
-    if (jobs.isEmpty()) waiting.remove(job.terms.key);
+    var jobs = waiting.get(job.sharingKey.key);
+    if (jobs == null || !jobs.remove(job.sharingKey, job)) return;
+    if (jobs.isEmpty()) waiting.remove(job.sharingKey.key);
     waitingCount -= 1;
     job.timer.cancel(false);
   }
@@ -143,7 +144,7 @@ final class Turns<Request, Answer> {
       if (batch.size() == limits.batchMax) break;
     }
     for (var job : batch) {
-      waiting.put(job.terms.key, waiting.remove(job.terms.key));
+      waiting.put(job.sharingKey.key, waiting.remove(job.sharingKey.key));
       remove(job);
     }
     return batch;
@@ -168,41 +169,41 @@ final class Turns<Request, Answer> {
         loop);
   }
 
-  /** A call gives up its place and its keys, because its reply may be lost for good. */
+  /** A call gives up its slot and its keys, because its reply may be lost for good. */
   private void abandon(List<Job<Request, Answer>> batch) {
     running.add(batch, -1);
     abandoned.add(batch, 1);
     String text = OVERRUN.formatted(limits.callback, limits.timeoutMs);
     for (var job : batch) {
-      if (job.terms.awaitsOverrun) SeqClient.LOG.log(WARNING, text);
+      if (job.sharingKey.awaitsOverrun) SeqClient.LOG.log(WARNING, text);
       else job.answer.completeExceptionally(new Errors.Failed(limits.overrunCode, text, null));
     }
     schedule();
   }
 
-  /** Counts calls. A key whose calls hang must leave half of the places to the others. */
-  private static final class Places {
-    private final int placeCount;
+  /** Counts calls. A key whose calls hang must leave half of the slots to the others. */
+  private static final class Slots {
+    private final int slotCount;
     private final Map<String, Integer> usedByKey = new HashMap<>();
     private int usedCount;
 
-    Places(int placeCount) {
-      this.placeCount = placeCount;
+    Slots(int slotCount) {
+      this.slotCount = slotCount;
     }
 
     boolean isFull() {
-      return usedCount >= placeCount;
+      return usedCount >= slotCount;
     }
 
     boolean hasRoomFor(String key) {
-      return !isFull() && 2 * usedByKey.getOrDefault(key, 0) < placeCount;
+      return !isFull() && 2 * usedByKey.getOrDefault(key, 0) < slotCount;
     }
 
     void add(List<? extends Job<?, ?>> batch, int count) {
       usedCount += count;
       for (var job : batch)
-        if (usedByKey.merge(job.terms.key, count, Integer::sum) == 0)
-          usedByKey.remove(job.terms.key);
+        if (usedByKey.merge(job.sharingKey.key, count, Integer::sum) == 0)
+          usedByKey.remove(job.sharingKey.key);
     }
   }
 }

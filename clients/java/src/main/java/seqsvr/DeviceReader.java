@@ -13,7 +13,7 @@ import java.util.function.UnaryOperator;
  * The steps of one sync or follow, which run on the event loop. A device learns the stable number,
  * THEN raises the mark, and THEN reads.
  */
-abstract class FeedDevice<Id, Row> {
+abstract class DeviceReader<Id, Row> {
   final Feed<Id, Row> feed;
   final FeedRuntime<Row> runtime;
   final Id id;
@@ -62,7 +62,7 @@ abstract class FeedDevice<Id, Row> {
   /** Says how a device's unshared reads run. */
   record Reading(Executor executor, UnaryOperator<Runnable> context, boolean awaitsOverrun) {}
 
-  FeedDevice(Feed<Id, Row> feed, Id id, Object cursor) {
+  DeviceReader(Feed<Id, Row> feed, Id id, Object cursor) {
     this.feed = feed;
     this.id = feed.isShared ? copyOf(id) : id;
     paging = feed.pagingFrom(cursor);
@@ -181,10 +181,10 @@ abstract class FeedDevice<Id, Row> {
   private CompletableFuture<Scan.Result<Row>> queueRead(long after, int limit) {
     if (isShared)
       return runtime.reads.run(
-          new Turns.Terms(key, List.of(after, limit), false),
+          new CallbackQueue.SharingKey(key, List.of(after, limit), false),
           () -> supplyAsync(() -> feed.query(id, after, limit), FeedRuntime.NEW_THREAD));
     return runtime.reads.run(
-        new Turns.Terms(key, this, reading.awaitsOverrun),
+        new CallbackQueue.SharingKey(key, this, reading.awaitsOverrun),
         () -> supplyAsync(() -> readInContext(after, limit), reading.executor));
   }
 
