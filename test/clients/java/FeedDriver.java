@@ -5,7 +5,9 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.net.Socket;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -16,6 +18,7 @@ import seqsvr.Counter;
 import seqsvr.Feed;
 import seqsvr.SeqClient;
 import seqsvr.SeqError;
+import seqsvr.SyncManyResult;
 
 /**
  * Runs the requests of feed/driver.ts with the library in clients/java. With the argument {@code
@@ -50,6 +53,7 @@ public final class FeedDriver {
           if (isAsync) call.syncAsync(feed, words);
           else new Thread(() -> call.sync(feed, words)).start();
         }
+        case "syncMany" -> new Thread(() -> call.syncMany(feed, words)).start();
         case "close" -> call.close(feed);
         case "follow" -> call.follow(feed, words);
         default -> {
@@ -75,6 +79,7 @@ public final class FeedDriver {
             .shared(words[8].equals("true"))
             .onError((key, error) -> say(key));
     if (words[8].equals("false")) feed.context(FeedDriver::withCaller);
+    if (words[9].equals("true")) feed.counter(FeedDriver::counterOf);
     if (words[7].equals("true"))
       feed.raiseMarks(batch -> String.join("", ask(words[2], "raise " + batch)));
     say("ok");
@@ -108,6 +113,48 @@ public final class FeedDriver {
           if (error == null) print(found);
           else fail(error);
         });
+  }
+
+  private void syncMany(Feed<String, String> feed, String[] words) {
+    CALLER.set(words[5]);
+    String[] ids = words[3].split(",");
+    String[] texts = words[4].split(",");
+    var cursors = new LinkedHashMap<String, String>();
+    for (int at = 1; at < ids.length; at++) cursors.put(ids[at], texts[at]);
+    try {
+      if (words[7].equals("true"))
+        CLIENT.transaction(run -> run.accept(""), tx -> feed.syncMany(cursors));
+      say("result " + toJson(feed.syncMany(cursors)));
+    } catch (InterruptedException | RuntimeException error) {
+      fail(error);
+    }
+  }
+
+  /** No id or row of these scenarios needs an escape. */
+  private static String toJson(SyncManyResult<String, String> result) {
+    String page = "{\"id\":%s,\"rows\":%s,\"cursor\":%s,\"more\":%s}";
+    String failure = "{\"id\":%s,\"code\":%s,\"argument\":%s}";
+    var pages = new ArrayList<String>();
+    for (var it : result.pages()) {
+      var rows = it.rows().stream().map(FeedDriver::quote).toList();
+      pages.add(page.formatted(quote(it.id()), rows, quote(it.cursor()), it.more()));
+    }
+    var errors = new ArrayList<String>();
+    for (var it : result.errors())
+      errors.add(
+          failure.formatted(quote(it.getId()), quote(it.getCode()), quote(it.getArgument())));
+    return "{\"pages\":%s,\"errors\":%s,\"more\":%s}".formatted(pages, errors, result.more());
+  }
+
+  private static String quote(String text) {
+    return text == null ? "null" : '"' + text + '"';
+  }
+
+  private static Counter counterOf(String id) {
+    String name = id.split("#")[0];
+    if (name.startsWith("uid:"))
+      return Counter.uid(Long.parseLong(name.substring("uid:".length())));
+    return Counter.key(name);
   }
 
   private void close(Feed<String, String> feed) throws InterruptedException {

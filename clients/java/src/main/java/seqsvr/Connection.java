@@ -68,7 +68,8 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   }
 
   CompletableFuture<List<Object>> send(Command command, List<String> words) {
-    var output = new NestedMultiOutput<>(StringCodec.UTF8);
+    var output =
+        command == Command.STABLE ? new StableRows() : new NestedMultiOutput<>(StringCodec.UTF8);
     var args = new CommandArgs<>(StringCodec.UTF8).addValues(words);
     return redis.async().dispatch(command, output, args).toCompletableFuture();
   }

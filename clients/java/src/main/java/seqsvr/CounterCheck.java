@@ -38,7 +38,7 @@ final class CounterCheck {
     if (!nextQuestion.hasPassed()) return CompletableFuture.completedFuture(null);
     nextQuestion = Deadline.inMs(CONFIRM_EVERY_MS);
     Counter counter = device.counter;
-    var asked = owners.ask(new Owners.Question(counter, 0, nextQuestion, device.ended));
+    var asked = owners.ask(new Owners.Question(counter, 0), nextQuestion, device.ended);
     return asked.handle(
         (answer, error) -> {
           if (error != null) LOG.log(DEBUG, "a row is delivered without its check", error);

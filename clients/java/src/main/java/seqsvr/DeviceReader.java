@@ -10,8 +10,8 @@ import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 
 /**
- * The steps of one sync or follow, which run on the event loop. A device learns the stable number,
- * THEN raises the mark, and THEN reads.
+ * The steps of one sync, one follow or one id of syncMany, which run on the event loop. A device
+ * learns the stable number, THEN raises the mark, and THEN reads.
  */
 abstract class DeviceReader<Id, Row> {
   final Feed<Id, Row> feed;
@@ -104,15 +104,34 @@ abstract class DeviceReader<Id, Row> {
   }
 
   final void ask(Runnable next) {
-    var question = new Owners.Question(counter, paging.cursor, feed.client.deadline(), ended);
+    var question = new Owners.Question(counter, paging.cursor);
     await(
-        runtime.owners.ask(question).copy(),
+        runtime.owners.ask(question, feed.client.deadline(), ended),
         answer -> {
-          upTo = Math.max(upTo, answer.upTo());
-          latest = Math.max(latest, answer.latest());
-          isChecked = true;
+          noteAnswer(answer);
           next.run();
         });
+  }
+
+  final void noteAnswer(Owners.Answer answer) {
+    upTo = Math.max(upTo, answer.upTo());
+    latest = Math.max(latest, answer.latest());
+    isChecked = true;
+  }
+
+  /** No row is above a cursor that equals latest. */
+  final boolean isIdle() {
+    return latest == paging.cursor && safe == paging.cursor;
+  }
+
+  /** Returns whether the stable number and the mark are both above the cursor. */
+  final boolean canMove() {
+    return safe > paging.cursor;
+  }
+
+  /** A busy mark then no longer wakes this device, or counts it as waiting. */
+  final void leaveMark() {
+    if (runtime.marks != null) runtime.marks.removeListener(key, wake);
   }
 
   final void listen() {
@@ -204,9 +223,9 @@ abstract class DeviceReader<Id, Row> {
 
   private void leave(Throwable error) {
     awaited.cancel(false);
-    if (runtime.marks != null) runtime.marks.removeListener(key, wake);
+    leaveMark();
     runtime.watches.leave(this);
-    runtime.waiting.remove(this);
+    runtime.waiting.remove(ended);
     runtime.keepAlive.remove(this);
     onEnd(error);
   }

@@ -7,6 +7,7 @@ import java.math.BigInteger;
 import java.time.Duration;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -74,15 +75,15 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   final SeqClient client;
   boolean isShared;
+  int pageSize = 500;
+  long timeoutMs = 10_000;
   private final Read<Id, Row> read;
   private final ToLongFunction<Row> seqOf;
   private final FeedWarnings warnings = new FeedWarnings();
   private RaiseMarks raiseMarks;
   private Function<Id, Counter> counter = Feed::keyOf;
-  private int pageSize = 500;
   private boolean isEarly = true;
   private int concurrency = 8;
-  private long timeoutMs = 10_000;
   private UnaryOperator<Runnable> context = NO_CONTEXT;
   private BiConsumer<Id, Throwable> onError = this::warn;
   private Deadline nextWarning = Deadline.inMs(0);
@@ -200,6 +201,23 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
+   * Does {@link #sync(Object, Object)} for up to 10,000 ids, and makes no query for a counter that
+   * has not moved. It starts no further read once it has {@link #pageSize} rows or has read 100
+   * ids, so call it again while the result has {@code more}.
+   *
+   * <p>Ids fail individually. The whole call fails with CLOSED, and like {@link
+   * SeqClient#stable(Counter, long)} if seqsvr answers for no id.
+   *
+   * @throws IllegalArgumentException for too many ids, and inside a transaction like sync
+   */
+  public SyncManyResult<Id, Row> syncMany(Map<? extends Id, ?> cursors)
+      throws InterruptedException {
+    Objects.requireNonNull(cursors, "cursors must not be null");
+    checkCaller();
+    return new BatchPoll<>(this).run(cursors);
+  }
+
+  /**
    * Delivers a page whenever a connected device has new rows or a new cursor, and outlasts outages
    * of the database. {@code onEnd} gets the error that ends it: one of {@code deliver}, one that
    * this class names, one of {@link Follower#add}, or CLOSED if the feed or its client is closed.
@@ -214,8 +232,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
-   * Ends all subscriptions and long polls with the code CLOSED, and leaves the client open. A later
-   * sync is still answered if it needs no wait and no raise.
+   * Ends all subscriptions, long polls and calls of syncMany with the code CLOSED, and leaves the
+   * client open. A later sync is still answered if it needs no wait and no raise.
    */
   @Override
   public void close() {
@@ -276,9 +294,13 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   private Poll<Id, Row> pollOf(Id id, Object cursor, Duration wait) {
     long waitMs = SeqClient.toMs("wait", wait, Duration.ZERO, WAIT_MAX);
+    checkCaller();
+    return new Poll<>(this, id, cursor, waitMs);
+  }
+
+  private static void checkCaller() {
     if (Scope.CURRENT.get() != null || (Spring.isInTransaction() && !Spring.isInTestTransaction()))
       throw Errors.invalid("sync must not run in a transaction, whose snapshot can hide rows");
-    return new Poll<>(this, id, cursor, waitMs);
   }
 
   private void warn(Id id, Throwable error) {

@@ -55,8 +55,8 @@ final class FeedRuntime<Row> {
   final Owners owners;
   final CounterCheck check;
 
-  /** The long polls and follows that close() must end. */
-  final Set<DeviceReader<?, ?>> waiting = new HashSet<>();
+  /** The ends of the long polls, follows and calls of syncMany, which close() must fail. */
+  final Set<CompletableFuture<?>> waiting = new HashSet<>();
 
   volatile boolean isClosed;
 
@@ -76,7 +76,7 @@ final class FeedRuntime<Row> {
             });
     marks = raiseMarks == null ? null : new Marks(loop, new Raises(this, raiseMarks, timeoutMs));
     watches = new Watches(client, loop);
-    owners = new Owners(client.gateway, loop);
+    owners = new Owners(client, loop);
     check = new CounterCheck(owners);
   }
 
@@ -87,7 +87,7 @@ final class FeedRuntime<Row> {
     loop.execute(
         () -> {
           watches.disconnect();
-          for (var device : waiting) device.ended.completeExceptionally(closed());
+          for (var ended : waiting) ended.completeExceptionally(closed());
         });
   }
 

@@ -28,7 +28,7 @@ import java.util.function.Consumer;
 public final class Follower implements AutoCloseable {
   private static final long TICK_MS = 1_000;
   private static final long SILENCE_MAX_MS = 5_000;
-  private static final int NAME_MAX_BYTES = 512;
+  static final int NAME_MAX_BYTES = 512;
 
   /**
    * A follower stays for one to two times this long with a working node that is no longer chosen.

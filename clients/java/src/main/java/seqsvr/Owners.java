@@ -1,9 +1,13 @@
 package seqsvr;
 
+import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 import static seqsvr.FeedRuntime.errorOf;
 
+import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -14,71 +18,148 @@ final class Owners {
   /** The value of {@code latest} if the server does not tell it. */
   static final long UNKNOWN = -1;
 
+  /** How many counters one SEQ.STABLE may name. */
+  static final int QUESTIONS_MAX = 1_000;
+
   /** After a server has shown that it lacks EARLY, the feed leaves that out for this long. */
   private static final long WITHOUT_EARLY_MS = 60_000;
 
   private static final Set<String> REFUSALS = Set.of("INVALID_ARGUMENT", "UNSUPPORTED", "PROTOCOL");
 
-  /** The stable number or the cursor, whichever is higher, and the counter's highest number. */
-  record Answer(long upTo, long latest) {}
+  record Question(Counter counter, long cursor) {}
 
-  /** The resends end at the deadline, or once {@code caller} is done. */
-  record Question(Counter counter, long cursor, Deadline deadline, Future<?> caller) {}
+  /**
+   * The stable number or the cursor, whichever is higher, and the counter's highest number. They
+   * are valid only if the error is null.
+   */
+  record Answer(long upTo, long latest, RuntimeException error) {
+    static Answer failed(Throwable error) {
+      var failure = Follower.CursorAheadException.ifOutOfRange(errorOf(error));
+      return new Answer(UNKNOWN, UNKNOWN, Errors.withArgument("id", failure));
+    }
+  }
 
-  private final Gateway gateway;
+  /**
+   * One command, with a cursor for each of its counters, which are of one kind. The resends end at
+   * the deadline, or once {@code caller} is done.
+   */
+  private record Request(Map<Counter, Long> cursors, Deadline deadline, Future<?> caller) {}
+
+  private final SeqClient client;
   private final EventLoop loop;
   private Deadline nextEarly = Deadline.inMs(0);
-  private int questionCount;
+  private int requestCount;
 
-  Owners(Gateway gateway, EventLoop loop) {
-    this.gateway = gateway;
+  Owners(SeqClient client, EventLoop loop) {
+    this.client = client;
     this.loop = loop;
   }
 
   /** Fails like {@link SeqClient#stable(Counter, long)}. */
-  CompletableFuture<Answer> ask(Question question) {
-    if (questionCount >= FeedRuntime.WAITING_MAX)
-      return FeedRuntime.exhausted(questionCount + " requests already wait for seqsvr");
-    if (!nextEarly.hasPassed()) return send(question, false);
-    return send(question, true).exceptionallyCompose(error -> askWithoutEarly(question, error));
+  CompletableFuture<Answer> ask(Question question, Deadline deadline, Future<?> caller) {
+    return askTogether(new Request(Map.of(question.counter, question.cursor), deadline, caller))
+        .thenApply(answers -> answers.get(question.counter))
+        .exceptionally(Answer::failed)
+        .thenCompose(it -> it.error == null ? completedFuture(it) : failedFuture(it.error));
+  }
+
+  /**
+   * Answers up to QUESTIONS_MAX questions about valid counters with canonical names, usually with
+   * one command for each kind.
+   *
+   * <p>A reply names only counters, so a command has each counter once, with its lowest cursor. The
+   * answer also holds for the higher cursors that the counter has reached. The others are asked
+   * again, because only the owner can reject them.
+   */
+  CompletableFuture<Map<Question, Answer>> askAll(List<Question> questions, Future<?> caller) {
+    return askRest(questions, new HashMap<>(), caller);
+  }
+
+  private CompletableFuture<Map<Question, Answer>> askRest(
+      List<Question> questions, Map<Question, Answer> answers, Future<?> caller) {
+    var rest = questions.stream().filter(it -> !answers.containsKey(it)).toList();
+    if (rest.isEmpty() || caller.isDone()) return completedFuture(answers);
+    boolean isUid = rest.get(0).counter.isUid();
+    var asked = rest.stream().filter(it -> it.counter.isUid() == isUid).toList();
+    var lowest = new HashMap<Counter, Long>();
+    for (var question : asked) lowest.merge(question.counter, question.cursor, Math::min);
+    return askTogether(new Request(lowest, client.deadline(), caller))
+        .handle(
+            (replies, error) -> {
+              Answer failure = error == null ? null : Answer.failed(error);
+              for (var question : asked) {
+                Answer reply = error == null ? replies.get(question.counter) : failure;
+                if (reply.error == null && question.cursor > Math.max(reply.upTo, reply.latest))
+                  continue;
+                long upTo = Math.max(question.cursor, reply.upTo);
+                answers.put(question, new Answer(upTo, reply.latest, reply.error));
+              }
+              return rest;
+            })
+        .thenCompose(left -> askRest(left, answers, caller));
+  }
+
+  private CompletableFuture<Map<Counter, Answer>> askTogether(Request request) {
+    if (requestCount >= FeedRuntime.WAITING_MAX)
+      return FeedRuntime.exhausted(requestCount + " requests already wait for seqsvr");
+    if (!nextEarly.hasPassed()) return send(request, false);
+    return send(request, true).exceptionallyCompose(error -> askWithoutEarly(request, error));
   }
 
   /** Only an answer proves that the server refused EARLY, and not the counter. */
-  private CompletableFuture<Answer> askWithoutEarly(Question question, Throwable error) {
+  private CompletableFuture<Map<Counter, Answer>> askWithoutEarly(
+      Request request, Throwable error) {
     if (!(errorOf(error) instanceof Errors.Refused refusal && REFUSALS.contains(refusal.code())))
       return failedFuture(error);
-    var answer = send(question, false);
-    answer.thenRun(() -> nextEarly = Deadline.inMs(WITHOUT_EARLY_MS));
-    return answer;
+    var answers = send(request, false);
+    answers.thenRun(() -> nextEarly = Deadline.inMs(WITHOUT_EARLY_MS));
+    return answers;
   }
 
-  private CompletableFuture<Answer> send(Question question, boolean isEarly) {
-    String kind = question.counter.kind();
-    String name = question.counter.name();
-    String cursor = Long.toString(question.cursor);
-    var words =
-        isEarly
-            ? List.of("EARLY", kind, name, cursor, "0")
-            : List.of("BLOCK", "0", kind, name, cursor);
-    var call = new AsyncCall(gateway, loop, Command.STABLE, words, question.deadline);
-    questionCount += 1;
-    return call.start(question.caller)
-        .handle(
-            (rows, error) -> {
-              questionCount -= 1;
-              if (error == null) return answerOf(rows, question.cursor, isEarly);
-              var failure = Follower.CursorAheadException.ifOutOfRange(errorOf(error));
-              throw Errors.withArgument("id", failure);
-            });
+  private CompletableFuture<Map<Counter, Answer>> send(Request request, boolean isEarly) {
+    var words = new ArrayList<>(isEarly ? List.of("EARLY") : List.of("BLOCK", "0"));
+    words.add(request.cursors.keySet().iterator().next().kind());
+    request.cursors.forEach(
+        (counter, cursor) -> {
+          words.addAll(List.of(counter.name(), Long.toString(cursor)));
+          if (isEarly) words.add("0");
+        });
+    var call = new AsyncCall(client.gateway, loop, Command.STABLE, words, request.deadline);
+    requestCount += 1;
+    return call.start(request.caller)
+        .whenComplete((rows, error) -> requestCount -= 1)
+        .thenApply(rows -> answersOf(rows, request.cursors, isEarly));
   }
 
-  /** No owner holds the token 0, so an empty reply to EARLY means that latest is the cursor. */
-  private Answer answerOf(List<?> rows, long cursor, boolean isEarly) {
-    if (rows.isEmpty()) return new Answer(cursor, isEarly ? cursor : UNKNOWN);
-    List<?> row = (List<?>) rows.get(0);
-    long upTo = Math.max(cursor, Long.parseLong((String) row.get(1)));
-    if (row.size() > 2) return new Answer(upTo, Long.parseLong((String) row.get(2)));
-    if (isEarly) nextEarly = Deadline.inMs(WITHOUT_EARLY_MS);
-    return new Answer(upTo, UNKNOWN);
+  /**
+   * No owner holds the token 0, so with EARLY, a counter without a row stands at its cursor. The
+   * exception is a counter whose owner is down, which it is safe to treat in the same way.
+   */
+  private Map<Counter, Answer> answersOf(
+      List<?> rows, Map<Counter, Long> cursors, boolean isEarly) {
+    var answers = new HashMap<Counter, Answer>();
+    cursors.forEach(
+        (counter, cursor) ->
+            answers.put(counter, new Answer(cursor, isEarly ? cursor : UNKNOWN, null)));
+    Counter first = cursors.keySet().iterator().next();
+    for (Object item : rows) {
+      List<?> row = (List<?>) item;
+      var counter = cursors.size() == 1 ? first : new Counter(first.isUid(), (String) row.get(0));
+      if (!cursors.containsKey(counter))
+        throw new Errors.Failed("PROTOCOL", "unexpected row for SEQ.STABLE: " + row, null);
+      answers.put(counter, answerOf(row, cursors.get(counter), isEarly));
+    }
+    return answers;
+  }
+
+  private Answer answerOf(List<?> row, long cursor, boolean isEarly) {
+    try {
+      long upTo = Math.max(cursor, StableRows.upToOf(row));
+      if (row.size() > 2) return new Answer(upTo, Long.parseLong((String) row.get(2)), null);
+      if (isEarly) nextEarly = Deadline.inMs(WITHOUT_EARLY_MS);
+      return new Answer(upTo, UNKNOWN, null);
+    } catch (Errors.Refused error) {
+      return Answer.failed(error);
+    }
   }
 }

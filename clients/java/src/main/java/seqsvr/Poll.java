@@ -6,7 +6,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.UnaryOperator;
 
-/** Serves one sync: it finds one page, and may wait for it. */
+/** Serves one sync, or one id of syncMany: it finds one page, and may wait for it. */
 final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   /** A waiting sync holds an unmoved cursor back, because the device would ask again at once. */
   private static final long HOLD_BACK_MS = 1_000;
@@ -27,7 +27,31 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
 
   /** Blocks until the page is ready, and runs unshared reads on this thread. */
   Feed.Page<Row> run() throws InterruptedException {
-    start(new Reading(callerTasks::add, UnaryOperator.identity(), true), this::begin);
+    return runFrom(this::begin);
+  }
+
+  /** Does only the raise of {@link #run}, after {@link #noteAnswer}. Call it on the event loop. */
+  CompletableFuture<Void> raiseOnce() {
+    var raised = new CompletableFuture<Void>();
+    ended.whenComplete(
+        (page, error) -> {
+          if (error != null) raised.completeExceptionally(error);
+        });
+    raise(
+        () -> {
+          leaveMark();
+          raised.complete(null);
+        });
+    return raised;
+  }
+
+  /** Does only the reads of {@link #run}. */
+  Feed.Page<Row> readOnce() throws InterruptedException {
+    return runFrom(() -> read(ended::complete));
+  }
+
+  private Feed.Page<Row> runFrom(Runnable firstStep) throws InterruptedException {
+    start(new Reading(callerTasks::add, UnaryOperator.identity(), true), firstStep);
     try {
       while (!ended.isDone()) callerTasks.take().run();
       return ended.join();
@@ -66,20 +90,19 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   }
 
   private void begin() {
-    if (mayWait) runtime.waiting.add(this);
+    if (mayWait) runtime.waiting.add(ended);
     ask(() -> raise(this::readOrWait));
   }
 
   private void readOrWait() {
-    if (safe > paging.cursor || end.hasPassed()) readUnlessIdle();
+    if (canMove() || end.hasPassed()) readUnlessIdle();
     else if (holdEnd.hasPassed() && expectsEarlyRows()) read(this::endUnlessEmpty);
     else awaitNews();
   }
 
-  /** No row is above latest. A new device reads anyway, in case its rows are above the counter. */
+  /** A new device reads anyway, in case its rows are above the counter. */
   private void readUnlessIdle() {
-    boolean isIdle = paging.cursor > 0 && latest == paging.cursor && safe == paging.cursor;
-    if (!isIdle || runtime.check.takeSample()) read(ended::complete);
+    if (paging.cursor == 0 || !isIdle() || runtime.check.takeSample()) read(ended::complete);
     else ended.complete(new Feed.Page<>(new ArrayList<>(), Long.toString(safe), false));
   }
 

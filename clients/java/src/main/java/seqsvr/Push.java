@@ -87,7 +87,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   }
 
   private void begin() {
-    runtime.waiting.add(this);
+    runtime.waiting.add(ended);
     listen();
     awaitNews();
   }

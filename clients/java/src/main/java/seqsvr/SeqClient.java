@@ -461,7 +461,7 @@ public final class SeqClient implements AutoCloseable {
             "BLOCK", Long.toString(blockMs), counter.kind(), counter.name(), Long.toString(after));
     try {
       List<?> rows = gateway.sendOnce(Command.STABLE, words, deadline, blockMs);
-      return rows.isEmpty() ? after : Long.parseLong((String) ((List<?>) rows.get(0)).get(1));
+      return rows.isEmpty() ? after : StableRows.upToOf((List<?>) rows.get(0));
     } catch (Errors.Refused error) {
       throw Follower.CursorAheadException.ifOutOfRange(error);
     }

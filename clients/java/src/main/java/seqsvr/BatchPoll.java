@@ -1,0 +1,223 @@
+package seqsvr;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static seqsvr.FeedRuntime.errorOf;
+
+import java.math.BigInteger;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Supplier;
+import seqsvr.Owners.Answer;
+import seqsvr.Owners.Question;
+import seqsvr.SyncManyResult.IdFailure;
+import seqsvr.SyncManyResult.IdPage;
+
+/**
+ * Serves one syncMany, on its caller's thread. It takes each id through the steps of a sync, and
+ * decides which ids are read.
+ */
+final class BatchPoll<Id, Row> {
+  private static final int SYNC_IDS_MAX = 10_000;
+
+  /** One call reads this many ids, raises as many at a time, and ends after as many failures. */
+  private static final int READ_IDS_MAX = 100;
+
+  /** No read starts once the reads have taken this many of the feed's timeouts. */
+  private static final int READ_TIMEOUTS_MAX = 3;
+
+  private final Feed<Id, Row> feed;
+  private final FeedRuntime<Row> runtime;
+
+  /** It fails when the feed is closed, and is cancelled when the call returns. */
+  private final CompletableFuture<Void> ended = new CompletableFuture<>();
+
+  /** Their cursors can move, now that their marks are raised. */
+  private final List<Poll<Id, Row>> movable = new ArrayList<>();
+
+  private final List<Poll<Id, Row>> unmoved = new ArrayList<>();
+  private final List<IdFailure<Id>> errors = new ArrayList<>();
+  private int failedRaiseCount;
+
+  /** Whether an id that may have news was not asked about, raised or read. */
+  private boolean hasRest;
+
+  BatchPoll(Feed<Id, Row> feed) {
+    this.feed = feed;
+    runtime = feed.runtime();
+  }
+
+  SyncManyResult<Id, Row> run(Map<? extends Id, ?> cursors) throws InterruptedException {
+    if (cursors.size() > SYNC_IDS_MAX) {
+      String rule = "syncMany takes at most %d cursors, got %d";
+      throw Errors.withArgument(
+          "cursor", Errors.invalid(rule.formatted(SYNC_IDS_MAX, cursors.size())));
+    }
+    List<Map.Entry<? extends Id, ?>> all = new ArrayList<>(cursors.entrySet());
+    // With a fixed start, busy ids at the front would fill every call.
+    Collections.rotate(all, ThreadLocalRandom.current().nextInt(Math.max(1, all.size())));
+    try {
+      // From here on, close() ends the call.
+      onLoop(() -> completedFuture(runtime.waiting.add(ended)));
+      for (int at = 0; at < all.size() && !hasEnough(); at += Owners.QUESTIONS_MAX) {
+        var withNews = ask(groupOf(all, at, Owners.QUESTIONS_MAX));
+        if (withNews == null) break;
+        for (int first = 0; first < withNews.size() && !hasEnough(); first += READ_IDS_MAX)
+          raise(groupOf(withNews, first, READ_IDS_MAX));
+      }
+      return read(select());
+    } finally {
+      ended.cancel(false);
+      runtime.loop.execute(() -> runtime.waiting.remove(ended));
+    }
+  }
+
+  /** Is called before each further question or raise, which it then notes as left out. */
+  private boolean hasEnough() {
+    hasRest = movable.size() + failedRaiseCount >= READ_IDS_MAX;
+    return hasRest;
+  }
+
+  /**
+   * Returns the polls whose stable numbers are above their cursors. If seqsvr answers none, further
+   * questions would wait as long. It then returns null, or throws if the call has no news.
+   */
+  private List<Poll<Id, Row>> ask(List<Map.Entry<? extends Id, ?>> group)
+      throws InterruptedException {
+    var polls = new ArrayList<Poll<Id, Row>>();
+    var questions = new ArrayList<Question>();
+    for (var entry : group) {
+      try {
+        var poll = new Poll<Id, Row>(feed, entry.getKey(), entry.getValue(), 0);
+        questions.add(new Question(canonical(poll.counter), poll.paging.cursor));
+        polls.add(poll);
+      } catch (RuntimeException error) {
+        errors.add(new IdFailure<>(entry.getKey(), error));
+      }
+    }
+    Map<Question, Answer> answers = onLoop(() -> runtime.owners.askAll(questions, ended));
+    var withNews = new ArrayList<Poll<Id, Row>>();
+    for (int at = 0; at < polls.size(); at++) {
+      var poll = polls.get(at);
+      Answer answer = answers.get(questions.get(at));
+      if (answer.error() != null) {
+        errors.add(new IdFailure<>(poll.id, answer.error()));
+      } else {
+        poll.noteAnswer(answer);
+        (answer.upTo() > poll.paging.cursor ? withNews : unmoved).add(poll);
+      }
+    }
+    if (polls.isEmpty() || !answers.values().stream().allMatch(BatchPoll::isOutage))
+      return withNews;
+    if (movable.isEmpty()) throw answers.get(questions.get(0)).error();
+    hasRest = true;
+    return null;
+  }
+
+  /** The raises begin in one step of the event loop, so they share a call. */
+  private void raise(List<Poll<Id, Row>> polls) throws InterruptedException {
+    var raises = onLoop(() -> completedFuture(polls.stream().map(Poll::raiseOnce).toList()));
+    for (int at = 0; at < polls.size(); at++) {
+      var poll = polls.get(at);
+      try {
+        await(raises.get(at));
+        (poll.canMove() ? movable : unmoved).add(poll);
+      } catch (RuntimeException error) {
+        fail(poll, error);
+        failedRaiseCount += 1;
+      }
+    }
+  }
+
+  /** Returns the polls that are worth a query, beginning with those whose cursors can move. */
+  private List<Poll<Id, Row>> select() throws InterruptedException {
+    var selected = new ArrayList<>(movable);
+    for (var poll : unmoved) if (poll.paging.isEarly && !poll.isIdle()) selected.add(poll);
+    if (!selected.isEmpty()) return selected;
+    var sample = unmoved.stream().filter(Poll::isIdle).limit(1).toList();
+    if (sample.isEmpty()) return sample;
+    return onLoop(() -> completedFuture(runtime.check.takeSample() ? sample : selected));
+  }
+
+  /** Reads one id at a time, because unshared reads run on this thread. */
+  private SyncManyResult<Id, Row> read(List<Poll<Id, Row>> selected) throws InterruptedException {
+    Deadline end = Deadline.inMs(READ_TIMEOUTS_MAX * feed.timeoutMs);
+    var pages = new ArrayList<IdPage<Id, Row>>();
+    int readCount = 0;
+    int rowCount = 0;
+    boolean hasMoved = false;
+    for (var poll : selected) {
+      if (readCount++ == READ_IDS_MAX || rowCount >= feed.pageSize || end.hasPassed()) {
+        hasRest = true;
+        break;
+      }
+      long before = poll.paging.cursor;
+      endWithCall(poll.ended);
+      try {
+        Feed.Page<Row> page = poll.readOnce();
+        if (page.rows().isEmpty() && poll.paging.cursor == before) continue;
+        pages.add(new IdPage<>(poll.id, page.rows(), page.cursor(), page.more()));
+        rowCount += page.rows().size();
+        hasMoved |= poll.paging.cursor > before;
+        hasRest |= page.more();
+      } catch (RuntimeException error) {
+        fail(poll, error);
+      }
+    }
+    return new SyncManyResult<>(pages, errors, hasMoved && hasRest);
+  }
+
+  private void fail(Poll<Id, Row> poll, RuntimeException error) {
+    checkOpen();
+    errors.add(new IdFailure<>(poll.id, error));
+  }
+
+  /** Begins a step on the event loop, and waits for its result. */
+  private <T> T onLoop(Supplier<CompletableFuture<T>> step) throws InterruptedException {
+    T result = await(CompletableFuture.supplyAsync(step, runtime.loop).thenCompose(it -> it));
+    checkOpen();
+    return result;
+  }
+
+  private <T> T await(CompletableFuture<T> step) throws InterruptedException {
+    endWithCall(step);
+    try {
+      return step.get();
+    } catch (ExecutionException error) {
+      throw errorOf(error);
+    }
+  }
+
+  private void endWithCall(CompletableFuture<?> step) {
+    ended.whenComplete((none, error) -> step.completeExceptionally(error));
+  }
+
+  private void checkOpen() {
+    if (runtime.isClosed) throw FeedRuntime.closed();
+  }
+
+  private static boolean isOutage(Answer answer) {
+    return answer.error() != null && SeqError.argumentOf(answer.error()) == null;
+  }
+
+  private static <T> List<T> groupOf(List<T> items, int first, int size) {
+    return items.subList(first, Math.min(first + size, items.size()));
+  }
+
+  /** A node refuses a whole command for one malformed name, and replies with canonical names. */
+  private static Counter canonical(Counter counter) {
+    String name = counter.name();
+    boolean isValid =
+        counter.isUid()
+            ? name.matches("\\d{1,20}") && new BigInteger(name).bitLength() <= Long.SIZE
+            : !name.isEmpty() && name.getBytes(UTF_8).length <= Follower.NAME_MAX_BYTES;
+    if (isValid) return new Counter(counter.isUid(), counter.canonicalName());
+    String rule = "a key must have 1 to %d bytes of UTF-8, and a uid 64 bits, got '%.40s'";
+    throw Errors.withArgument("id", Errors.invalid(rule.formatted(Follower.NAME_MAX_BYTES, name)));
+  }
+}
