@@ -14,6 +14,7 @@ from ._errors import (
 )
 from ._feed.blocking import Feed, Follow
 from ._feed.paging import Page
+from ._feed.results import IdFailure, IdPage, SyncManyResult
 from ._follower import Follower, Reader
 from ._subscriptions import Range
 from ._transport.commands import Counter
@@ -26,6 +27,8 @@ __all__ = [
     "Feed",
     "Follow",
     "Follower",
+    "IdFailure",
+    "IdPage",
     "LateCommitError",
     "LateError",
     "NotVisibleError",
@@ -36,6 +39,7 @@ __all__ = [
     "RolledBack",
     "Scope",
     "SeqError",
+    "SyncManyResult",
     "Transaction",
     "UsageError",
 ]

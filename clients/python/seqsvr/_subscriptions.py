@@ -93,7 +93,7 @@ class Subscriptions:
     def add(self, subscriber: Subscriber, cursor: int) -> None:
         """Raises RuntimeError if no thread can be started. Bad input ends the subscriber."""
         with self.lock:
-            if error := _input_error(subscriber.counter, cursor):
+            if error := input_error(subscriber.counter, cursor):
                 self.end(subscriber, error)
                 return
             if not self._is_running:
@@ -285,7 +285,7 @@ class Subscriptions:
                     self.end(subscriber, error)
 
 
-def _input_error(counter: Counter, cursor: object) -> SeqError | None:
+def input_error(counter: Counter, cursor: object) -> SeqError | None:
     """Finds input that would break the shared connection, or fail every read."""
     name = name_of(counter)
     encoded = name.encode(errors="replace")

@@ -13,9 +13,11 @@ import redis.asyncio
 
 from ._callbacks import check_callback
 from ._errors import SeqError, UsageError, or_valkey
+from ._feed.batch_poll import BatchPoll, Cursors
 from ._feed.paging import Page
 from ._feed.poll import Poll
 from ._feed.push import Push
+from ._feed.results import SyncManyResult
 from ._feed.runtime import LoopRuntime
 from ._feed.table import (
     DEFAULT_CALLBACK_TIMEOUT_S,
@@ -320,6 +322,10 @@ class Feed:
     async def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Does `seqsvr.Feed.sync`, and also raises TIMEOUT if `read` runs too long."""
         return await Poll(self._table, id, cursor, copy_context()).run(wait_s)
+
+    async def sync_many(self, cursors: Cursors) -> SyncManyResult:
+        """Does `seqsvr.Feed.sync_many`. An id also fails with TIMEOUT if `read` runs too long."""
+        return await BatchPoll(self._table, copy_context()).run(cursors)
 
     def follow(self, id: Id, cursor: Cursor = None) -> Follow:
         """Yields a page to `async for` whenever there are new rows or a new cursor.

@@ -300,6 +300,10 @@ class TestInsideTestCase(TestCase):
         async_feed = self.async_seqsvr.feed(sync_to_async(read), **options)
         for sync in self.seqsvr.feed(read, **options).sync, async_to_sync(async_feed.sync):
             assert sync("a").rows == [(1,)]
+        feed = self.seqsvr.feed(read, **options)
+        async_feed = self.async_seqsvr.feed(sync_to_async(read), **options)
+        for sync_many in feed.sync_many, async_to_sync(async_feed.sync_many):
+            assert sync_many({"a": 0}).pages[0].rows == [(1,)]
 
     def test_write_settles_immediately(self):
         with atomic():

@@ -190,6 +190,50 @@ def test_refused_early_is_not_sent_again_and_idle_polls_read(gateway, client):
     assert len(reads) == 3
 
 
+def test_sync_many_is_json_without_the_message_of_a_failure(gateway, client):
+    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7], ["b", 1, 1, 7]]]
+    error = OSError("secret")
+    feed = client.feed(lambda id, *rest: read(id, *rest) if id == "a" else fail(error)())
+    result = feed.sync_many([("a", None), ("b", 0)])
+    failure = {"id": "b", "code": "UNAVAILABLE", "argument": None}
+    expected = {"pages": [{"id": "a", **PAGE}], "errors": [failure], "more": False}
+    assert (json.loads(json.dumps(result)), result.errors[0].error) == (expected, error)
+
+
+@pytest.mark.parametrize("cursors", [None, "ab", ["ab"], [("a",)], [1]])
+def test_sync_many_rejects_other_shapes(gateway, client, cursors):
+    with pytest.raises(ValueError, match="must be a mapping") as caught:
+        client.feed(read).sync_many(cursors)
+    assert (caught.value.argument, gateway.got) == ("cursor", {})
+
+
+def test_sync_many_keeps_malformed_counters_out_of_its_command(gateway, client):
+    wrong = ["", "\ud800", -1, 2**64, None]
+    result = client.feed(read).sync_many(dict.fromkeys(["a", *wrong]))
+    assert {it.id: it.argument for it in result.errors} == dict.fromkeys(wrong, "id")
+    assert gateway.got["SEQ.STABLE"] == [["EARLY", "key", "a", "0", "0"]]
+
+
+def test_sync_many_fails_as_a_whole_only_if_seqsvr_answers_for_no_id(gateway, client):
+    denied, feed = Exception("NOPERM PERMISSION_DENIED: no"), client.feed(read)
+
+    def reply():
+        return [["7", 1, 1, 7]] if "uid" in gateway.got["SEQ.STABLE"][-1] else denied
+
+    gateway.script["SEQ.STABLE"] = [reply] * 10
+    result = feed.sync_many({"a": 0, 7: 0})
+    assert [it.id for it in result.pages + result.errors] == [7, "a"]
+    with pytest.raises(seqsvr.SeqError, match="PERMISSION_DENIED"):
+        feed.sync_many({"a": 0, "b": 0})
+
+
+def test_sync_many_asks_without_early_if_that_is_refused(gateway, client):
+    gateway.script["SEQ.STABLE"] = [Exception("ERR syntax error"), [["b", 1]]]
+    result = client.feed(lambda *_: []).sync_many({"a": 0, "b": 0})
+    assert [(it.id, it.cursor) for it in result.pages] == [("b", "1")]
+    assert [words[0] for words in gateway.got["SEQ.STABLE"]] == ["EARLY", "BLOCK"]
+
+
 def test_invalid_key_does_not_count_as_a_refusal_of_early(gateway, client):
     gateway.script["SEQ.STABLE"] = [Exception("REFUSED INVALID_ARGUMENT: an empty key")] * 2
     feed = client.feed(read)

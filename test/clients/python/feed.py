@@ -1,5 +1,6 @@
 """Runs the requests of feed/driver.ts with the blocking client."""
 
+import json
 import logging
 import os
 import socket
@@ -62,7 +63,17 @@ def options_of(call_id: str, args: list[str], ask: Callable[[int, str], object])
         "early": args[4] == "true",
         "shared": args[6] == "true",
         "on_error": lambda error, id: say(call_id, id),
+        "counter": counter_of if args[7] == "true" else None,
     }
+
+
+def counter_of(id: str) -> seqsvr.Counter:
+    name = id.split("#")[0]
+    return int(name.removeprefix("uid:")) if name.startswith("uid:") else name
+
+
+def cursors_of(args: list[str]) -> dict[str, str]:
+    return dict(zip(args[1].split(",")[1:], args[2].split(",")[1:], strict=True))
 
 
 def parse_answer(request: str, answer: bytes) -> str | list[str]:
@@ -82,11 +93,14 @@ def main() -> None:
     client = seqsvr.Client(redis.Redis.from_url(os.environ["SEQSVR_URL"]))
     feeds, follows, replies = {}, {}, {}
 
-    def sync(call_id: str, args: list[str]) -> None:
+    def sync(call_id: str, verb: str, args: list[str]) -> None:
         caller.set(args[3])
         try:
             with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
-                say_page(call_id, feeds[args[0]].sync(args[1], args[2], int(args[4]) / 1000))
+                if verb == "sync":
+                    say_page(call_id, feeds[args[0]].sync(args[1], args[2], int(args[4]) / 1000))
+                else:
+                    say(call_id, "result", json.dumps(feeds[args[0]].sync_many(cursors_of(args))))
         except (OSError, seqsvr.SeqError) as error:
             say_error(call_id, error)
 
@@ -105,8 +119,8 @@ def main() -> None:
             feeds[args[0]].close()
             client.write("other", str)
             say(call_id, "ok")
-        elif verb == "sync":
-            threading.Thread(target=sync, args=(call_id, args), daemon=True).start()
+        elif verb in ("sync", "syncMany"):
+            threading.Thread(target=sync, args=(call_id, verb, args), daemon=True).start()
         elif verb == "follow":
             caller.set(args[3])
             follows[call_id] = feeds[args[0]].follow(

@@ -1,12 +1,13 @@
 """Runs the requests of feed/driver.ts with the client for asyncio."""
 
 import asyncio
+import json
 import os
 import sys
 from contextlib import closing, nullcontext
 
 import redis.asyncio
-from feed import caller, options_of, parse_answer, say, say_error, say_page, warnings
+from feed import caller, cursors_of, options_of, parse_answer, say, say_error, say_page, warnings
 
 import seqsvr
 
@@ -33,6 +34,9 @@ async def run(call_id: str, verb: str, args: list[str]) -> None:
         if verb == "sync":
             async with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
                 say_page(call_id, await feed.sync(args[1], args[2], int(args[4]) / 1000))
+        elif verb == "syncMany":
+            async with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
+                say(call_id, "result", json.dumps(await feed.sync_many(cursors_of(args))))
         else:
             async for page in feed.follow(args[1], args[2]):
                 replies[call_id] = asyncio.Event()

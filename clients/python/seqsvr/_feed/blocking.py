@@ -11,9 +11,11 @@ from typing import Any
 from .._callbacks import check_callback, finish, resolve_blocking
 from .._errors import SeqError, log
 from .._transport.blocking_io import run
+from .batch_poll import BatchPoll, Cursors
 from .paging import Page
 from .poll import Poll
 from .push import Push
+from .results import SyncManyResult
 from .runtime import result_of
 from .table import WAIT_MAX_S, Cursor, Id, Table
 
@@ -21,10 +23,10 @@ from .table import WAIT_MAX_S, Cursor, Id, Table
 class Feed:
     """Answers "what is new since my cursor?". `Client.feed` makes it.
 
-    A cursor is that of the device's last page, and 0 or None for a new device. Both methods fail
-    with CursorAheadError if it is above the counter. They fail with INVALID_ARGUMENT for an invalid
-    id or cursor, inside a transaction or scope, if a callback's result breaks its rules, and if
-    more than 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
+    A cursor is that of the device's last page, and 0 or None for a new device. A sync or follow
+    fails with CursorAheadError if it is above the counter. It fails with INVALID_ARGUMENT for an
+    invalid id or cursor, inside a transaction or scope, if a callback's result breaks its rules,
+    and if over 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
     """
 
     def __init__(self, table: Table) -> None:
@@ -41,6 +43,17 @@ class Feed:
         if `raise_marks` or a shared read ran longer.
         """
         return run(Poll(self._table, id, cursor, copy_context()).run(wait_s))
+
+    def sync_many(self, cursors: Cursors) -> SyncManyResult:
+        """Does `sync` without a wait for up to 10,000 ids, given as a mapping or as pairs.
+
+        It makes no query for a counter that has not moved. It starts no further read once it has
+        `page_size` rows or has read 100 ids, so call it again while `more` is true.
+
+        Ids fail individually. The whole call raises INVALID_ARGUMENT for too many ids or inside a
+        transaction, CLOSED, or the error of `Client.stable` if seqsvr answers for no id.
+        """
+        return run(BatchPoll(self._table, copy_context()).run(cursors))
 
     def follow(
         self,

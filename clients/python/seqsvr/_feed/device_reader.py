@@ -6,7 +6,7 @@ from collections.abc import Awaitable
 from contextvars import Context
 from enum import Enum, auto
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from .. import _django
 from .._errors import (
@@ -23,9 +23,11 @@ from .._subscriptions import Subscriber
 from .._transport.io import T
 from .._waiting import Latch
 from .counter_check import CONFIRM_EVERY_S
+from .marks import Marks
+from .owners import Answer, Question
 from .paging import Groups, Page, Paging, parse_seq
 from .reads import Read
-from .runtime import Job, Outcome
+from .runtime import Job, Outcome, Runtime, Wait
 from .table import Cursor, Id, Table, copy_id, encode_id
 
 
@@ -58,14 +60,14 @@ class Heard(Enum):
 
 
 class DeviceReader:
-    """Reads one id for one device. `Poll` and `Push` decide when it takes each step."""
+    """Reads one id for one device. `Poll`, `Push` or `BatchPoll` decides when it takes a step."""
 
     _unshared_mode = ReadMode.IN_REQUEST
 
     def __init__(self, table: Table, id: Id, cursor: Cursor, context: Context) -> None:
         self.runtime = table.get_runtime()
         self._table = table
-        self._id = copy_id(id) if table.shared else id
+        self.id = copy_id(id) if table.shared else id
         with checking("id"):
             self._key = encode_id(id)
         self._context = context
@@ -88,20 +90,45 @@ class DeviceReader:
         self._ended: Latch[SeqError | None] = Latch()
         self._own_error: SeqError | None = None  # It did not come from the subscription.
 
+    @property
+    def question(self) -> Question:
+        return self._subscriber.counter, self._start
+
+    @property
+    def is_idle(self) -> bool:
+        return self._heard is Heard.IDLE
+
+    @property
+    def has_stable_news(self) -> bool:
+        return self._up_to > self._start
+
+    @property
+    def needs_raise(self) -> bool:
+        """A device's own cursor is never raised, because that could lock writers out."""
+        return self._marks is not None and self._up_to > self._safe
+
+    @property
+    def can_move(self) -> bool:
+        """Whether the stable number and the mark are both above the first cursor."""
+        return self._safe > self._start
+
+    @property
+    def has_moved(self) -> bool:
+        return self._paging.cursor > self._start
+
     async def check_caller(self) -> None:
-        is_test, is_atomic = await self.runtime.io.in_django_thread(
-            lambda: (_django.is_in_test(), _django.is_in_transaction())
-        )
-        scope = self._context.get(current_scope)
-        if is_test:
-            self._marks = None  # The test's own transaction holds the lock that a raise needs.
-            self._read_mode = self._unshared_mode  # Only the test's own connection sees its rows.
-        elif is_atomic or (scope and any(it._is_open for it in scope._chain)):
-            advice = ". Under ATOMIC_REQUESTS, mark the view with transaction.non_atomic_requests"
-            raise UsageError(
-                "a feed must not be read inside a transaction or scope, "
-                f"because an old snapshot can hide rows{advice if is_atomic else ''}"
-            )
+        if await check_caller(self.runtime, self._context):
+            self.stay_in_test()
+
+    def stay_in_test(self) -> None:
+        """Adapts to a test of Django that never commits."""
+        self._marks = None  # The test's own transaction holds the lock that a raise needs.
+        self._read_mode = self._unshared_mode  # Only the test's own connection sees its rows.
+
+    def note_answer(self, answer: Answer) -> None:
+        self._up_to, self._latest = answer.up_to, answer.latest or answer.up_to
+        self._heard = Heard.IDLE if answer.latest == self._start else Heard.NOTHING
+        self._subscriber.is_checked = True
 
     def listen(self) -> None:
         if self.runtime.is_closed:
@@ -147,17 +174,20 @@ class DeviceReader:
     def _expects_early_rows(self) -> bool:
         return self._heard is Heard.HINT and self._paging.accepts_early_rows
 
-    async def _advance(self) -> None:
+    async def advance(self) -> None:
         """Learns how far the cursor may go."""
         if self._news.is_set:
             await self._take_news()
-        # `safe` begins at the device's cursor, so that is never raised. It could lock writers out.
-        if self._marks and self._up_to > self._safe:
-            job = partial(self._marks.raise_to, self._id, self._key, self._up_to, self.wait)
-            mark, self._mark_changed = await self._on_runtime(job)
-            self._safe = max(self._safe, mark)
+        if self.needs_raise:
+            await self._on_runtime(partial(self.raise_mark, self.wait))
         else:
             self._safe = self._up_to
+
+    async def raise_mark(self, wait: Wait) -> None:
+        """It must run on the runtime's thread or loop, and only if `needs_raise`."""
+        marks = cast(Marks, self._marks)
+        mark, self._mark_changed = await marks.raise_to(self.id, self._key, self._up_to, wait)
+        self._safe = max(self._safe, mark)
 
     async def _take_news(self) -> None:
         self._news = Latch()
@@ -184,7 +214,7 @@ class DeviceReader:
         self._runs_on = RunsOn.CALLER
         return outcome.result()
 
-    async def _read(self) -> Page:
+    async def read(self) -> Page:
         while True:
             groups, left_out = await self._scan()
             if (last := next(reversed(groups), 0)) > self._latest:
@@ -205,7 +235,7 @@ class DeviceReader:
         while result := await self._query(after):
             sizes = {seq: len(rows) for seq, rows in result.items()}
             if sizes == last_sizes:
-                text = f"a read of {self._id!r} above {after} repeated its rows"
+                text = f"a read of {self.id!r} above {after} repeated its rows"
                 self._table.warn(f"{text}: it must use `after`")
                 break
             if (first := next(iter(result))) <= after:
@@ -223,7 +253,7 @@ class DeviceReader:
 
     async def _query(self, after: int) -> Groups:
         self._check_running()
-        read = Read(self._table, self.runtime, self._id, self._key, after, self._paging.limit)
+        read = Read(self._table, self.runtime, self.id, self._key, after, self._paging.limit)
         if self._read_mode is ReadMode.SHARED:
             return await self._on_runtime(partial(read.share, self.wait))
         if self._runs_on is RunsOn.CALLER:
@@ -234,7 +264,22 @@ class DeviceReader:
 
     async def _confirm(self, seq: int) -> None:
         if self._table.check.take_confirmation():
-            job = partial(self._table.check.confirm, self._id, self._subscriber.counter, seq)
+            job = partial(self._table.check.confirm, self.id, self._subscriber.counter, seq)
             with contextlib.suppress(DeadlineError):  # The job still warns when it gets a thread.
                 may_block = self._runs_on is RunsOn.CALLER
                 await (job() if may_block else self.runtime.send(job, CONFIRM_EVERY_S))
+
+
+async def check_caller(runtime: Runtime, context: Context) -> bool:
+    """Raises inside a transaction. Returns whether the caller is a test that never commits."""
+    is_test, is_atomic = await runtime.io.in_django_thread(
+        lambda: (_django.is_in_test(), _django.is_in_transaction())
+    )
+    scope = context.get(current_scope)
+    if not is_test and (is_atomic or (scope and any(it._is_open for it in scope._chain))):
+        advice = ". Under ATOMIC_REQUESTS, mark the view with transaction.non_atomic_requests"
+        raise UsageError(
+            "a feed must not be read inside a transaction or scope, "
+            f"because an old snapshot can hide rows{advice if is_atomic else ''}"
+        )
+    return is_test

@@ -4,7 +4,7 @@ import time
 from functools import partial
 
 from .._errors import checking
-from .device_reader import DeviceReader, Heard, ReadMode, RunsOn
+from .device_reader import DeviceReader, ReadMode, RunsOn
 from .paging import Page
 from .table import check_seconds
 
@@ -17,14 +17,9 @@ class Poll(DeviceReader):
         check_seconds("wait_s", wait_s, least=0)
         await self.check_caller()
         self._table.check_open()
-        started_at, counter = time.monotonic(), self._subscriber.counter
+        started_at = time.monotonic()
         with checking("id"):
-            self._up_to, latest = await self._table.check.ask(counter, self._start)
-        self._latest = latest or self._up_to
-        # A new device reads anyway, in case its rows are above the counter.
-        if self._start > 0 and latest == self._start:
-            self._heard = Heard.IDLE
-        self._subscriber.is_checked = True
+            self.note_answer(await self._table.owners.ask(*self.question))
         try:
             return await self._read_or_wait(started_at, wait_s)
         finally:
@@ -34,18 +29,19 @@ class Poll(DeviceReader):
     async def _read_or_wait(self, started_at: float, wait_s: float) -> Page:
         while True:
             self._check_running()
-            await self._advance()
+            await self.advance()
             waited_s = time.monotonic() - started_at
-            if self._safe > self._start or waited_s >= wait_s:
-                if self._heard is Heard.IDLE and not self._table.check.take_sample():
+            if self.can_move or waited_s >= wait_s:
+                # A new device reads anyway, in case its rows are above the counter.
+                if self._start > 0 and self.is_idle and not self._table.check.take_sample():
                     return Page(rows=[], cursor=str(self._start), more=False)
-                return await self._read()
+                return await self.read()
             self.listen()
             if self._read_mode is ReadMode.SHARED and self._runs_on is RunsOn.CALLER:
                 # A message would wake the callers' threads one by one, each for a read of its own.
                 return await self._on_runtime(partial(self._read_or_wait, started_at, wait_s))
             if waited_s >= HOLD_BACK_S and self._expects_early_rows:
-                page = await self._read()
+                page = await self.read()
                 if page.rows:
                     return page
             until_s = min(HOLD_BACK_S, wait_s) if self._expects_early_rows else wait_s

@@ -22,10 +22,10 @@ class Push(DeviceReader):
         paging = self._paging
         while await self.is_ready():
             try:
-                await self._advance()
+                await self.advance()
                 after = paging.cursor
                 if self._safe > after or self._expects_early_rows or paging.has_rest:
-                    page = await self._read()
+                    page = await self.read()
                     self._backoff_s = BACKOFF_MIN_S
                     if page.rows or paging.cursor > after:
                         return page
@@ -50,4 +50,4 @@ class Push(DeviceReader):
         if self._is_running():
             self._retry_at = time.monotonic() + self._backoff_s * random.uniform(0.5, 1)
             self._backoff_s = min(2 * self._backoff_s, BACKOFF_MAX_S)
-            await self._table.report(self.runtime, error, self._id)
+            await self._table.report(self.runtime, error, self.id)

@@ -19,6 +19,7 @@ from .._waiting import Latch
 from .callback_queue import CallbackQueue
 from .counter_check import CounterCheck
 from .marks import Marks
+from .owners import Owners
 from .paging import ROWS_PER_NUMBER_MAX, Groups, Row
 from .raises import Raises
 from .runtime import Outcome, Runtime, result_of
@@ -68,7 +69,8 @@ class Table:
         if self.shared:
             _sqlalchemy.listen()
         self.closed: Latch[None] = Latch()
-        self.check = CounterCheck(self.commands, self.check_open)
+        self.owners = Owners(self.commands, self.check_open)
+        self.check = CounterCheck(self.owners)
         self.reads = PerProcess(lambda: CallbackQueue(self.concurrency, self.timeout_s))
         self.waiting_reads: dict[object, Outcome[Groups]] = {}  # Only shared ones.
         self._marks: dict[Runtime, Marks] = {}
