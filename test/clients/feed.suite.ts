@@ -1,6 +1,7 @@
 import { systemClock } from '../../src/base/clock.js';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
+import { TIMEOUT_MAX_MS } from '../../src/client/options.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
 import { FEED_SCENARIOS } from '../harness/feed/scenarios.js';
@@ -13,7 +14,7 @@ import { Library } from './library.js';
 
 const LIMIT_MS = 900_000;
 /** The longest scenario first advances a counter to 2^53, which takes 8,192 commits. */
-const SCENARIO_LIMIT_MS = scaled(120_000);
+const SCENARIO_LIMIT_MS = Math.min(scaled(120_000), TIMEOUT_MAX_MS);
 const ADVANCE_MAX = 2 ** 46;
 /** In these, an unshared sync reads on its caller's own thread or goroutine. */
 const AWAIT_SLOW_READS = ['Python', 'Go', 'Java'];
