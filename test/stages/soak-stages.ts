@@ -77,6 +77,7 @@ const STAGES: readonly Stage[] = [
       pipelines: 3,
       burst: 5,
       'feed-cost': 9,
+      'feed-clusters': 4,
       'connections --only Python': 7,
       'connections --only Node': 0.8,
       'connections --only Java': 2.5,

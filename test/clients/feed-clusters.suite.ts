@@ -1,0 +1,145 @@
+import { expect } from 'chai';
+import { systemClock } from '../../src/base/clock.js';
+import { messageOf } from '../../src/base/errors.js';
+import { SeqClient } from '../../src/client/client.js';
+import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
+import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
+import { type Backend, type Cursors, Scene } from '../harness/feed/scene.js';
+import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.js';
+import { isAtLeast, releasedOrSkip, RELEASES } from '../harness/releases/released.js';
+import { skip } from '../harness/skip.js';
+import { scaled } from '../harness/slowdown.js';
+import { until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+import { DrivenFeed } from './feed/driver.js';
+import { LANGUAGES } from './languages.js';
+import { Library } from './library.js';
+
+const LIMIT_MS = 900_000;
+/** The takeover must take longer than a gateway and a client wait for an owner. */
+const LONG_LEASE = '15s';
+const TAKEOVER_LIMIT_MS = scaled(60_000);
+const ONE_NODE: ClusterOptions = { stores: 1, allocs: 1, combined: true, extraPorts: ['redisListen'] };
+/** Random traffic takes long, and depends on nothing that differs between these clusters. */
+const SCENARIOS = Object.entries(SYNC_MANY_SCENARIOS).filter(([title]) => !title.includes('keeps all copies equal'));
+
+describe('syncMany', function () {
+  this.timeout(LIMIT_MS);
+  let cluster: TestCluster | undefined;
+  let client: SeqClient;
+  const cleanUps: (() => unknown)[] = [];
+
+  before(async function () {
+    for (const language of LANGUAGES.filter(({ feeds }) => feeds !== undefined)) {
+      await language.fetch().catch((error: unknown) => skip(this, messageOf(error)));
+      await language.build?.();
+    }
+  });
+
+  afterEach(async () => {
+    for (const cleanUp of cleanUps.splice(0)) await cleanUp();
+    await cluster?.dispose();
+    cluster = undefined;
+  });
+
+  it('keeps its rules in every language on one node', async () => {
+    await runScenarios(await start(ONE_NODE), 'alloc-1');
+  });
+
+  it('keeps its rules in every language on a standby of three machines', async () => {
+    const started = await start({ small: true });
+    const active = await started.active();
+    await runScenarios(started, started.allocNames.find((name) => name !== active)!);
+  });
+
+  for (const release of RELEASES.filter((one) => isAtLeast(one, '0.8.0')))
+    it(`keeps its rules in every language on a node of ${release.version}`, async function () {
+      const { main } = await releasedOrSkip(this, release);
+      await runScenarios(await start({ ...ONE_NODE, program: main }), 'alloc-1');
+    });
+
+  it('serves the other ids in every language while an owner is down, and its ids afterwards', async () => {
+    const options = { stores: 1, allocs: 2, gateways: 1, storeConfig: { lease: LONG_LEASE } };
+    const started = await start({ ...options, extraPorts: ['redisListen'] });
+    await started.untilServing();
+    const [up, down] = await Promise.all(started.allocNames.map(idOwnedBy));
+    const devices = [];
+    for (const [name, backend] of backendsOf(started, 'gateway-1')) {
+      const { open, write } = new Scene(backend);
+      const cursors: Cursors = { [up!]: await write(up!, 'old'), [down!]: await write(down!, 'old') };
+      await Promise.all([write(up!, 'new'), write(down!, 'new')]);
+      devices.push({ name, cursors, feed: await open({ mapsIds: true }) });
+    }
+    await started.kill(started.allocNames[1]!);
+    await Promise.all(
+      devices.map(async ({ name, cursors, feed }) => {
+        const first = await feed.syncMany(cursors);
+        const errors = first.errors.map(({ id, argument }) => [id, argument]);
+        expect(rowsById(first), name).to.deep.equal({ [up!]: 'new' });
+        expect(errors, name).to.deep.equal(name === 'Node' ? [[down, undefined]] : []);
+        const later = await until('the owner is replaced', TAKEOVER_LIMIT_MS, async () => {
+          const result = await feed.syncMany(cursorsAfter(cursors, first));
+          return result.errors.length === 0 ? result : undefined;
+        });
+        expect(rowsById(later), violation(`${name} missed a row`)).to.deep.equal({ [down!]: 'new' });
+      }),
+    );
+  });
+
+  async function start(options: ClusterOptions): Promise<TestCluster> {
+    cluster = await TestCluster.start(options);
+    client = await SeqClient.connect({ endpoints: cluster.endpoints });
+    cleanUps.push(() => client.close());
+    return cluster;
+  }
+
+  async function runScenarios(started: TestCluster, node: string): Promise<void> {
+    for (const [name, backend] of backendsOf(started, node))
+      for (const [title, run] of SCENARIOS)
+        await run(new Scene(backend)).catch((error: unknown) => {
+          throw new Error(`in ${name}, ${title}: ${messageOf(error)}`, { cause: error });
+        });
+  }
+
+  /** Starts the driver of each library, which connects to the Redis port of `node`. */
+  function backendsOf(started: TestCluster, node: string): Map<string, Backend> {
+    const warnings: string[] = [];
+    const own = SeqClient.lazy({ endpoints: started.endpoints, onWarning: (text) => warnings.push(text) });
+    const write = () => own.key('other').write(() => undefined);
+    const common = { clock: systemClock, scaled, awaitsSlowReads: false, reserve };
+    const backends = new Map<string, Backend>();
+    backends.set('Node', {
+      ...common,
+      open: async (table, it) => openNodeFeed(own, table, { ...it, warnings, write }),
+    });
+    cleanUps.push(() => own.close());
+    for (const [name, command] of LANGUAGES.flatMap(({ feeds = {} }) => Object.entries(feeds))) {
+      const library = new Library(command, `redis://${started.addressOf(node, 'redisListen')}`);
+      cleanUps.push(() => library.kill());
+      const open: Backend['open'] = async (table, settings) => {
+        const feed = await DrivenFeed.open(library, table, settings);
+        cleanUps.push(() => feed.dispose());
+        return feed;
+      };
+      backends.set(name, { ...common, open });
+    }
+    return backends;
+  }
+
+  async function reserve(id: string): ReturnType<Backend['reserve']> {
+    const counter = mappedCounterOf(client, id);
+    const { id: reservation, seq } = await counter.reserve();
+    return { seq, settle: () => counter.settle(reservation, { seq }) };
+  }
+
+  /** Returns the id of a uid that an AllocSvr owns. */
+  async function idOwnedBy(name: string): Promise<string> {
+    const address = cluster!.addressOf(name);
+    const last = Number(client.status().uids!.last);
+    return until(`${name} owns a uid`, TAKEOVER_LIMIT_MS, async () => {
+      const uid = Math.floor(Math.random() * last);
+      await client.current(uid);
+      return client.owner(uid)?.address === address ? `uid:${uid}` : undefined;
+    });
+  }
+});
