@@ -8,6 +8,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"seqsvr"
@@ -24,8 +26,11 @@ import (
 
 const (
 	bodyBytesMax = 16 << 10
-	stopWithin   = 10 * time.Second
-	longPollFor  = 20 * time.Second
+	// A login has a cursor for each of up to 10,000 channels.
+	cursorsBytesMax = 1 << 20
+	channelBytesMax = 64
+	stopWithin      = 10 * time.Second
+	longPollFor     = 20 * time.Second
 	// Heartbeats keep proxies from closing a quiet stream, and let both ends notice a dead one.
 	heartbeatEvery = 15 * time.Second
 )
@@ -39,7 +44,7 @@ var (
 // inboxes numbers the messages of each user, and delivers them to devices.
 type inboxes interface {
 	// send runs the statement for all the users or for none. After an error, send the message again with the same id.
-	send(ctx context.Context, statement string, users []int64, message draft) error
+	send(ctx context.Context, statement string, users []int64, args pgx.NamedArgs) error
 	// sync returns the next page, and waits for a while if there is none.
 	sync(ctx context.Context, user, cursor int64) (page, error)
 	// follow delivers the messages above the cursor until ctx ends, or the process stops.
@@ -49,27 +54,38 @@ type inboxes interface {
 type server struct {
 	db      *pgxpool.Pool
 	inboxes inboxes
+	// channels is nil with -row.
+	channels *channels
+	stopping context.Context
 }
 
 func main() {
 	listen := flag.String("listen", "127.0.0.1:8080", "the address for HTTP")
 	onRow := flag.Bool("row", false, "number the messages with a counter row instead of seqsvr")
-	hasMark := flag.Bool("mark", false, "raise the mark of the table messages")
+	hasMark := flag.Bool("mark", false, "raise the marks of the tables messages and posts")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s := server{db: must(openDatabase(ctx, os.Getenv("DATABASE_URL")))}
+	s := server{stopping: ctx, db: must(openDatabase(ctx, os.Getenv("DATABASE_URL")))}
 	if *onRow {
 		s.inboxes = must(newRowInboxes(ctx, s.db))
 	} else {
-		s.inboxes = must(newSeqsvrInboxes(ctx, cmp.Or(os.Getenv("SEQSVR_URL"), "redis://127.0.0.1:7078"), s.db, *hasMark))
+		client := must(connect(cmp.Or(os.Getenv("SEQSVR_URL"), "redis://127.0.0.1:7078")))
+		s.inboxes = must(newSeqsvrInboxes(ctx, client, s.db, *hasMark))
+		s.channels = must(newChannels(ctx, client, s.db, *hasMark))
+		http.Handle("PUT /channels/{name}/subscribers/{user}", s.subscription(subscribe))
+		http.Handle("DELETE /channels/{name}/subscribers/{user}", s.subscription(unsubscribe))
+		http.Handle("POST /users/{user}/login", handler(s.login))
+		http.Handle("POST /users/{user}/channels", handler(s.followChannels))
 	}
-	http.Handle("POST /messages", s.send(upsert))
-	http.Handle("PATCH /messages", s.send(change))
+	http.Handle("POST /messages", s.send(upsert, upsertPost))
+	http.Handle("PATCH /messages", s.send(change, changePost))
 	http.Handle("GET /users/{user}/sync", handler(s.sync))
 	http.Handle("GET /users/{user}/messages", handler(s.follow))
-	http.Handle("PUT /groups/{group}/members/{user}", s.membership(addMember))
-	http.Handle("DELETE /groups/{group}/members/{user}", s.membership(removeMember))
+	http.Handle("PUT /users/{user}/read/{kind}/{name}", handler(s.markRead))
+	http.Handle("GET /users/{user}/badges", handler(s.badges))
+	http.Handle("PUT /groups/{name}/members/{user}", s.membership(addMember))
+	http.Handle("DELETE /groups/{name}/members/{user}", s.membership(removeMember))
 	web := &http.Server{Addr: *listen, ReadHeaderTimeout: stopWithin}
 	go func() {
 		if err := web.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
@@ -86,20 +102,23 @@ func main() {
 	}
 }
 
-func (s server) send(statement string) handler {
+func (s server) send(toInboxes, toChannel string) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		var message draft
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax)).Decode(&message); err != nil {
-			return fmt.Errorf("%w: %v", errInvalid, err)
+		if err := decode(http.MaxBytesReader(w, r.Body, bodyBytesMax), &message); err != nil {
+			return err
 		}
-		if message.ID == "" || (message.To == 0) == (message.Group == "") {
-			return fmt.Errorf(`%w: a message needs "id", and either "to" or "group"`, errInvalid)
+		if message.ID != "" && message.Channel != "" && message.To == 0 && message.Group == "" && s.channels != nil {
+			return s.channels.send(r.Context(), toChannel, message)
+		}
+		if message.ID == "" || message.Channel != "" || (message.To == 0) == (message.Group == "") {
+			return fmt.Errorf(`%w: a message needs "id", and one of "to", "group" and "channel"`, errInvalid)
 		}
 		users, err := recipientsOf(r.Context(), s.db, message)
 		if err != nil {
 			return err
 		}
-		return s.inboxes.send(r.Context(), statement, users, message)
+		return s.inboxes.send(r.Context(), toInboxes, users, message.args())
 	}
 }
 
@@ -124,23 +143,97 @@ func (s server) sync(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(next)
+	return reply(w, next)
 }
 
-// follow streams a page of JSON for each batch of new messages, and an empty one as a heartbeat.
 func (s server) follow(w http.ResponseWriter, r *http.Request) error {
 	user, cursor, err := s.deviceOf(r)
 	if err != nil {
 		return err
 	}
+	return stream(w, r, emptyPage(cursor), func(ctx context.Context, deliver func(page) error) error {
+		return s.inboxes.follow(ctx, user, cursor, deliver)
+	})
+}
+
+// channelsOf returns the user's channels, with the cursors from the request's body.
+func (s server) channelsOf(w http.ResponseWriter, r *http.Request) (map[string]string, error) {
+	user, _, err := s.deviceOf(r)
+	if err != nil {
+		return nil, err
+	}
+	var saved map[string]string
+	if err := decode(http.MaxBytesReader(w, r.Body, cursorsBytesMax), &saved); err != nil {
+		return nil, err
+	}
+	return s.channels.cursorsOf(r.Context(), user, saved)
+}
+
+func (s server) login(w http.ResponseWriter, r *http.Request) error {
+	cursors, err := s.channelsOf(w, r)
+	if err != nil {
+		return err
+	}
+	answer, err := s.channels.login(r.Context(), cursors)
+	if err != nil {
+		return err
+	}
+	return reply(w, answer)
+}
+
+func (s server) followChannels(w http.ResponseWriter, r *http.Request) error {
+	cursors, err := s.channelsOf(w, r)
+	if err != nil {
+		return err
+	}
+	return stream(w, r, emptyPage(0), func(ctx context.Context, deliver func(page) error) error {
+		ctx, end := context.WithCancel(ctx)
+		defer context.AfterFunc(s.stopping, end)() // Without channels, no feed would end this stream.
+		defer end()
+		return s.channels.follow(ctx, cursors, deliver)
+	})
+}
+
+func (s server) markRead(w http.ResponseWriter, r *http.Request) error {
+	user, _, err := s.deviceOf(r)
+	if err != nil {
+		return err
+	}
+	var read position
+	if err := decode(http.MaxBytesReader(w, r.Body, cursorsBytesMax), &read); err != nil {
+		return err
+	}
+	kind := r.PathValue("kind")
+	if kind != "users" && kind != "groups" && kind != "channels" {
+		return fmt.Errorf(`%w: a conversation begins with "users", "groups" or "channels", got %q`, errInvalid, kind)
+	}
+	id, early := "read/"+kind+"/"+r.PathValue("name"), append([]string{}, read.Early...)
+	return s.inboxes.send(r.Context(), markRead, []int64{user}, pgx.NamedArgs{"id": id, "upTo": read.UpTo, "early": early})
+}
+
+func (s server) badges(w http.ResponseWriter, r *http.Request) error {
+	user, _, err := s.deviceOf(r)
+	if err != nil {
+		return err
+	}
+	badges, err := badgesOf(r.Context(), s.db, user)
+	if err != nil {
+		return err
+	}
+	return reply(w, badges)
+}
+
+// stream sends the first page, a line of JSON for each page that follow delivers, and an empty page as a heartbeat.
+func stream(
+	w http.ResponseWriter, r *http.Request, first page, follow func(context.Context, func(page) error) error,
+) (err error) {
 	ctx, end := context.WithCancelCause(r.Context())
 	pages := make(chan page)
 	var following sync.WaitGroup
 	defer following.Wait()
 	defer end(nil)
 	following.Go(func() {
-		end(s.inboxes.follow(ctx, user, cursor, func(next page) error {
+		end(follow(ctx, func(next page) error {
 			select {
 			case pages <- next:
 			case <-ctx.Done():
@@ -149,16 +242,16 @@ func (s server) follow(w http.ResponseWriter, r *http.Request) error {
 		}))
 	})
 	w.Header().Set("Content-Type", "application/x-ndjson")
-	stream, lines := http.NewResponseController(w), json.NewEncoder(w)
-	for next := emptyPage(cursor); err == nil && stream.Flush() == nil; {
+	response, lines := http.NewResponseController(w), json.NewEncoder(w)
+	for next := first; err == nil && response.Flush() == nil; {
 		select {
 		case next = <-pages:
 		case <-time.After(heartbeatEvery):
-			next = page{Messages: []message{}, Cursor: next.Cursor}
+			next.Messages = []message{}
 		case <-ctx.Done():
 			return endStream(lines, context.Cause(ctx))
 		}
-		err = errors.Join(stream.SetWriteDeadline(time.Now().Add(2*heartbeatEvery)), lines.Encode(next))
+		err = errors.Join(response.SetWriteDeadline(time.Now().Add(2*heartbeatEvery)), lines.Encode(next))
 	}
 	return nil // The device has gone.
 }
@@ -182,9 +275,31 @@ func (s server) membership(statement string) handler {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), replyTimeout)
 		defer cancel()
-		_, err = s.db.Exec(ctx, statement, r.PathValue("group"), user)
+		_, err = s.db.Exec(ctx, statement, r.PathValue("name"), user)
 		return err
 	}
+}
+
+// subscription refuses a name that would not fit into a key.
+func (s server) subscription(statement string) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		if name := r.PathValue("name"); len(name) > channelBytesMax {
+			return fmt.Errorf("%w: a channel's name has at most %d bytes, got %d", errInvalid, channelBytesMax, len(name))
+		}
+		return s.membership(statement)(w, r)
+	}
+}
+
+func decode(body io.Reader, into any) error {
+	if err := json.NewDecoder(body).Decode(into); err != nil {
+		return fmt.Errorf("%w: %v", errInvalid, err)
+	}
+	return nil
+}
+
+func reply(w http.ResponseWriter, answer any) error {
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(answer)
 }
 
 type handler func(http.ResponseWriter, *http.Request) error

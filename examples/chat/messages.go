@@ -30,6 +30,12 @@ const (
 			sent_at timestamptz NOT NULL DEFAULT clock_timestamp(),
 			PRIMARY KEY (user_id, sender, id), UNIQUE (user_id, seq));
 		ALTER TABLE messages ADD COLUMN IF NOT EXISTS is_deleted boolean NOT NULL DEFAULT false;
+		ALTER TABLE messages ADD COLUMN IF NOT EXISTS read_up_to bigint, ADD COLUMN IF NOT EXISTS read_early bigint[];
+		CREATE TABLE IF NOT EXISTS subscribers (channel text, user_id bigint, PRIMARY KEY (user_id, channel));
+		CREATE TABLE IF NOT EXISTS posts (
+			channel text, sender bigint, id text, body text NOT NULL, is_deleted boolean NOT NULL DEFAULT false,
+			seq bigint NOT NULL, place bigint NOT NULL, sent_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+			PRIMARY KEY (channel, sender, id), UNIQUE (channel, seq));
 		CREATE TABLE IF NOT EXISTS users (id bigint PRIMARY KEY, is_active boolean NOT NULL DEFAULT true)`
 	addMember    = `INSERT INTO members VALUES ($1, $2) ON CONFLICT DO NOTHING`
 	removeMember = `DELETE FROM members WHERE chat_group = $1 AND user_id = $2`
@@ -49,11 +55,12 @@ const (
 
 // draft is what a device sends. It chooses the id, and repeats it in every resend.
 type draft struct {
-	ID    string `json:"id"`
-	From  int64  `json:"from"`
-	To    int64  `json:"to,omitempty"`
-	Group string `json:"group,omitempty"`
-	Text  string `json:"text"`
+	ID      string `json:"id"`
+	From    int64  `json:"from"`
+	To      int64  `json:"to,omitempty"`
+	Group   string `json:"group,omitempty"`
+	Channel string `json:"channel,omitempty"`
+	Text    string `json:"text"`
 	// IsDeleted turns an edit into a deletion. Devices then get the message without its text.
 	IsDeleted bool `json:"deleted,omitempty"`
 }
@@ -64,15 +71,21 @@ type message struct {
 	Seq    int64     `json:"-"`
 	Place  int64     `json:"place,string"`
 	SentAt time.Time `json:"sentAt"`
+	// Read is set if this row is no message, but the user's position in the conversation that its id names.
+	Read *position `json:"read,omitempty"`
 }
 
 // page is saved as a whole: the messages together with the cursor.
 type page struct {
 	Messages []message `json:"messages"`
 	Cursor   string    `json:"cursor"`
+	// Channel is empty in a page of the inbox.
+	Channel string `json:"channel,omitempty"`
+	// More is true while the device is catching up.
+	More bool `json:"more,omitempty"`
 }
 
-func emptyPage(cursor int64) page { return page{[]message{}, fmt.Sprint(cursor)} }
+func emptyPage(cursor int64) page { return page{Messages: []message{}, Cursor: fmt.Sprint(cursor)} }
 
 func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(url)
@@ -116,10 +129,10 @@ func store(ctx context.Context, db *pgxpool.Pool, statement string, args pgx.Nam
 	return err
 }
 
-func (it draft) args(users, seqs []int64) pgx.NamedArgs {
+func (it draft) args() pgx.NamedArgs {
 	return pgx.NamedArgs{
 		"id": it.ID, "from": it.From, "to": it.To, "group": it.Group, "text": it.Text, "deleted": it.IsDeleted,
-		"users": users, "seqs": seqs,
+		"channel": it.Channel,
 	}
 }
 
@@ -140,7 +153,8 @@ func recipientsOf(ctx context.Context, db *pgxpool.Pool, it draft) ([]int64, err
 
 // readMessages returns the user's first messages above after.
 func readMessages(ctx context.Context, db *pgxpool.Pool, user, after int64, limit int) ([]message, error) {
-	rows, _ := db.Query(ctx, `SELECT id, sender, recipient, chat_group, body, is_deleted, seq, place, sent_at
+	rows, _ := db.Query(ctx, `SELECT id, sender, recipient, chat_group, '', body, is_deleted, seq, place, sent_at,
+			CASE WHEN read_up_to IS NOT NULL THEN json_build_object('upTo', read_up_to::text, 'early', read_early::text[]) END
 		FROM messages WHERE user_id = $1 AND seq > $2 ORDER BY seq LIMIT $3`, user, after, limit)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[message])
 }

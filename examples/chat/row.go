@@ -42,8 +42,9 @@ func newRowInboxes(ctx context.Context, db *pgxpool.Pool) (inboxes, error) {
 	return r, err
 }
 
-func (r *rowInboxes) send(ctx context.Context, statement string, users []int64, message draft) error {
-	return store(ctx, r.db, storeUnderRow+statement, message.args(users, nil))
+func (r *rowInboxes) send(ctx context.Context, statement string, users []int64, args pgx.NamedArgs) error {
+	args["users"] = users
+	return store(ctx, r.db, storeUnderRow+statement, args)
 }
 
 func (r *rowInboxes) sync(ctx context.Context, user, cursor int64) (page, error) {
@@ -97,7 +98,7 @@ func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver fun
 				if cursor = upTo; len(messages) > 0 {
 					cursor = messages[len(messages)-1].Seq
 				}
-				if err := deliver(page{messages, fmt.Sprint(cursor)}); err != nil {
+				if err := deliver(page{Messages: messages, Cursor: fmt.Sprint(cursor), More: cursor < upTo}); err != nil {
 					return err
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
@@ -16,15 +17,15 @@ import (
 const storeUnderSeqs = `WITH taken (user_id, seq) AS (
 	SELECT * FROM unnest(@users::bigint[], @seqs::bigint[])) `
 
-// seqsvrInboxes is all that this backend knows about seqsvr.
+// seqsvrInboxes gives each user a counter.
 type seqsvrInboxes struct {
 	client *seqsvr.Client
 	db     *pgxpool.Pool
 	feed   *seqsvr.Feed[int64, message]
 }
 
-// newSeqsvrInboxes takes the comma-separated URLs of the nodes. The first one's token and TLS mode apply to all.
-func newSeqsvrInboxes(stopping context.Context, urls string, db *pgxpool.Pool, hasMark bool) (inboxes, error) {
+// connect takes the comma-separated URLs of the nodes. The first one's token and TLS mode apply to all.
+func connect(urls string) (*seqsvr.Client, error) {
 	var first *redis.Options
 	var addresses []string
 	for url := range strings.SplitSeq(urls, ",") {
@@ -34,10 +35,12 @@ func newSeqsvrInboxes(stopping context.Context, urls string, db *pgxpool.Pool, h
 		}
 		first, addresses = cmp.Or(first, options), append(addresses, options.Addr)
 	}
-	client, err := seqsvr.NewFailover(first, addresses...)
-	if err != nil {
-		return nil, err
-	}
+	return seqsvr.NewFailover(first, addresses...)
+}
+
+func newSeqsvrInboxes(
+	stopping context.Context, client *seqsvr.Client, db *pgxpool.Pool, hasMark bool,
+) (inboxes, error) {
 	options := seqsvr.FeedOptions[int64, message]{
 		Shared: true, // Remove this under row-level security, or if Read depends on who asks.
 		Read: func(ctx context.Context, user, after int64, limit int) ([]message, error) {
@@ -61,32 +64,42 @@ func newSeqsvrInboxes(stopping context.Context, urls string, db *pgxpool.Pool, h
 	return seqsvrInboxes{client, db, feed}, nil
 }
 
-func (s seqsvrInboxes) send(ctx context.Context, statement string, users []int64, message draft) error {
+func (s seqsvrInboxes) send(ctx context.Context, statement string, users []int64, args pgx.NamedArgs) error {
 	counters := make([]seqsvr.Counter, len(users))
 	for at, user := range users {
 		counters[at] = inboxOf(user)
 	}
 	_, err := s.client.WriteMany(ctx, counters, func(seqs []int64) error {
-		// A statement that is cut off may still commit, and readers would wait for it.
-		err := store(context.WithoutCancel(ctx), s.db, storeUnderSeqs+statement, message.args(users, seqs))
-		refusal, isRefused := errors.AsType[*pgconn.PgError](err)
-		if errors.Is(err, errUnknownMessage) || (isRefused && refusal.SeverityUnlocalized == "ERROR") {
-			return errors.Join(seqsvr.ErrRolledBack, err)
-		}
-		return err
+		args["users"], args["seqs"] = users, seqs
+		return storeNumbered(ctx, s.db, storeUnderSeqs+statement, args)
 	})
 	return err
 }
 
 func (s seqsvrInboxes) sync(ctx context.Context, user, cursor int64) (page, error) {
 	next, err := s.feed.Sync(ctx, user, cursor, longPollFor)
-	return page{next.Rows, next.Cursor}, err
+	return pageOf("", next), err
 }
 
 func (s seqsvrInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
 	return s.feed.Follow(ctx, user, cursor, func(next seqsvr.Page[message]) error {
-		return deliver(page{next.Rows, next.Cursor})
+		return deliver(pageOf("", next))
 	})
+}
+
+// storeNumbered runs a statement under reserved numbers, and frees them if it has certainly stored nothing.
+func storeNumbered(ctx context.Context, db *pgxpool.Pool, statement string, args pgx.NamedArgs) error {
+	// A statement that is cut off may still commit, and readers would wait for it.
+	err := store(context.WithoutCancel(ctx), db, statement, args)
+	refusal, isRefused := errors.AsType[*pgconn.PgError](err)
+	if errors.Is(err, errUnknownMessage) || (isRefused && refusal.SeverityUnlocalized == "ERROR") {
+		return errors.Join(seqsvr.ErrRolledBack, err)
+	}
+	return err
+}
+
+func pageOf(channel string, it seqsvr.Page[message]) page {
+	return page{Messages: it.Rows, Cursor: it.Cursor, Channel: channel, More: it.More}
 }
 
 func inboxOf(user int64) seqsvr.Counter { return seqsvr.Key(fmt.Sprint("inbox/", user)) }
