@@ -113,7 +113,8 @@ describe('the cost of a feed (long)', function () {
         const message = await inProgram(command, measureMessages);
         const [poll, rush] = await inProgram(
           command,
-          async (ask) => [await measurePolls(ask, name === 'Java' ? JAVA_WARM_UP_ROUND_COUNT : 1), await measureRush(ask)] as const,
+          async (ask) =>
+            [await measurePolls(ask, name === 'Java' ? JAVA_WARM_UP_ROUND_COUNT : 1), await measureRush(ask)] as const,
         );
         const memory = await inProgram(command, measureMemory);
         rows.push([

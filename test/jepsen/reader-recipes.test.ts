@@ -1,29 +1,28 @@
 import { type AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
 import type { Feed, Page, RowsRequest, SeqClient } from '../../src/client/client.js';
 import { MemorySeqServer } from '../../src/client/testing.js';
 import { blocksOf } from '../harness/blocks.js';
-import { runProgram } from '../harness/cluster/cluster.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { findMySql, startMySql } from '../harness/processes/mysql.js';
 import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
-import { makeScratch } from '../harness/scratch.js';
 import { skip } from '../harness/skip.js';
 import { eventually, untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { compileRecipes } from './compile-recipes.js';
 
 const BLOCKS = ['readers.md', 'reader-protocol.md', 'client-reference.md', 'endpoints.md'].flatMap((page) =>
   blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),
 );
+const OWN_BLOCKS = BLOCKS.filter(({ reason }) => reason?.includes('reader-recipes.test.ts'));
 /** No reservation expires during a test, so only a recipe can release readers. */
 const WRITE_TIMEOUT_MS = 3_600_000;
 
@@ -94,7 +93,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   });
 
   async function connect(to: Record<'primary' | 'replica', PostgresServer>): Promise<Recipes> {
-    const own = await compileRecipes({
+    const own = await compileRecipes<Recipes>(OWN_BLOCKS, {
       '127.0.0.1:7070': server.address,
       'process.env.DATABASE_URL': `'postgresql://app@127.0.0.1:${to.primary.port}/postgres'`,
       'process.env.REPLICA_URL': `'postgresql://app@127.0.0.1:${to.replica.port}/postgres'`,
@@ -459,27 +458,5 @@ async function asAdmin({ port, user }: PostgresServer, sql: string): Promise<voi
     await client.query(sql);
   } finally {
     await client.end();
-  }
-}
-
-/** Type-checks and imports the text that users copy, with only the addresses replaced. */
-async function compileRecipes(addresses: Record<string, string>): Promise<Recipes> {
-  const blocks = BLOCKS.filter(({ reason }) => reason?.includes('reader-recipes.test.ts'));
-  let source = blocks.map(({ text }) => text).join('\n');
-  for (const [from, to] of Object.entries(addresses)) {
-    expect(source).to.include(from);
-    source = source.replace(from, to);
-  }
-  const scratch = makeScratch('reader-recipes');
-  try {
-    const compilerOptions = { strict: true, skipLibCheck: true, module: 'nodenext', target: 'es2023', types: ['node'] };
-    writeFileSync(join(scratch.folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }));
-    writeFileSync(join(scratch.folder, 'recipes.ts'), source);
-    const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
-    const { code, stdout } = await runProgram(tsc, ['--project', scratch.folder]);
-    expect(code, stdout).to.equal(0);
-    return (await import(pathToFileURL(join(scratch.folder, 'recipes.js')).href)) as Recipes;
-  } finally {
-    scratch.dispose();
   }
 }

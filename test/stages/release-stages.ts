@@ -65,6 +65,8 @@ const LIVE: Stage = {
     'name-servers': [0.5, 0.7],
     adoption: [0.5, 1.1],
     'reader-recipes': [0.4, 1],
+    messenger: [0.8, 0.6],
+    'chat-badges': [1, 0.7],
     sets: [0.3, 1.1],
     'key-slots': [0.2, 1.1],
     fence: [0.2, 0.9],

@@ -1,0 +1,32 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { expect } from 'chai';
+import type { Block } from '../harness/blocks.js';
+import { runProgram } from '../harness/cluster/cluster.js';
+import { projectRoot } from '../harness/project-root.js';
+import { makeScratch } from '../harness/scratch.js';
+
+/** Joins blocks of the manual into one module, replaces its addresses, checks its types, and imports it. */
+export async function compileRecipes<Recipes>(
+  blocks: readonly Block[],
+  addresses: Record<string, string>,
+): Promise<Recipes> {
+  let source = blocks.map(({ text }) => text).join('\n');
+  for (const [from, to] of Object.entries(addresses)) {
+    expect(source).to.include(from);
+    source = source.replace(from, to);
+  }
+  const scratch = makeScratch('recipes');
+  try {
+    const compilerOptions = { strict: true, skipLibCheck: true, module: 'nodenext', target: 'es2023', types: ['node'] };
+    writeFileSync(join(scratch.folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }));
+    writeFileSync(join(scratch.folder, 'recipes.ts'), source);
+    const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
+    const { code, stdout } = await runProgram(tsc, ['--project', scratch.folder]);
+    expect(code, stdout).to.equal(0);
+    return (await import(pathToFileURL(join(scratch.folder, 'recipes.js')).href)) as Recipes;
+  } finally {
+    scratch.dispose();
+  }
+}
