@@ -23,6 +23,9 @@ const REQUEST_TIMEOUT_MS = 3_000;
 /** Stores that leave this many requests unanswered, and send no table either, count as unreachable. */
 const UNANSWERED_MAX = 2;
 
+/** Whether other AllocSvrs can take the sections. It is 'unknown' if the store was unreachable. */
+type Successors = 'some' | 'none' | 'unknown';
+
 interface DrainOptions {
   readonly clock: Clock;
   readonly stopped: AbortSignal;
@@ -64,40 +67,54 @@ export class Drain {
     else this.#reportUnfinished('fetch', handoffs.sender.unfetched.length);
   }
 
-  /** Returns false if the store has not confirmed the release. */
+  /** Runs the phases in order. Returns false if the store has not confirmed the release. */
   async #drain(giveUpMs: () => number): Promise<boolean> {
-    const { clock, stopped, sections, routing, stopServing, release, handoffs } = this.#options;
-    const { sender } = handoffs;
+    const { stopped, sections, stopServing } = this.#options;
     const successors = await this.#handOffAll(giveUpMs);
     if (successors === 'some') this.#reportUnfinished('move', sections.openedCount);
-    // Incoming counters would otherwise be lost. Their wait ends by itself if none arrive.
-    const installEndMs = Math.max(giveUpMs(), clock.nowMs() + INSTALL_LIMIT_MS);
-    while (handoffs.installingCount > 0 && clock.nowMs() < installEndMs && !stopped.aborted)
-      await sleep(clock, POLL_EVERY_MS, stopped);
+    await this.#awaitIncomingCounters(giveUpMs());
     if (stopped.aborted) return true;
     stopServing();
     // Seal everything BEFORE the first write, so that the saved counters are exactly the released ones.
-    const allocators = await this.#sealAll();
+    const sealed = await this.#sealAll();
     if (stopped.aborted) return true;
-    const isSaved = await this.#save(sender.unclaimed);
+    const isReleased = await this.#saveAndRelease(sealed, successors);
+    if (isReleased) await this.#awaitFetches(sealed, successors);
+    return isReleased;
+  }
+
+  /** Counters that are being handed to this node would be lost if it stopped now. The wait ends even if none arrive. */
+  async #awaitIncomingCounters(giveUpMs: number): Promise<void> {
+    const { clock, stopped, handoffs } = this.#options;
+    const endMs = Math.max(giveUpMs, clock.nowMs() + INSTALL_LIMIT_MS);
+    while (handoffs.installingCount > 0 && clock.nowMs() < endMs && !stopped.aborted)
+      await sleep(clock, POLL_EVERY_MS, stopped);
+  }
+
+  /** Returns whether the store has confirmed the release. */
+  async #saveAndRelease(sealed: readonly SectionAllocator[], successors: Successors): Promise<boolean> {
+    const { clock, stopped, release, handoffs } = this.#options;
+    const isSaved = await this.#save(handoffs.sender.unclaimed);
     // If the counters can be neither fetched nor saved, a digest would make the next owner wait in vain.
-    if (!isSaved && successors !== 'some') for (const allocator of allocators) allocator.withholdCounters();
+    if (!isSaved && successors !== 'some') for (const allocator of sealed) allocator.withholdCounters();
     // A pull may be in the middle of sealing a batch, and the stop must wait for that release too.
-    sender.releaseSealed();
-    const released = release(allocators).then(() => true);
+    handoffs.sender.releaseSealed();
+    const released = release(sealed).then(() => true);
+    if (successors !== 'unknown') return released;
     // An unreachable store gets only a short wait.
-    const isReleased = await (successors === 'unknown'
-      ? Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)])
-      : released);
-    if (isReleased !== true) return false;
+    return (await Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)])) === true;
+  }
+
+  /** Keeps the node running while successors may still fetch the counters of the released sections. */
+  async #awaitFetches(sealed: readonly SectionAllocator[], successors: Successors): Promise<void> {
+    const { clock, stopped, sections, routing, handoffs } = this.#options;
+    const { sender } = handoffs;
     // A move that was planned earlier has its successor, whatever the store said since. The next table shows that.
-    if (sections.count > 0 && allocators.some(({ section }) => sections.isLeaving(section)))
+    if (sections.count > 0 && sealed.some(({ section }) => sections.isLeaving(section)))
       await routing.waitForUpdate(INSTALL_LIMIT_MS);
-    // A successor that has just taken over may still be fetching counters.
     const isWanted = (): boolean =>
       sender.hasWaitingSuccessor || (successors === 'some' && sender.unfetched.length > 0);
     while (isWanted() && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
-    return true;
   }
 
   /** Seals the open sections over several turns. Nothing is served meanwhile, but a successor may still seal some. */
@@ -120,8 +137,8 @@ export class Drain {
     if (sectionCount > 0 && !stopped.aborted) observe({ type: 'handoffUnfinished', stage, sectionCount });
   }
 
-  /** Waits for the sections to move. Returns whether successors exist, or 'unknown' if the store was unreachable. */
-  async #handOffAll(giveUpMs: () => number): Promise<'some' | 'none' | 'unknown'> {
+  /** Announces the stop, and keeps serving while the sections move. */
+  async #handOffAll(giveUpMs: () => number): Promise<Successors> {
     const { clock, stopped, sections, routing, drain, adopt, observe } = this.#options;
     let successors: 'some' | 'unknown' = 'unknown';
     let failedCount = 0;

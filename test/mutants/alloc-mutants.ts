@@ -545,8 +545,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('released-before-saved', {
     rule: 'rule 16a: a clean stop saves the counters BEFORE it releases them',
     file: 'alloc/drain.ts',
-    from: 'const isSaved = await this.#save(sender.unclaimed);',
-    to: 'void release(allocators); const isSaved = await this.#save(sender.unclaimed);',
+    from: 'const isSaved = await this.#save(handoffs.sender.unclaimed);',
+    to: 'void release(sealed); const isSaved = await this.#save(handoffs.sender.unclaimed);',
     test: ['alloc/drain.test.ts', 'delays the release until the counters are on disk'],
   }),
   mutant('file-without-checksum', {

@@ -94,7 +94,7 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
   mutant('stop-forgets-an-unfinished-batch', {
     rule: 'a planned move makes no uid jump: a stop releases every sealed section',
     file: 'alloc/drain.ts',
-    from: 'sender.releaseSealed();',
+    from: 'handoffs.sender.releaseSealed();',
     to: '',
     test: [BATCH_TEST, 'releases an unfinished batch before a stop ends'],
   }),
