@@ -10,7 +10,7 @@ import { installInto, run, strangerFolder, strangerProject } from './project.js'
 
 const TEST_TOOLS = ['vitest@3.2.7', '@sinonjs/fake-timers@15'];
 /** The esbuild commands of the manual, by format. */
-const BUNDLE_COMMANDS = blocksOf(readFileSync(join(projectRoot, 'docs', 'client.md'), 'utf8'))
+const BUNDLE_COMMANDS = blocksOf(readFileSync(join(projectRoot, 'docs', 'client-reference.md'), 'utf8'))
   .flatMap(({ text }) => text.replaceAll('\\\n', '').split('\n'))
   .filter((line) => line.startsWith('npx esbuild'));
 

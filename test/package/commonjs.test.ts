@@ -12,7 +12,7 @@ import { installInto, run, strangerProject } from './project.js';
  */
 const COMPILERS = { 'typescript-5': '5.9.3', typescript: '6.0.3' } as const;
 const JEST = ['jest@30.5.2', 'ts-jest@29.4.15', '@types/node@20', '@types/jest@30'];
-const PAGE = readFileSync(join(projectRoot, 'docs', 'client.md'), 'utf8');
+const PAGE = readFileSync(join(projectRoot, 'docs', 'client-reference.md'), 'utf8');
 /** What the page has people install beside Jest. */
 const PLUGIN = /`npm install --save-dev (\S+)`/.exec(PAGE)?.[1] ?? '';
 
@@ -80,7 +80,7 @@ describe('the package in a CommonJS project', function () {
     });
   }
 
-  describe('works under Jest with the setup of docs/client.md', () => {
+  describe('works under Jest with the setup of docs/client-reference.md', () => {
     const [javascript = '', typescript = ''] = blocksOf(PAGE)
       .filter(({ language, text }) => language === 'json' && text.includes('transformIgnorePatterns'))
       .map(({ text }) => text);
