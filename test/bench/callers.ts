@@ -56,11 +56,11 @@ export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boo
       for (const load of CALLER_LOADS)
         for (const [at, { system, server }] of builds.entries()) {
           const cell: Cell = [callerLoad(library, load, callerCount), system];
-          rows.push(rowOf(cell, server, { command: commands[at]!, load, callerCount, prefix: cell[0] }));
+          rows.push(rowOf(cell, server, { command: commands[at]!, load, callerCount, prefix: prefixOf(cell) }));
         }
       for (const load of plain) {
         const cell: Cell = [callerLoad(library, 'next', callerCount), load];
-        rows.push(rowOf(cell, redis, { command: commands[0]!, load, callerCount, prefix: cell[0] }));
+        rows.push(rowOf(cell, redis, { command: commands[0]!, load, callerCount, prefix: prefixOf(cell) }));
       }
     }
   }
@@ -111,6 +111,10 @@ async function callers(stage: Stage, server: Server, options: CallersOptions): P
   };
   await run(0);
   return { run, pids: [program.pid] };
+}
+
+function prefixOf([load]: Cell): string {
+  return `${load.replaceAll(/\W+/g, '-')}/`;
 }
 
 function pythonWith(mode: string): (build: LibraryBuild) => Promise<Command> {

@@ -380,6 +380,7 @@ function onlineTable(results: Results): Table {
   const figures = {
     'longest write, ms': 'writeMs',
     'longest delivery, ms': 'deliveryMs',
+    'the stop, ms': 'stopMs',
     'server CPU above idle, ms': 'cpuMs',
     'client CPU, ms': 'clientMs',
     'lost leases and extra elections': 'lapseCount',

@@ -25,6 +25,8 @@ export type Figure =
   | 'failedPercent'
   /** From a server's command to its first number. */
   | 'startMs'
+  /** From the signal to the end of the process. */
+  | 'stopMs'
   | 'cpuMs'
   /** CPU time as a share of one core. */
   | 'corePercent'

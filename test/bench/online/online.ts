@@ -17,8 +17,8 @@ import { Sender, TIMED_STRIDE } from './sender.js';
 
 /** The second is just under the limit of a node. */
 export const DEVICE_COUNTS = [19_000, 190_000] as const;
-/** How long each event is measured. After a crash, the last cursor moves in about 25 s. */
-export const EVENTS_MS = { running: 5_000, restart: 15_000, crash: 28_000 };
+/** How long each event is measured. A stop releases 95,000 channels in 15 s. After a crash, cursors move for 25 s. */
+export const EVENTS_MS = { running: 5_000, restart: 22_000, crash: 28_000 };
 export const LIBRARIES = {
   Node: { port: undefined, devicesPerInbox: 1, commandOf: nodeCommand },
   // One caller of a Redis port can follow 120,000 counters.
@@ -105,7 +105,8 @@ async function play(stage: Stage, { library, deviceCount, system, isMetered }: S
     if (isMetered) await pause(METER_START_MS);
     const countLapses = await watchLapses(cluster, event === 'running' ? undefined : active);
     const end = Promise.all([pause(EVENTS_MS[event]), cause(event, cluster, active)]);
-    const [delays, serverMs, clientMs] = await Promise.all([
+    const [[, stopMs], delays, serverMs, clientMs] = await Promise.all([
+      end,
       sender.sendUntil(end),
       cpuMsDuring(cluster.pids.keys(), end),
       cpuMsDuring([devices.pid], end),
@@ -115,16 +116,19 @@ async function play(stage: Stage, { library, deviceCount, system, isMetered }: S
       console.log(readFileSync(cluster.logOf(name), 'utf8').match(LAPSE_LINES)?.join('\n'));
     const figures = (await readTurns?.()) ?? { cpuMs: serverMs - idleShare * EVENTS_MS[event], clientMs, bytes };
     const load = onlineLoad(library, deviceCount, event);
-    stage.record([load, isMetered ? turnsOf(system) : system], { ...delays, ...figures, lapseCount });
+    stage.record([load, isMetered ? turnsOf(system) : system], { ...delays, ...figures, stopMs, lapseCount });
   }
   await devices.reportEvery(1);
   await sender.sendToAll();
   await stage.clear();
 }
 
-async function cause(event: OnlineEvent, cluster: TestCluster, active: string): Promise<void> {
+/** Returns the time until the active node had ended, in ms. */
+async function cause(event: OnlineEvent, cluster: TestCluster, active: string): Promise<number> {
+  const startMs = performance.now();
   if (event === 'crash') await cluster.kill(active);
   if (event === 'restart' && (await cluster.stop(active)) !== 0) throw new Error(cluster.lastWords());
+  return performance.now() - startMs;
 }
 
 async function cpuMsDuring(pids: Iterable<number>, work: Promise<unknown>): Promise<number> {
