@@ -252,9 +252,9 @@ const LIMITS: Scenarios = {
   async 'syncMany stops asking and raising once 100 cursors can move'({ a, b, table, open, write }) {
     await write(a);
     // The error of a wrong cursor shows that its id was asked about.
-    const cursors = Object.fromEntries(
+    const cursors = Object.fromEntries<string>(
       times(3 * BATCH_ITEMS_MAX, (at) => (at % 2 === 0 ? [`${a}#${at}`, '0'] : [`${b}#${at}`, FAR_AHEAD])),
-    ) as Cursors;
+    );
     const { pages, errors, more } = await (await open({ mapsIds: true })).syncMany(cursors);
     expect([pages.length, errors.length, more]).to.deep.equal([READ_IDS_MAX, BATCH_ITEMS_MAX / 2, true]);
     expect(table.raises.flatMap(({ ids }) => ids)).to.have.length(READ_IDS_MAX);
