@@ -10,6 +10,7 @@ import {
   encodeOpsFrame,
   exchangeMethod,
   MESSAGE_SCRATCH,
+  OP_KIND,
   type OpsClientStream,
   type OpsReply,
 } from '../../rpc/codec/exchange.js';
@@ -156,7 +157,9 @@ export class OperationStream {
     this.#queue.push(ops);
     // A batch shares a frame with other calls of this turn, unless the stream is idle.
     const isReady = ops.size === 1 ? this.#queue.opCount >= FLUSH_THRESHOLD_OPS : this.#unansweredCount === 0;
-    if (isReady && this.#canSend()) this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
+    // Readers' questions always wait for the end of the turn, so that those of one syncMany() make one frame.
+    const isQuestion = ops.intent?.kind === OP_KIND.stable;
+    if (isReady && !isQuestion && this.#canSend()) this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
     if (this.isWaiting) this.#scheduleFlush();
   }
 

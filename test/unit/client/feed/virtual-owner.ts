@@ -1,6 +1,5 @@
 import { every } from '../../../../src/base/clock.js';
 import type { Counter } from '../../../../src/client/client.js';
-import { FLUSH_THRESHOLD_OPS } from '../../../../src/client/transport/stream.js';
 import { parseKey } from '../../../../src/model/keys.js';
 import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
 import type { WatchedCounter } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
@@ -43,7 +42,6 @@ export class VirtualOwner extends ScriptedCluster {
       clock: this.clock,
       awaitsSlowReads: false,
       commandCount: async () => new Set(this.ops.map(({ frame }) => frame)).size,
-      commandsPerQuestion: Math.ceil(500 / FLUSH_THRESHOLD_OPS),
       open: async (table, settings) => {
         // This owner answers only questions about the stable number.
         const write = () => this.counterOf('other').stable({ after: 0n });
