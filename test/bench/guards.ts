@@ -99,9 +99,9 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
     previousGuard(load, 'server'),
     ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
   ]),
-  go: callerGuards('Go', 0.42),
-  asyncio: callerGuards('asyncio', 0.62),
-  pipelines: [pipelineGuard('write', 12.5), pipelineGuard('poll', 5)],
+  go: callerGuards('Go', 0.52),
+  asyncio: callerGuards('asyncio', 0.55),
+  pipelines: [pipelineGuard('write', 12), pipelineGuard('poll', 4)],
   chores: [
     ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) => turnGuard(chore)),
     // These phases include collections that V8 starts by itself. Without a spare core, each takes longer.
