@@ -134,9 +134,8 @@ function selectByName(
   kind: CounterKind,
 ): [uid: ColumnSample | undefined, seq: ColumnSample | undefined] {
   const names = table.map(({ name }) => name);
-  const isPair = names.filter((name) => name !== EXPECTED_ROWS).length === 2;
-  const uid = bestOf(kind === 'uid' ? UID_NAMES : isPair ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
   const seq = bestOf(SEQ_NAMES, names);
+  const uid = bestOf(kind === 'uid' ? UID_NAMES : mayIdBeKey(table, seq) ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
   // A computed column is named after its expression, such as CASE or substr, so infer it by elimination. An id, a count
   // or a version is never inferred, but it may be the missing column, so it prevents the inference.
   const doubtful = uid === undefined ? /^id$/ : /^(?:id|version|cnt|count.*|.*_count)$/;
@@ -146,6 +145,13 @@ function selectByName(
   const remaining = others.length === 1 ? others.find((at) => !OTHER_NAMES.test(names[at] ?? '')) : undefined;
   const counter = table[uid ?? remaining ?? -1];
   return [counter !== undefined && isSetting(counter) ? undefined : counter, table[seq ?? remaining ?? -1]];
+}
+
+/** True beside only the number. Beside metadata too, if the id is text or MongoDB's `_id`, which numbers no rows. */
+function mayIdBeKey(table: readonly ColumnSample[], seq: number | undefined): boolean {
+  if (table.filter(({ name }) => name !== EXPECTED_ROWS).length === 2) return true;
+  const isNaming = table.some(({ name, title, value }) => name === 'id' && (title === '_id' || isName(value)));
+  return isNaming && table.every(({ at, name }) => at === seq || OTHER_NAMES.test(name));
 }
 
 /** Names the candidates for the number. It spells out --columns only if the uid or key is beyond doubt. */
@@ -273,6 +279,8 @@ function isKnown(ranks: readonly RegExp[], name: string): boolean {
 
 /** Normalises `MAX(id)`, `maxId` and `Max ID` to `max_id`. */
 function normalizeName(name: string): string {
+  // Spring Data and the .NET driver add a document's type, whereas a plain `class` or `t` may be the key.
+  if (name === '_class' || name === '_t') return '';
   return name
     .replaceAll(/(\p{Ll})(\p{Lu})/gu, '$1_$2')
     .toLowerCase()
