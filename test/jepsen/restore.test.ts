@@ -232,6 +232,33 @@ describe('snapshot restore', function () {
         await serve();
       });
 
+    it('explains a zeroed sector in a table, and restores over any', async () => {
+      await outgrowSnapshot();
+      await serve();
+      await machines.kill(1);
+      const original = machines.path('original');
+      cpSync(data, original, { recursive: true });
+      const table = join(
+        'store-1/db',
+        readdirSync(join(data, 'store-1/db'))
+          .sort()
+          .findLast((name) => name.endsWith('.ldb'))!,
+      );
+      const { size } = statSync(join(data, table));
+      for (const share of [0, 0.25, 0.5, 0.75, 0.999]) {
+        rmSync(data, { recursive: true });
+        cpSync(original, data, { recursive: true });
+        const at = 512 * Math.floor((share * size) / 512);
+        writeFileSync(join(data, table), readFileSync(join(data, table)).fill(0, at, Math.min(size, at + 512)));
+        expect((await launch().logged('quarantined'))['reason']).to.include('does not match its checksums');
+        await machines.kill(1);
+        const { code, stderr } = await runProgram(PROGRAM, lineOf('900000000').split(' '));
+        expect(code, stderr).to.equal(0);
+        expect(stderr).to.match(/is damaged|could not read/);
+      }
+      await serve();
+    });
+
     for (const lost of ['store-1', 'store-1/db'])
       it(`continues above the counters that a clean stop has saved, although ${lost} is lost`, async () => {
         await outgrowSnapshot();

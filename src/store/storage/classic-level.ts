@@ -9,6 +9,7 @@ import { hasCode, SeqError } from '../../base/errors.js';
 import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js';
 import { type Database, type DatabaseOperation, type Disk, type DiskFile, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
+import { disableDamagedBlocks, verifyTables } from './table-check.js';
 
 /** The messages of glibc, musl and macOS for errors that say nothing about the data, such as EIO, ENOSPC and EBUSY. */
 const SYSTEM_ERROR = new RegExp(
@@ -71,8 +72,9 @@ export async function requireUnlocked(dataDir: string): Promise<void> {
   }
 }
 
-/** Returns all records that LevelDB's repair can save. It REWRITES the files, and verifies nothing. */
+/** Returns all records that LevelDB's repair can save. It REWRITES the files, and omits damaged blocks. */
 export async function readRepaired(databasePath: string): Promise<[string, Uint8Array][]> {
+  await disableDamagedBlocks(databasePath);
   await ClassicLevel.repair(databasePath);
   const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
   try {
@@ -106,6 +108,7 @@ async function openFile(path: string, flags: 'w+' | 'r+'): Promise<DiskFile> {
 async function openLevelDb(databasePath: string, createIfMissing: boolean): Promise<Database> {
   // Never create a database implicitly, or one that lost its CURRENT file would open as empty.
   const options = { createIfMissing, compression: false };
+  await verifyTables(databasePath);
   const database = await withLogsOpen(databasePath, async () => {
     const level = new ClassicLevel<string, Uint8Array>(databasePath, {
       keyEncoding: 'utf8',

@@ -113,8 +113,9 @@ export function tell({ detected, crashed, harmless, silent }: Tally, what: strin
       `${harmless} harmless, ${silent.length} silent losses`,
   );
   expect(silent, violation('an acknowledged write was lost')).to.deep.equal([]);
+  expect(crashed, 'LevelDB must not end the process').to.equal(0);
   // How many are harmless depends on what LevelDB has tidied up by then, so there is no finer number to expect.
-  if (!isRedundant) expect(detected + crashed, 'a sweep that hits nothing shows nothing').to.be.greaterThan(0);
+  if (!isRedundant) expect(detected, 'a sweep that hits nothing shows nothing').to.be.greaterThan(0);
 }
 
 export function flipOf(fixture: CorruptionFixture, name: string, bit: number): Corruption {

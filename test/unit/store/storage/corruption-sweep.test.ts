@@ -10,6 +10,8 @@ const FLIPS = 1_000;
 const SLOT_BYTES = 512;
 const SLOT_USED_BYTES = 46;
 
+const SECTOR_BYTES = 512;
+
 const KINDS: readonly { readonly name: string; readonly files: RegExp }[] = [
   { name: 'LevelDB log', files: /^db\/\d+\.log$/ },
   { name: 'LevelDB table', files: /^db\/\d+\.ldb$/ },
@@ -115,6 +117,18 @@ describe('a corrupt data directory', function () {
       return { what: `bytes ${from} to ${to} of ${name} zeroed`, files: new Map([[name, bytes.fill(0, from, to)]]) };
     });
     tell(await fixture.sweep(damages), `${damages.length} zeroed stretches`);
+  });
+
+  it('with any one sector zeroed is refused or loses no acknowledged write', async () => {
+    const damages = [...fixture.image].flatMap(([name, { length }]) =>
+      Array.from({ length: Math.ceil(length / SECTOR_BYTES) }, (_, sector): Corruption => {
+        const bytes = fixture
+          .bytesOf(name)
+          .fill(0, sector * SECTOR_BYTES, Math.min(length, (sector + 1) * SECTOR_BYTES));
+        return { what: `sector ${sector} of ${name} zeroed`, files: new Map([[name, bytes]]) };
+      }),
+    );
+    tell(await fixture.sweep(damages), `${damages.length} zeroed sectors`);
   });
 
   it('with any one file missing is refused or loses no acknowledged write', async () => {
