@@ -133,7 +133,7 @@ export async function startBehindGateways(
 async function startAlloc(
   config: AllocConfig,
   context: AllocContext,
-  { transport, alarms, callers, expiryStatus }: NodeSecurity,
+  { transport, alarms, callers, expiryStatus, tokenSummary }: NodeSecurity,
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly server: () => AllocServer }> {
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
@@ -160,6 +160,7 @@ async function startAlloc(
     adminStatus: () => ({
       ...telemetry?.adminStatus(),
       ...expiryStatus(),
+      tokens: tokenSummary(),
       unreachedOwner: (config.httpListen ?? config.redisListen) && started?.node.unreachedOwner,
     }),
     id: config.name,

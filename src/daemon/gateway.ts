@@ -70,7 +70,8 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   ];
   const status = (): GatewayStatus | undefined => {
     const own = host.telemetry.gatewayStatus();
-    return own && { ...own, ...security.expiryStatus(), protocols: ports.map(({ protocol }) => protocol) };
+    const protocols = ports.map(({ protocol }) => protocol);
+    return own && { ...own, ...security.expiryStatus(), tokens: security.tokenSummary(), protocols };
   };
   const start = () =>
     withGateways({ ports, context }, async ([first]) => {

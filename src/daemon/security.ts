@@ -8,14 +8,14 @@ import type { AuditEvent } from '../rpc/auth/audit.js';
 import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.js';
 import { CallerCertificates } from '../rpc/auth/caller-certificates.js';
 import { ANNOUNCED_COUNT_MAX, isExpiring } from '../rpc/auth/expiry.js';
-import type { ExpiringCertificates } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { ExpiringCertificates, TokenSummary } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import { nodeTransport, type Transport } from '../rpc/transport.js';
 import { eventLogger } from '../telemetry/log.js';
 import { CertificateLog, type KnownCertificate } from './certificate-log.js';
 import type { ProcessContext, Running } from './process.js';
 import { earliestExpiryMs, type WatchedFiles, watchTlsFiles } from './tls-files.js';
-import { watchTokenFile } from './token-file.js';
+import { summarizeTokens, watchTokenFile } from './token-file.js';
 
 export interface PortSecurity extends ServerSecurity {
   /** Whether any of the node's own certificates has expired, which fails its readiness. */
@@ -37,6 +37,8 @@ export interface NodeSecurity {
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
   /** The part of a status that names the certificates which expire soon. */
   readonly expiryStatus: () => { readonly expiring?: ExpiringCertificates };
+  /** Summarizes the tokens that the node accepts now. Returns `undefined` if TLS is disabled. */
+  readonly tokenSummary: () => TokenSummary | undefined;
   /** The alarms of the process. CERTIFICATE and TOKENS are kept up to date here. */
   readonly alarms: ActiveAlarms;
   /** Reports that a client sent a password. A node without tokens warns of the first. */
@@ -73,6 +75,7 @@ export function nodeSecurity(
       onPassword,
       certificatesLeft: () => ({}),
       expiryStatus: () => ({}),
+      tokenSummary: () => undefined,
       close: () => undefined,
     };
   }
@@ -83,10 +86,9 @@ export function nodeSecurity(
   /** By the file of each certificate. */
   const troubles = new Map<string, string>();
   const tokens =
-    tls.tokens === undefined
-      ? undefined
-      : track(watchTokenFile(tls.tokens, { clock, log, onChecked: noteTokens })).lookup;
-  const callers = securityOf('listen', tls, tokens);
+    tls.tokens === undefined ? undefined : track(watchTokenFile(tls.tokens, { clock, log, onChecked: noteTokens }));
+  const tokenSummary = tokens?.summary ?? ((): TokenSummary => summarizeTokens([]));
+  const callers = securityOf('listen', tls, tokens?.lookup);
   const transport = transportOf(callers);
   const peers = tls.peer === undefined ? undefined : securityOf('peerListen', tls.peer, undefined);
   // Streams between stores last for a day, and would hide a certificate that the others do not trust yet.
@@ -97,7 +99,7 @@ export function nodeSecurity(
   });
   certificateLog.announce(expiring());
   const close = (): void => closers.forEach((closer) => closer());
-  return { transport, callers, peerTransport, certificatesLeft, expiryStatus, alarms, onPassword, close };
+  return { transport, callers, peerTransport, certificatesLeft, expiryStatus, tokenSummary, alarms, onPassword, close };
 
   /** The node's own come first, so that many callers cannot hide them. */
   function expiring(): KnownCertificate[] {

@@ -147,6 +147,7 @@ async function startStore(
       ...telemetry?.adminStatus(),
       ...founder?.status(),
       ...security.expiryStatus(),
+      tokens: security.tokenSummary(),
       startingAlloc: context.startingAlloc?.(),
     }),
     consoleService: telemetry?.consoleService,

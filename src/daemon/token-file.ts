@@ -3,8 +3,9 @@ import { type Clock, every } from '../base/clock.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
 import { isName } from '../model/ids.js';
-import { type Principal } from '../rpc/auth/access.js';
+import { nameOf, type Principal } from '../rpc/auth/access.js';
 import type { TokenLookup } from '../rpc/auth/authenticator.js';
+import type { TokenSummary } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ComponentLog } from './log-lines.js';
 
 /** A lookup compares against every token to avoid a timing leak, so the number of tokens must be bounded. */
@@ -32,15 +33,17 @@ interface TokenWatchOptions {
 export function watchTokenFile(
   file: string,
   { clock, log, onChecked }: TokenWatchOptions,
-): { readonly lookup: TokenLookup; readonly close: () => void } {
+): { readonly lookup: TokenLookup; readonly summary: () => TokenSummary; readonly close: () => void } {
   let loaded = readTextFile(file);
   let lines = parseTokens(loaded, file);
+  let summary = summarizeTokens(lines);
   let refusal: string | undefined;
   const close = every(clock, TOKENS_RELOAD_EVERY_MS, () => {
     try {
       const text = readTextFile(file);
       if (text !== loaded) {
         lines = parseTokens(text, file);
+        summary = summarizeTokens(lines);
         loaded = text;
         log.write('info', 'tokensReplaced', { file, count: lines.length });
       }
@@ -51,7 +54,15 @@ export function watchTokenFile(
     }
     onChecked?.(refusal);
   });
-  return { lookup: (token) => lookupIn(lines, token), close };
+  return { lookup: (token) => lookupIn(lines, token), summary: () => summary, close };
+}
+
+/** Files that give the same holder for every token have one summary. Its 32 bits reveal no token's hash. */
+export function summarizeTokens(lines: readonly TokenLine[]): TokenSummary {
+  // As in a lookup, the last line of a token counts.
+  const holders = new Map(lines.map(({ hash, holder }) => [hash.toString('hex'), nameOf(holder)]));
+  const text = [...holders].map((entry) => entry.join(' ')).sort();
+  return { count: holders.size, checksum: createHash('sha256').update(text.join('\n')).digest().readUInt32BE() };
 }
 
 /**

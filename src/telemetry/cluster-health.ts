@@ -8,6 +8,7 @@ import { alarmsOf, versionToWire } from '../rpc/codec/model.js';
 import type { Alarm, AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../rpc/gen/seqsvr/v1/common.js';
 import { discoverStatus } from './discovery.js';
+import { tokensIn, tokenWarnings } from './token-warnings.js';
 
 /** A node's status, or the error from requesting it. */
 export interface NodeAnswer {
@@ -102,7 +103,7 @@ export interface ClusterReport {
   readonly health: ClusterHealth;
   /** One sentence per problem. */
   readonly problems: readonly string[];
-  /** One sentence per AllocSvr that is out of service, and per kind of lost redundancy. They do not affect `health`. */
+  /** AllocSvrs that are out of service, lost redundancy, and differing tokens. They do not affect `health`. */
   readonly warnings: readonly string[];
   /** How many more stores, and how many more AllocSvrs, may fail without an outage. `undefined` if no store leads. */
   readonly redundancy: { readonly stores: number; readonly allocs: number } | undefined;
@@ -240,7 +241,11 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
       problems,
     }),
     problems,
-    warnings: [...nodes.flatMap(warningOf), ...redundancyWarnings(redundancy, nodes)],
+    warnings: [
+      ...nodes.flatMap(warningOf),
+      ...redundancyWarnings(redundancy, nodes),
+      ...tokenWarnings(tokensIn(answers)),
+    ],
     redundancy,
     alarmCount,
     routingVersion: versionToWire(table.version),

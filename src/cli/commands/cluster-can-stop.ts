@@ -22,13 +22,18 @@ export async function clusterCanStop(
   { output }: Streams,
 ): Promise<number> {
   const clock = systemClock;
+  let warnings: string[] = [];
   const verdict = await withPool({ ...args, isTimeoutGiven: args.isTimeoutGiven || args.waits }, (pool) => {
-    const check = async (timeoutMs: number): Promise<StopVerdict> =>
-      checkStop(args.names, await fetchFacts(args.endpoints, { pool, clock, timeoutMs }));
+    const check = async (timeoutMs: number): Promise<StopVerdict> => {
+      const facts = await fetchFacts(args.endpoints, { pool, clock, timeoutMs });
+      warnings = tokenWarnings(tokensIn(facts.answers));
+      return checkStop(args.names, facts);
+    };
     if (!args.waits) return check(args.timeoutMs);
     return waitForStop(check, { clock, timeoutMs: args.timeoutMs, onWait: (why) => output.talk(`waiting: ${why}`) });
   });
-  print(output, args.output, { kind: 'CanStop', body: verdict, table: verdictText(verdict) });
+  print(output, args.output, { kind: 'CanStop', body: { ...verdict, warnings }, table: verdictText(verdict) });
+  for (const warning of warnings) output.talk(`warning: ${warning}`);
   return verdict.canStop ? EXIT.ok : EXIT.unsafe;
 }
 

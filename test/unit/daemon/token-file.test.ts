@@ -4,7 +4,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.js';
-import { watchTokenFile, lookupIn, parseTokens, readToken, TOKENS_MAX } from '../../../src/daemon/token-file.js';
+import {
+  watchTokenFile,
+  lookupIn,
+  parseTokens,
+  readToken,
+  summarizeTokens,
+  TOKENS_MAX,
+} from '../../../src/daemon/token-file.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
@@ -28,6 +35,17 @@ describe('a token file', () => {
       { role: 'client', name: 'bob' },
       { role: 'monitor', name: 'scraper' },
     ]);
+  });
+
+  it('has a summary that depends on the tokens and their holders, but not on order or spelling', () => {
+    const summaryOf = (text: string) => summarizeTokens(parseTokens(text, 'tokens'));
+    const both = summaryOf(line('one') + line('two'));
+    expect(both.count).to.equal(2);
+    expect(summaryOf(`# new\n${line('two')}${hashOf('one').toUpperCase()},Client,bob\n${line('two')}`)).to.deep.equal(
+      both,
+    );
+    for (const second of ['', line('three'), line('two', 'admin bob'), line('two', 'client eve')])
+      expect(summaryOf(line('one') + second).checksum, second).not.to.equal(both.checksum);
   });
 
   it('does not leak a misplaced token in its parse error', () => {
@@ -70,7 +88,11 @@ describe('a token file', () => {
     const log: Log = { write: (level, event) => void said.push(`${level} ${event}`), component: () => log };
     writeFileSync(file, line('one'));
     const refusals: (string | undefined)[] = [];
-    const { lookup, close } = watchTokenFile(file, { clock, log, onChecked: (refusal) => refusals.push(refusal) });
+    const { lookup, summary, close } = watchTokenFile(file, {
+      clock,
+      log,
+      onChecked: (refusal) => refusals.push(refusal),
+    });
     const put = (text: string): void => {
       writeFileSync(file, text);
       for (let look = 0; look < 2; look++) clock.advance(RELOAD_EVERY_MS);
@@ -81,6 +103,7 @@ describe('a token file', () => {
     put(line('two'));
     expect(refusals.at(-1)).to.equal(undefined);
     expect([lookup('one'), lookup('two')?.name, said.at(-1)]).to.deep.equal([undefined, 'bob', 'info tokensReplaced']);
+    expect(summary()).to.deep.equal(summarizeTokens(parseTokens(line('two'), file)));
     close();
     rmSync(folder, { recursive: true });
   });

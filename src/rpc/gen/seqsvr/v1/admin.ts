@@ -76,7 +76,19 @@ export interface GetStatusResponse {
     | string
     | undefined;
   /** AllocSvr with a port for HTTP or Redis' protocol: the name of an owner to which it cannot forward their calls. */
-  unreachedOwner?: string | undefined;
+  unreachedOwner?:
+    | string
+    | undefined;
+  /** Absent without TLS, and up to release 0.9.0. */
+  tokens?: TokenSummary | undefined;
+}
+
+/** Lets tools compare the tokens that nodes accept. It contains no token's hash. */
+export interface TokenSummary {
+  /** The number of tokens. 0 if the node has no token file. */
+  count: number;
+  /** A checksum of all tokens with their roles and names. The order of the lines and comments do not change it. */
+  checksum: number;
 }
 
 /** The certificates of a node, its CAs and its callers that have expired or soon will. */
@@ -151,7 +163,11 @@ export interface GatewayStatus {
   /** The active alarms of its process. */
   alarms: Alarm[];
   /** Absent if no certificate is about to expire, and before release 0.7.0. */
-  expiring?: ExpiringCertificates | undefined;
+  expiring?:
+    | ExpiringCertificates
+    | undefined;
+  /** Absent without TLS, and up to release 0.9.0. */
+  tokens?: TokenSummary | undefined;
 }
 
 export interface Alarm {
@@ -625,6 +641,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     expiring: undefined,
     startingAlloc: undefined,
     unreachedOwner: undefined,
+    tokens: undefined,
   };
 }
 
@@ -682,6 +699,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.unreachedOwner !== undefined) {
       writer.uint32(130).string(message.unreachedOwner);
+    }
+    if (message.tokens !== undefined) {
+      TokenSummary.encode(message.tokens, writer.uint32(138).fork()).join();
     }
     return writer;
   },
@@ -825,6 +845,71 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             }
 
             message.unreachedOwner = reader.string();
+            continue;
+          }
+          case 17: {
+            if (tag !== 138) {
+              break;
+            }
+
+            message.tokens = TokenSummary.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTokenSummary(): TokenSummary {
+  return { count: 0, checksum: 0 };
+}
+
+export const TokenSummary: MessageFns<TokenSummary> = {
+  encode(message: TokenSummary, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint32(message.count);
+    }
+    if (message.checksum !== 0) {
+      writer.uint32(21).fixed32(message.checksum);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TokenSummary {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTokenSummary();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 21) {
+              break;
+            }
+
+            message.checksum = reader.fixed32();
             continue;
           }
         }
@@ -1248,6 +1333,7 @@ function createBaseGatewayStatus(): GatewayStatus {
     heardMsAgo: 0,
     alarms: [],
     expiring: undefined,
+    tokens: undefined,
   };
 }
 
@@ -1282,6 +1368,9 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
     }
     if (message.expiring !== undefined) {
       ExpiringCertificates.encode(message.expiring, writer.uint32(74).fork()).join();
+    }
+    if (message.tokens !== undefined) {
+      TokenSummary.encode(message.tokens, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -1369,6 +1458,14 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
             }
 
             message.expiring = ExpiringCertificates.decode(reader, reader.uint32());
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.tokens = TokenSummary.decode(reader, reader.uint32());
             continue;
           }
         }
