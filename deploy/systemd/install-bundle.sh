@@ -226,7 +226,13 @@ fi
 for config in etc/*.yaml; do add "$config" "$ETC/$(basename "$config")" -m 640 -g seqsvr; done
 [ ! -e etc/environment ] || add etc/environment "$ETC/environment" -m 644
 [ ! -e etc/tls ] || (cd etc && find tls -type f) |
-  while read -r file; do add "etc/$file" "$ETC/$file" -m 600 -o seqsvr -g seqsvr; done
+  while read -r file; do
+    case $file in
+    *.crt | *.key) ;;
+    *) [ -e "$ETC/$file" ] || echo "adding $ETC/$file from the bundle: if it lists tokens, delete any revoked ones" ;;
+    esac
+    add "etc/$file" "$ETC/$file" -m 600 -o seqsvr -g seqsvr
+  done
 sync -f "$ETC"
 rm -rf "$restore"
 # The operator may have created a directory under a strict umask.

@@ -18,6 +18,8 @@ export interface ConnectionArgs {
   /** Absent if TLS is disabled. */
   readonly tls?: DialFiles;
   readonly calls?: CallLog;
+  /** Makes a session with the stores ignore all nodes but those of this cluster and its restores. */
+  readonly clusterId?: string | undefined;
 }
 
 /** Identifies and logs the calls of one command. */
@@ -30,6 +32,8 @@ export interface CallLog {
   readonly onDefaultEndpoints?: () => void;
   /** Receives a line that names the cluster, if there are several contexts or the environment overrides a named one. */
   readonly onContext?: (line: string, facts: { readonly isFlagOverridden: boolean }) => void;
+  /** Receives a sentence about endpoints that belong to another history. A command may repeat it. */
+  readonly onWarning?: (warning: string) => void;
 }
 
 /** The paths of a command's TLS credentials. */
@@ -121,6 +125,11 @@ export const WAIT = {
   type: 'boolean',
   default: true,
   describe: 'Wait for the change to complete (--no-wait returns once it has started)',
+} as const;
+export const IGNORE_NODES = {
+  type: 'string',
+  describe: 'Comma-separated HOST:PORT of running TLS nodes that you know to belong to another cluster',
+  requiresArg: true,
 } as const;
 export const YES = { type: 'boolean', default: false, describe: 'Do not ask for confirmation' } as const;
 export const DRY_RUN = {

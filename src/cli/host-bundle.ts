@@ -44,6 +44,8 @@ interface BundleOptions {
   readonly isCombined?: boolean;
   /** The cluster id of a `serve` node. The bundle then installs only over that node's data. */
   readonly adopt?: string | undefined;
+  /** The cluster of the nodes. Their backups accept no other, whoever gets the address of a replaced store. */
+  readonly clusterId?: string;
   /** The stores of the cluster that the nodes join. */
   readonly members?: readonly { readonly address: string }[];
   /** The installer must be able to place restored data. */
@@ -59,7 +61,7 @@ export async function hostBundles(
   releaseFile: string,
   nodes: readonly BundledNode[],
   certificates: readonly NewFile[],
-  { isCombined = false, adopt, members = [], isRestored = false }: BundleOptions,
+  { isCombined = false, adopt, clusterId, members = [], isRestored = false }: BundleOptions,
 ): Promise<HostBundle[]> {
   const { archive, systemdFile } = await readRelease(releaseFile);
   if (isRestored && !Buffer.from(systemdFile('install-bundle.sh')).includes('restore-'))
@@ -87,7 +89,9 @@ export async function hostBundles(
       ...own.map(({ role, text }) => ({ path: join('etc', `${role}.yaml`), content: text, mode: 0o640 })),
       ...(store === undefined
         ? []
-        : [{ path: join('etc', 'environment'), content: backupEnvironment(store, stores), mode: 0o644 }]),
+        : [
+            { path: join('etc', 'environment'), content: backupEnvironment(store, { stores, clusterId }), mode: 0o644 },
+          ]),
       ...ownCertificates.map((file) => ({ ...file, path: join('etc', 'tls', file.path) })),
       ...new Map(own.flatMap(({ tokens = [] }) => tokens).map((file) => [file.path, file])).values(),
       ...units.map((unit) => ({ path: join('units', unit), content: systemdFile(unit), mode: 0o644 })),
@@ -142,12 +146,16 @@ function requireOnePerRole(host: string, nodes: readonly BundledNode[]): void {
 }
 
 /** The backups use the store's certificate, so that no machine holds an admin key. */
-function backupEnvironment({ tls }: BundledNode, stores: readonly string[]): string {
+function backupEnvironment(
+  { tls }: BundledNode,
+  { stores, clusterId }: { readonly stores: readonly string[]; readonly clusterId: string | undefined },
+): string {
   const credentials =
     tls === undefined ? [] : [`SEQSVR_CA=${tls.ca}`, `SEQSVR_CERT=${tls.cert}`, `SEQSVR_KEY=${tls.key}`];
   return [
     '# How seqsvr-backup.service reaches the stores.',
     `SEQSVR_ENDPOINTS=${[...new Set(stores)].join(',')}`,
+    ...(clusterId === undefined ? [] : [`SEQSVR_CLUSTER_ID=${clusterId}`]),
     ...credentials,
     '',
   ].join('\n');

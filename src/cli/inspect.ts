@@ -2,14 +2,13 @@ import { createConnection, isIP } from 'node:net';
 import { checkServerIdentity, connect } from 'node:tls';
 import { budgetOf, type Clock, sleep, systemClock } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
-import { SeqError } from '../base/errors.js';
+import { invalid, refusalOf, SeqError } from '../base/errors.js';
 import { GrowingTimeout } from '../base/growing-timeout.js';
 import { EXIT } from '../daemon/exit.js';
 import { bareHostOf, splitAddress } from '../model/address.js';
 import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
 import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
-import { processHosts } from '../rpc/client/host-cache.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { quietGrpc } from '../rpc/transport.js';
 import {
@@ -22,9 +21,10 @@ import {
   withProgress,
 } from '../telemetry/cluster-health.js';
 import { discoverRoute } from '../telemetry/discovery.js';
-import { fetchSighting, withHistories } from '../telemetry/histories.js';
-import type { ConnectionArgs, DialFiles } from './connection.js';
-import { adminDialerOf, transportOf } from './dial.js';
+import { fetchSighting, type Sighting, sightingsIn, withHistories } from '../telemetry/histories.js';
+import { type ChoiceOptions, chooseCluster } from './cluster-choice.js';
+import type { ConnectionArgs } from './connection.js';
+import { adminDialerOf } from './dial.js';
 
 /** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
 export const ATTEMPT_LIMIT_MS = 1_000;
@@ -56,52 +56,65 @@ export async function withPool<Result>(
   }
 }
 
+/** How to find the cluster at a command's endpoints. */
+export interface SearchOptions extends QueryOptions, ChoiceOptions {
+  readonly acceptsGateway?: boolean;
+}
+
 /**
- * Tries the endpoints in order until one returns a routing table. Throws UNAVAILABLE on timeout, ABORTED if the signal
- * fires, or the last error if none was retryable.
+ * Asks all endpoints until one returns a routing table, and returns that of the cluster which chooseCluster() selects.
+ * Throws its error, UNAVAILABLE on timeout, ABORTED if the signal fires, or the last error if none was retryable.
  */
 export async function fetchTable(
   endpoints: readonly string[],
-  { pool, clock, timeoutMs, signal, acceptsGateway }: QueryOptions & { readonly acceptsGateway?: boolean },
+  options: SearchOptions,
   attempt = new GrowingTimeout(ATTEMPT_TIMEOUT),
 ): Promise<RoutingTable> {
+  const { clock, timeoutMs, signal, acceptsGateway } = options;
   for (const endpoint of endpoints) splitAddress(endpoint);
   const endMs = clock.nowMs() + timeoutMs;
+  const leftMs = (): number => Math.max(0, endMs - clock.nowMs());
   let last = new SeqError('UNAVAILABLE', 'no time was left');
-  while (clock.nowMs() < endMs) {
-    let isPermanent = true;
-    let hasTimedOut = false;
-    for (const endpoint of endpoints) {
-      const attemptMs = Math.min(attempt.ms, endMs - clock.nowMs());
-      if (attemptMs <= 0) break;
-      try {
-        const { routing } = await discoverRoute(endpoint, { pool, clock, timeoutMs: attemptMs, signal });
-        const table = routing && tableFromWire(routing);
-        if (table === undefined) throw new SeqError('UNAVAILABLE', `${endpoint} knows no routing table yet`);
-        if (acceptsGateway || gatewayAddressOf(table) === undefined) return table;
-        last = new SeqError(
-          'INVALID_ARGUMENT',
-          `${endpoint} is a gateway, which serves only counters: ` +
-            `this command needs a store or an AllocSvr${SERVE_HINT}`,
-        );
-      } catch (error) {
-        if (!SeqError.is(error)) throw error;
-        last = error;
-      }
-      isPermanent &&= !last.retryable;
-      hasTimedOut ||= last.code === 'TIMEOUT';
+  while (leftMs() > 0) {
+    const round = { ...options, timeoutMs: Math.min(attempt.ms, leftMs()) };
+    const results = await Promise.all(endpoints.map((endpoint) => tableAt(endpoint, round).catch(refusalOf)));
+    const replies = results.filter((result): result is TableReply => !(result instanceof SeqError));
+    const errors = results.filter((result) => result instanceof SeqError);
+    const own = chooseCluster(
+      replies.flatMap(({ sightings }) => sightings),
+      { ...options, endpoints },
+    );
+    for (const { address, table, sightings } of replies) {
+      if (!sightings.every((sighting) => own.includes(sighting))) continue;
+      if (acceptsGateway || gatewayAddressOf(table) === undefined) return table;
+      const needs = `this command needs a store or an AllocSvr${SERVE_HINT}`;
+      errors.push(invalid(`${address} is a gateway, which serves only counters: ${needs}`));
     }
-    if (isPermanent) throw last;
-    if (hasTimedOut) attempt.onExpired();
-    await sleep(clock, Math.min(ROUND_PAUSE_MS, Math.max(0, endMs - clock.nowMs())), signal);
+    last = errors.at(-1) ?? last;
+    if (errors.every(({ retryable }) => !retryable)) throw last;
+    if (errors.some(({ code }) => code === 'TIMEOUT')) attempt.onExpired();
+    await sleep(clock, Math.min(ROUND_PAUSE_MS, leftMs()), signal);
   }
   const message =
     `no routing table from ${endpoints.join(', ')} within ${formatDuration(Math.round(timeoutMs))}: ` + last.message;
   throw new SeqError('UNAVAILABLE', message, { definite: true, cause: last });
 }
 
+interface TableReply {
+  readonly address: string;
+  readonly table: RoutingTable;
+  /** Empty if the node is too old to name its history. */
+  readonly sightings: readonly Sighting[];
+}
+
+async function tableAt(address: string, options: QueryOptions): Promise<TableReply> {
+  const reply = await discoverRoute(address, options);
+  if (reply.routing === undefined) throw new SeqError('UNAVAILABLE', `${address} knows no routing table yet`);
+  return { address, table: tableFromWire(reply.routing), sightings: sightingsIn(reply, address) };
+}
+
 /** Queries all nodes of the routing table concurrently, and then any further nodes that the stores report. */
-export async function inspectCluster(endpoints: readonly string[], options: QueryOptions): Promise<Inspection> {
+export async function inspectCluster(endpoints: readonly string[], options: SearchOptions): Promise<Inspection> {
   const leftMs = budgetOf(options.timeoutMs, options.clock);
   // Reserve some time for the status calls, however long fetching the table takes.
   const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
@@ -120,7 +133,7 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
 export async function inspectHistories(
   endpoints: readonly string[],
   options: QueryOptions,
-  inspectFirst = (): Promise<Inspection> => inspectCluster(endpoints, options),
+  inspectFirst = (): Promise<Inspection> => inspectCluster(endpoints, { ...options, reportsOthers: true }),
 ): Promise<Inspection> {
   const { pool, clock, timeoutMs } = options;
   const leftMs = budgetOf(timeoutMs, clock);
@@ -175,11 +188,13 @@ export function requireAccess(inspection: Inspection): Inspection {
   throw new SeqError(denied.code, denied.error, { definite: true, endpoint: denied.address });
 }
 
-function membersOf(answers: readonly NodeAnswer[]): string[] {
+/** Returns the addresses of the nodes that the stores list. Another cluster may use that of a removed AllocSvr. */
+export function membersOf(answers: readonly NodeAnswer[]): string[] {
   return answers.flatMap(({ status }) => {
     if (status?.role?.$case !== 'store') return [];
     const { allocs, members } = status.role.value;
-    return [...allocs, ...members].map(({ address }) => address).filter((address) => address !== '');
+    const expected = allocs.filter(({ isRemoved }) => !isRemoved);
+    return [...expected, ...members].map(({ address }) => address).filter((address) => address !== '');
   });
 }
 
@@ -228,42 +243,8 @@ function unlessRefused(endpoint: string, clock: Clock): Promise<void> {
   });
 }
 
-interface LiveNodesOptions {
-  readonly clusterId: string;
-  /** Without matching credentials, a TLS node does not reveal its cluster and is assumed to belong to this one. */
-  readonly tls: DialFiles | undefined;
-  readonly clock: Clock;
-}
-
-/** Returns `NAME at ADDRESS` for each running node that belongs, or may belong, to the cluster. */
-export async function liveNodes(
-  addresses: readonly string[],
-  { clusterId, tls, clock }: LiveNodesOptions,
-): Promise<string[]> {
-  const plain = new ChannelPool({ clock });
-  const secure = tls && new ChannelPool({ clock, wire: transportOf({ tls }) });
-  const identify = async (address: string): Promise<string[]> => {
-    // A slow name server must not make a running node look stopped.
-    await processHosts.preload([address]);
-    // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
-    const certified = await certifiedNodeAt(address, clock);
-    const pool = certified === undefined ? plain : secure;
-    const [answer] =
-      pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
-    const name = answer?.status?.name ?? certified?.name;
-    const isOther = answer?.status !== undefined && answer.status.clusterId !== clusterId;
-    return name === undefined || isOther ? [] : [`${name} at ${address}`];
-  };
-  try {
-    return (await Promise.all(addresses.map(identify))).flat();
-  } finally {
-    plain.close();
-    secure?.close();
-  }
-}
-
 /** Returns the node in the server's certificate, or `undefined` if no node certificate is presented. */
-function certifiedNodeAt(address: string, clock: Clock): Promise<NodeAnswer['certified']> {
+export function certifiedNodeAt(address: string, clock: Clock): Promise<NodeAnswer['certified']> {
   return new Promise((resolve) => {
     const { host, port } = splitAddress(address);
     // No data is sent, so the server does not need to be verified.

@@ -67,6 +67,7 @@ export async function runProgram(
   const commandOutput = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
   let located: Located = { path: [] };
   let mayNameContext = true;
+  const warnings = new Set<string>();
   const calls: CallLog = {
     request,
     log: args.includes('--verbose') ? (line) => output.talk(line) : undefined,
@@ -79,6 +80,10 @@ export async function runProgram(
       const isTerse = located.path[0] === 'seq' && located.path[1] !== 'advance';
       if (mayNameContext && (isFlagOverridden || !isTerse)) commandOutput.talk(line);
       mayNameContext = false;
+    },
+    onWarning: (warning) => {
+      if (!warnings.has(warning)) commandOutput.talk(`warning: ${warning}`);
+      warnings.add(warning);
     },
   };
   let chosen: (() => number | Promise<number>) | undefined;

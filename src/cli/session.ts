@@ -31,7 +31,7 @@ export async function withSession<Result>(
   work: (session: StoreSession) => Promise<Result>,
 ): Promise<Result> {
   return withPool(args, async (pool) => {
-    const finder = new StoreFinder({ endpoints: args.endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
+    const finder = new StoreFinder({ ...args, pool, clock: systemClock });
     return work(new StoreSession(finder, streams, args.isTimeoutGiven ? args.timeoutMs : undefined));
   });
 }

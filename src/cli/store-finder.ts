@@ -10,6 +10,8 @@ import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
 import { fetchStatuses, type NodeAnswer, withProgress } from '../telemetry/cluster-health.js';
+import { fetchSighting } from '../telemetry/histories.js';
+import { type NodeBallot, type ChoiceOptions, chooseCluster } from './cluster-choice.js';
 import { ATTEMPT_TIMEOUT, SERVE_HINT } from './inspect.js';
 
 /** The longest attempt at a change: the server's own limit plus time for the network. */
@@ -26,8 +28,21 @@ export interface SeenStore {
   readonly store: StoreStatus;
 }
 
+interface FinderOptions extends ChoiceOptions {
+  readonly endpoints: readonly string[];
+  /** Only nodes of this cluster, or of one that was restored from it, may answer. */
+  readonly clusterId?: string | undefined;
+  readonly pool: ChannelPool;
+  readonly clock: Clock;
+  readonly random?: Random;
+  readonly timeoutMs: number;
+}
+
 /** Discovers the stores of a set from any of its nodes, and calls the leader. */
 export class StoreFinder {
+  /** The addresses at which a search has found another cluster. Later searches skip them. */
+  readonly excluded = new Set<string>();
+  readonly #options: FinderOptions;
   readonly #endpoints: readonly string[];
   readonly #pool: ChannelPool;
   readonly #clock: Clock;
@@ -37,13 +52,9 @@ export class StoreFinder {
   readonly #probeTimeout = new GrowingTimeout(ATTEMPT_TIMEOUT);
 
   /** `timeoutMs` starts now and covers all calls made through this finder. */
-  constructor(options: {
-    readonly endpoints: readonly string[];
-    readonly pool: ChannelPool;
-    readonly clock: Clock;
-    readonly random?: Random;
-    readonly timeoutMs: number;
-  }) {
+  constructor(options: FinderOptions) {
+    if (options.clusterId !== undefined) options.pool.setCluster(options.clusterId);
+    this.#options = options;
     this.#endpoints = options.endpoints;
     this.#pool = options.pool;
     this.#clock = options.clock;
@@ -58,8 +69,9 @@ export class StoreFinder {
   }
 
   /** Returns a finder for another set, which is another cluster. It gets the remaining time, at most `limitMs`. */
-  elsewhere(endpoints: readonly string[], limitMs: number): StoreFinder {
+  elsewhere(endpoints: readonly string[], limitMs: number, choice: ChoiceOptions = {}): StoreFinder {
     return new StoreFinder({
+      ...choice,
       endpoints,
       pool: this.#pool.branch(),
       clock: this.#clock,
@@ -75,9 +87,10 @@ export class StoreFinder {
   /**
    * Returns every store that replies in time, among the endpoints, the members that they list, and the stores
    * in the routing tables of AllocSvrs. If no endpoint returns a status, throws their access error or UNAVAILABLE.
+   * If the nodes belong to several clusters, chooseCluster() selects one or throws.
    */
   async search(): Promise<SeenStore[]> {
-    const first = await this.#probe(this.#endpoints);
+    const first = await this.#probe(this.#endpoints.filter((endpoint) => !this.excluded.has(endpoint)));
     if (first.every(({ status }) => status === undefined)) {
       const why = first.map(({ error }) => error).join('; ');
       const code = first.find(
@@ -95,16 +108,19 @@ export class StoreFinder {
         ...optional('connectionFault', mainFaultOf(first)),
       });
     }
-    // The first reply determines the cluster that all other nodes must belong to.
-    this.#pool.setCluster(first.map(({ status }) => status?.clusterId).find((id) => id !== undefined && id !== ''));
+    if (this.#options.clusterId !== undefined)
+      for (const { address, error } of first.filter(({ isForeign }) => isForeign))
+        this.#options.calls?.onWarning?.(`ignoring ${address}: ${error}`);
+    const own = await this.#ofOneCluster(first);
     const discovered = new Set<string>();
-    for (const { address, status } of first) {
+    for (const { address, status } of own) {
       if (status?.role?.$case === 'store')
         for (const member of status.role.value.members) discovered.add(member.address);
       if (status?.role?.$case === 'alloc') for (const store of await this.#storesOf(address)) discovered.add(store);
     }
-    const others = [...discovered].filter((address) => isDialable(address) && !this.#endpoints.includes(address));
-    return storesAmong([...first, ...(await this.#probe(others.slice(0, STORES_MAX)))]);
+    const isNew = (address: string): boolean => !this.#endpoints.includes(address) && !this.excluded.has(address);
+    const others = [...discovered].filter((address) => isDialable(address) && isNew(address));
+    return storesAmong(await this.#ofOneCluster([...own, ...(await this.#probe(others.slice(0, STORES_MAX)))]));
   }
 
   /** Returns the stores that reply at these addresses, with all facts that the health rule needs. */
@@ -174,6 +190,34 @@ export class StoreFinder {
     }
   }
 
+  /** Drops the answers of other clusters, and addresses all later calls to the chosen one. */
+  async #ofOneCluster(answers: readonly NodeAnswer[]): Promise<NodeAnswer[]> {
+    const ids = new Set(answers.flatMap(({ status }) => status?.clusterId || []));
+    const generations = new Set(answers.flatMap((answer) => generationOf(answer) ?? []));
+    // Routing tables can be large, and nodes that agree on both have one history.
+    const isInDoubt = ids.size > 1 || generations.size > 1;
+    const ballots = isInDoubt ? (await Promise.all(answers.map((answer) => this.#ballotsOf(answer)))).flat() : [];
+    const own = chooseCluster(ballots, this.#options);
+    const clusterId = own[0]?.identity.clusterId ?? [...ids][0];
+    for (const { address } of ballots.filter((ballot) => !own.includes(ballot))) this.excluded.add(address);
+    for (const { address, status } of answers)
+      if (status?.clusterId && status.clusterId !== clusterId) this.excluded.add(address);
+    this.#pool.setCluster(clusterId);
+    return answers.filter(({ address }) => !this.excluded.has(address));
+  }
+
+  /** A node that has a routing table always votes, so that a lost reply cannot leave another cluster unopposed. */
+  async #ballotsOf(answer: NodeAnswer): Promise<NodeBallot[]> {
+    const { address, status } = answer;
+    if (!status?.clusterId || generationOf(answer) === undefined) return [];
+    const [sighting] = await fetchSighting(address, {
+      pool: this.#pool,
+      clock: this.#clock,
+      timeoutMs: this.#probeMs(),
+    });
+    return [sighting ?? { address, identity: { clusterId: status.clusterId, linked: [] } }];
+  }
+
   async #storesOf(alloc: string): Promise<string[]> {
     try {
       const { routing } = await this.#pool
@@ -198,6 +242,11 @@ export class StoreFinder {
   #attemptMs(): number {
     return Math.max(1, Math.min(CALL_LIMIT_MS, this.leftMs));
   }
+}
+
+/** Returns `undefined` for a node without a routing table. */
+function generationOf({ status }: NodeAnswer): bigint | undefined {
+  return status?.role?.value.routingVersion?.generation || undefined;
 }
 
 function storesAmong(answers: readonly NodeAnswer[]): SeenStore[] {

@@ -9,6 +9,7 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
+import { wasRemoved } from '../store/snapshot/restart-state.js';
 import { fetchStatuses, type QueryOptions, withProgress } from '../telemetry/cluster-health.js';
 import { fetchSighting, judgeHistories, withHistories } from '../telemetry/histories.js';
 
@@ -62,7 +63,8 @@ export async function storeSample(server: Pick<StoreServer, 'node'> | undefined,
   if (server === undefined || table === undefined)
     throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
   const { node } = server;
-  const addresses = [...table.stores, ...node.members.list(), ...node.state.allocs].map(({ address }) => address);
+  const allocs = node.state.allocs.filter((alloc) => !wasRemoved(alloc));
+  const addresses = [...table.stores, ...node.members.list(), ...allocs].map(({ address }) => address);
   const answers = await query(table, addresses, async (address, options) =>
     Promise.all((await fetchStatuses([address], options)).map((answer) => withProgress(answer, options))),
   );

@@ -379,6 +379,8 @@ function warningOf({ name, state, condition, isHeard }: NodeView): string[] {
   if (condition === 'absent' && isHeard) return [`${name} is absent: unless it has just stopped, check its firewall`];
   if (condition === 'absent' && state !== 'stray')
     return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is permanently gone`];
+  if (condition === 'removed')
+    return [`${name} was removed, but is still listed: 'seqctl alloc remove ${name}' deletes its entry`];
   if (condition === 'drained' || condition === 'draining')
     return [`${name} is ${condition}: a restart or 'seqctl alloc resume ${name}' ends that`];
   return [];

@@ -3,6 +3,7 @@ import { groupByHistory, type NodeIdentity, nodeIdentityOf } from '../model/iden
 import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
 import { NO_SETS } from '../model/sets.js';
 import { setMapFromWire, tableFromWire } from '../rpc/codec/model.js';
+import type { GetRouteResponse } from '../rpc/gen/seqsvr/v1/seq.js';
 import { type Inspection, leaderAmong, type NodeAnswer, type QueryOptions, type Split } from './cluster-health.js';
 import { discoverRoute } from './discovery.js';
 
@@ -105,16 +106,20 @@ export async function withHistories(
  */
 export async function fetchSighting(address: string, options: QueryOptions): Promise<Sighting[]> {
   try {
-    const { routing, sets } = await discoverRoute(address, options);
-    const table = routing && tableFromWire(routing);
-    // An older gateway drops the founding id.
-    if (table === undefined || (gatewayAddressOf(table) !== undefined && table.foundingId === undefined)) return [];
-    const identity = nodeIdentityOf(table, sets === undefined ? NO_SETS : setMapFromWire(sets));
-    return identity === undefined ? [] : [{ address, table, identity }];
+    return sightingsIn(await discoverRoute(address, options), address);
   } catch (error) {
     if (SeqError.is(error)) return [];
     throw error;
   }
+}
+
+/** Returns nothing if the reply does not name a history. */
+export function sightingsIn({ routing, sets }: GetRouteResponse, address: string): Sighting[] {
+  const table = routing && tableFromWire(routing);
+  // An older gateway drops the founding id.
+  if (table === undefined || (gatewayAddressOf(table) !== undefined && table.foundingId === undefined)) return [];
+  const identity = nodeIdentityOf(table, sets === undefined ? NO_SETS : setMapFromWire(sets));
+  return identity === undefined ? [] : [{ address, table, identity }];
 }
 
 function historiesOf(sightings: readonly Sighting[]): Sighting[][] {

@@ -172,9 +172,7 @@ async function withNodes(
 ): Promise<number> {
   return withPool(args, async (pool) => {
     const leftMs = budgetOf(args.timeoutMs, systemClock);
-    const { answers } = requireAccess(
-      await inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }),
-    );
+    const { answers } = requireAccess(await inspectCluster(args.endpoints, { ...args, pool, clock: systemClock }));
     return work(answers, pool, leftMs);
   });
 }

@@ -3,6 +3,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { reasonFor } from '../../model/audit-reason.js';
 import { type AllocId, parseAllocId } from '../../model/ids.js';
 import { type GetArbiterResponse, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { fetchRemovedAllocs, removeAlloc } from '../alloc-removal.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   type ConnectionArgs,
@@ -152,7 +153,11 @@ function allocResume(args: AllocArgs, streams: Streams): Promise<number> {
 function allocRemove(args: AllocArgs & { readonly isConfirmed: boolean }, streams: Streams): Promise<number> {
   const name = parseAllocId(args.name);
   return withSession(args, streams, async (session) => {
-    const { sectionCount, waitLeftMs } = requireAlloc(await fetchArbiter(session.finder), name);
+    const arbiter = await fetchArbiter(session.finder);
+    // Scripts repeat the command, because up to release 0.9.0 only the second run deleted the entry.
+    const isRepeated =
+      arbiter.allocs.every(({ id }) => id !== name) && (await fetchRemovedAllocs(session.finder)).includes(name);
+    const { sectionCount, waitLeftMs } = isRepeated ? { sectionCount: 0, waitLeftMs: 0 } : requireAlloc(arbiter, name);
     const effect =
       sectionCount === 0
         ? 'it has no sections'
@@ -161,8 +166,7 @@ function allocRemove(args: AllocArgs & { readonly isConfirmed: boolean }, stream
     const consequence = `this removes ${name} from the set until it registers again: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'alloc remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-    const request = { allocId: name, reason: reasonFor(`remove ${name}`, args.reason) };
-    await session.finder.callLeader((channel, options) => channel.call(Placement.removeAlloc, request, options));
+    if (!isRepeated) await removeAlloc(session.finder, { name, note: args.reason });
     print(streams.output, args.output, {
       kind: 'AllocRemoved',
       body: { name, sections: sectionCount },

@@ -6,6 +6,8 @@ import type { AllocMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { leaderAmong, type QueryOptions } from '../../telemetry/cluster-health.js';
+import { tokensIn, tokenWarnings } from '../../telemetry/token-warnings.js';
+import { HISTORY_LIMIT } from '../alloc-removal.js';
 import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connection.js';
 import { inspectHistories, withPool } from '../inspect.js';
 import { print } from '../output.js';
@@ -13,8 +15,6 @@ import { checkStop, type StopFacts, type StopVerdict } from '../stop-check.js';
 import type { Streams } from '../terminal.js';
 
 const POLL_EVERY_MS = 250;
-/** The whole audit trail. */
-const HISTORY_LIMIT = 500;
 
 /** `seqctl cluster can-stop NAME...`. Exits with 0 if the nodes may stop, and with 5 if not. */
 export async function clusterCanStop(

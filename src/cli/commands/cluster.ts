@@ -19,6 +19,7 @@ import {
   START_COMMAND,
   viewOf,
 } from '../../telemetry/cluster-health.js';
+import { fetchRemovedAllocs } from '../alloc-removal.js';
 import { expiryWarnings } from '../cert/expiry-warnings.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
@@ -224,8 +225,11 @@ async function missingAllocs(finder: StoreFinder, leader: string, { nodes }: Clu
   const reply = await finder
     .callAt(leader, (channel, options) => channel.call(Placement.getArbiter, {}, options))
     .catch(refusalOf);
-  return (reply instanceof SeqError ? [] : (reply.policy?.standbys ?? []))
-    .filter((id) => nodes.every(({ name }) => name !== id))
+  const standbys = reply instanceof SeqError ? [] : (reply.policy?.standbys ?? []);
+  const missing = standbys.filter((id) => nodes.every(({ name }) => name !== id));
+  const removed = missing.length === 0 ? [] : await fetchRemovedAllocs(finder).catch(refusalOf);
+  return missing
+    .filter((id) => removed instanceof SeqError || !removed.includes(id))
     .map((id) => `${id} is a standby, but has never registered: check its machine`);
 }
 
@@ -258,9 +262,8 @@ function withSetProblems(view: ClusterReport, setProblems: readonly SetProblem[]
 
 /** Queries every node. Throws UNAVAILABLE, or the node's error if the caller lacks permission. */
 export async function inspect(args: ConnectionArgs): Promise<Inspection> {
-  const { endpoints, timeoutMs } = args;
   return withPool(args, async (pool) => {
-    return requireAccess(await inspectCluster(endpoints, { pool, clock: systemClock, timeoutMs }));
+    return requireAccess(await inspectCluster(args.endpoints, { ...args, pool, clock: systemClock }));
   });
 }
 

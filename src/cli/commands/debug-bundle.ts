@@ -133,7 +133,7 @@ async function addCluster(bundle: Bundle, args: BundleArgs, clock: Clock): Promi
   await bundle.add('nodes.json', async () => {
     const pool = new ChannelPool({ clock, wire: adminDialerOf(args) });
     try {
-      const inspection = await inspectCluster(endpoints, { pool, clock, timeoutMs });
+      const inspection = await inspectCluster(endpoints, { ...args, pool, clock });
       nodes = inspection.answers;
       await bundle.add('cluster.json', () => toJson('ClusterStatus', viewOf(inspection)));
       await addArbiter(bundle, new StoreFinder({ endpoints, pool, clock, timeoutMs }));

@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import { type Clock, systemClock } from '../../base/clock.js';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
+import { messageOf, optional, refusalOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig } from '../../config/config.js';
@@ -11,6 +11,7 @@ import { EXIT, withUser } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { parseTokens, readToken } from '../../daemon/token-file.js';
 import { programVersion } from '../../daemon/version.js';
+import { isDialable } from '../../model/address.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import { ChannelPool, type Dialer } from '../../rpc/client/channel-pool.js';
 import { quietGrpc } from '../../rpc/transport.js';
@@ -183,7 +184,7 @@ export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes):
       const targets =
         config === undefined
           ? { addresses: args.endpoints, isExpected: true }
-          : { addresses: storesOf(config), isExpected: false };
+          : { addresses: storesOf(config), isExpected: false, config };
       return examineNodes({ ...targets, tls }, probes);
     },
     machine: () => [
@@ -308,7 +309,12 @@ async function examineDisk(folder: string, probes: Probes): Promise<Finding[]> {
 }
 
 async function examineNodes(
-  targets: { readonly addresses: readonly string[]; readonly isExpected: boolean; readonly tls: DialFiles | undefined },
+  targets: {
+    readonly addresses: readonly string[];
+    readonly isExpected: boolean;
+    readonly tls: DialFiles | undefined;
+    readonly config?: NodeConfig;
+  },
   probes: Probes,
 ): Promise<Finding[]> {
   const { clock } = probes;
@@ -329,7 +335,8 @@ async function examineNodes(
   }
   const pool = new ChannelPool({ clock, wire });
   try {
-    const first = await fetchStatuses(targets.addresses, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
+    const addresses = (targets.config && (await currentStores(targets.config, pool, clock))) ?? targets.addresses;
+    const first = await fetchStatuses(addresses, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
     const findings: Finding[] = [];
     // Time one node at a time over the open connections, to measure the network and not this process.
     for (const { address, error, code } of first) {
@@ -347,14 +354,22 @@ async function examineNodes(
       findings.push(checks.checkReachability(reached, programVersion(), targets.isExpected));
     }
     if (first.some(({ error, code }) => error === '' || code === 'PERMISSION_DENIED'))
-      findings.push(...(await sharedAddresses(targets.addresses, pool, clock)));
-    const lease = first.some(({ error }) => error === '')
-      ? await committedLease(targets.addresses, pool, clock)
-      : undefined;
+      findings.push(...(await sharedAddresses(addresses, pool, clock)));
+    const lease = first.some(({ error }) => error === '') ? await committedLease(addresses, pool, clock) : undefined;
     return lease === undefined ? findings : [...findings, checks.checkDrift(lease, probes.timeDaemon(), true)];
   } finally {
     pool.close();
   }
+}
+
+/** A config still lists replaced stores, so a running cluster knows better. Returns `undefined` if it does not answer. */
+async function currentStores(config: NodeConfig, pool: ChannelPool, clock: Clock): Promise<string[] | undefined> {
+  if (config.role === 'gateway') return undefined;
+  const own = pool.branch();
+  own.setCluster(config.cluster);
+  const seeds = [config.advertise ?? config.listen, ...storesOf(config)].filter(isDialable);
+  const table = await fetchTable(seeds, { pool: own, clock, timeoutMs: ATTEMPT_LIMIT_MS }).catch(refusalOf);
+  return table instanceof SeqError ? undefined : table.stores.map(({ address }) => address);
 }
 
 /** Finds AllocSvrs that advertise the same address. Finds none if no node has a routing table yet. */

@@ -150,7 +150,7 @@ async function printEndpoints(
 }
 
 async function everyNode(args: EndpointArgs, pool: ChannelPool): Promise<string[]> {
-  const { answers } = await inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs });
+  const { answers } = await inspectCluster(args.endpoints, { ...args, pool, clock: systemClock });
   return answers.map(({ address }) => address);
 }
 

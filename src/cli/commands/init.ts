@@ -160,7 +160,7 @@ export async function init(
   const tlsRoot = tlsRootOf(args);
   const nodes = initFiles({ ...args, clusterId, tlsRoot });
   const pems = args.isTls ? await initTls(nodes, { random, nowMs: clock.wallMs(), days: args.days }) : [];
-  const bundles = await bundlesOf(args, nodes, pems);
+  const bundles = await bundlesOf({ ...args, clusterId }, nodes, pems);
   const saveContext = args.context === undefined ? undefined : prepareContext(args.context, args);
 
   const configs = nodes.map(({ name, role, text }) => ({
@@ -205,7 +205,11 @@ function tlsRootOf({ isTls, tlsDir, release, out }: InitArgs): string | undefine
   return isTls ? resolveNodePath(tlsDir ?? (release === undefined ? join(out, 'tls') : TLS_ROOT)) : undefined;
 }
 
-async function bundlesOf(args: InitArgs, nodes: readonly InitFile[], pems: readonly NewFile[]): Promise<HostBundle[]> {
+async function bundlesOf(
+  args: InitArgs & { readonly clusterId: string },
+  nodes: readonly InitFile[],
+  pems: readonly NewFile[],
+): Promise<HostBundle[]> {
   if (args.release === undefined) return [];
   if (args.dataRoot !== DATA_ROOT)
     throw invalid(

@@ -313,8 +313,7 @@ async function checkLowering(
   args: ConnectionArgs & WriteTimeoutFlags,
   { output }: Streams,
 ): Promise<void> {
-  const inspect = () =>
-    withPool(args, (pool) => inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
+  const inspect = () => withPool(args, (pool) => inspectCluster(args.endpoints, { ...args, pool, clock: systemClock }));
   const first = await inspect();
   await sleep(systemClock, PLAIN_SAMPLE_MS);
   for (const line of plainTrafficOf(first, await inspect())) output.talk(line);

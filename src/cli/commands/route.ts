@@ -126,7 +126,7 @@ const COLUMNS: readonly TableColumn<KeyRouteRow & Partial<RouteRow>>[] = [
 /** `seqctl route show`. */
 async function routeShow(args: ConnectionArgs, output: Output): Promise<number> {
   return withPool(args, async (pool) => {
-    const table = await fetchTable(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs });
+    const table = await fetchTable(args.endpoints, { ...args, pool, clock: systemClock });
     const routes = routeRowsOf(table);
     const keyRoutes = keyRouteRowsOf(table);
     const { version, geometry, stores, allocs } = table;
@@ -203,7 +203,7 @@ async function routeExplain(args: ExplainArgs, streams: Streams): Promise<number
   return withPool(args, async (pool) => {
     const { endpoints, timeoutMs } = args;
     const leftMs = budgetOf(timeoutMs, systemClock);
-    const table = await fetchTable(endpoints, { pool, clock: systemClock, timeoutMs });
+    const table = await fetchTable(endpoints, { ...args, pool, clock: systemClock });
     const newFinder = () =>
       new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
     const isHere =

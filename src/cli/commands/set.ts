@@ -164,7 +164,7 @@ function setAdd(args: SetAddArgs, streams: Streams): Promise<number> {
 export async function addSet(finder: StoreFinder, args: SetAddArgs, streams: Streams): Promise<number> {
   const request = parseSetAdd(args);
   const { name } = request;
-  const addedFinder = finder.elsewhere(request.seeds, finder.leftMs);
+  const addedFinder = finder.elsewhere(request.seeds, finder.leftMs, { reportsOthers: true });
   for (let attempt = 1; ; attempt += 1) {
     const { input, homeFinder } = await survey({ finder, addedFinder }, request);
     const change = planSetAdd(input);
@@ -210,6 +210,13 @@ async function survey(
   request: SetAddRequest,
 ): Promise<{ readonly input: SetAddInput; readonly homeFinder: StoreFinder }> {
   const added = await fetchSetReport(addedFinder);
+  // The map keeps the seeds, so a majority of them is not enough.
+  const stranger = request.seeds.find((seed) => addedFinder.excluded.has(seed));
+  if (stranger !== undefined)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--seeds must belong to one cluster, but ${stranger} is no node of cluster ${added.clusterId}`,
+    );
   const contacted = await fetchSetReport(finder);
   const homeEntry = keySetOf(contacted.map);
   let homeFinder = finder;

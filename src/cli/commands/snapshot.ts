@@ -5,7 +5,14 @@ import { invalid } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import { defineCommand, defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, LONG_RUNNING_OPTIONS, parseConnection, parseFormat, parseInteger } from '../connection.js';
+import {
+  CONNECTION_OPTIONS,
+  IGNORE_NODES,
+  LONG_RUNNING_OPTIONS,
+  parseConnection,
+  parseFormat,
+  parseInteger,
+} from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
 import type { RestoreArgs } from '../snapshot/restore.js';
 import { snapshotSummary, snapshotSave, snapshotTable } from '../snapshot/save.js';
@@ -79,6 +86,7 @@ export const snapshotCommand = defineNoun({
           default: false,
           describe: 'Test restore: the old cluster keeps running, and numbers from the new one must not be used',
         },
+        'ignore-nodes': IGNORE_NODES,
         'member-of': {
           type: 'string',
           describe:
@@ -104,6 +112,7 @@ export const snapshotCommand = defineNoun({
         const how = {
           confirm: args.confirm,
           isRehearsal: args.rehearsal,
+          ignoredNodes: args['ignore-nodes'],
           memberOf: args['member-of'],
           output: parseFormat(args.output),
         };
@@ -124,10 +133,15 @@ export const snapshotCommand = defineNoun({
         keep: {
           type: 'string',
           default: '24',
-          describe: 'Number of valid snapshots to keep; the newest is always kept',
+          describe: "Number of this cluster's valid snapshots to keep; those of other clusters are never deleted",
           requiresArg: true,
         },
         once: { type: 'boolean', default: false, describe: 'Save one snapshot and exit (for cron)' },
+        'cluster-id': {
+          ...TEXT,
+          describe: 'Save only this cluster, or one that was restored from it',
+          hasVariable: true,
+        },
         'metrics-file': {
           type: 'string',
           describe: 'File to write metrics to, for the node_exporter textfile collector',
@@ -146,7 +160,11 @@ export const snapshotCommand = defineNoun({
           everyMs: parseDurationMs(args.every),
           keep: parseInteger('--keep', args.keep),
         };
-        const how = { isOnce: args.once, metricsFile: args['metrics-file'] };
+        const how = {
+          isOnce: args.once,
+          metricsFile: args['metrics-file'],
+          clusterId: args['cluster-id']?.toLowerCase(),
+        };
         const options = { ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), ...what, ...how };
         return (await import('../snapshot/schedule.js')).snapshotSchedule(options, streams);
       },
@@ -177,9 +195,8 @@ type DestinationFlags = Readonly<
 >;
 
 /** Throws INVALID_ARGUMENT unless the flags name exactly one destination. */
-function parseDestination(flags: DestinationFlags & { readonly rehearsal: boolean }): RestoreArgs['to'] {
+function parseDestination(flags: DestinationFlags): RestoreArgs['to'] {
   const { data, hosts, out, release, roots, config, 'data-dir': dataDir } = flags;
-  if (hosts !== undefined && flags.rehearsal) throw invalid('--rehearsal needs --data or --config, got --hosts');
   // The variable alone chooses no destination.
   const typedConfig = config === process.env['SEQSVR_CONFIG'] ? undefined : config;
   const chosen = [data, hosts ?? out ?? release ?? roots, dataDir ?? typedConfig].filter((one) => one !== undefined);

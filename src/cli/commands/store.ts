@@ -3,12 +3,11 @@ import { SeqError, show } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { joinOrWarn } from '../config-join.js';
-import { CONNECTION_OPTIONS, DRY_RUN, parseConnection, parseFormat } from '../connection.js';
-import { liveNodes } from '../inspect.js';
+import { CONNECTION_OPTIONS, DRY_RUN, IGNORE_NODES, parseConnection, parseFormat } from '../connection.js';
+import { type LiveNode, liveNodes, parseIgnoredNodes, requireStopped } from '../live-nodes.js';
 import { type Format, print } from '../output.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 
@@ -56,6 +55,7 @@ export const storeCommand = defineNoun({
           describe: 'Cluster ID; skips the confirmation prompt',
           requiresArg: true,
         },
+        'ignore-nodes': IGNORE_NODES,
         'dry-run': DRY_RUN,
         output: CONNECTION_OPTIONS.output,
       },
@@ -73,6 +73,7 @@ export const storeCommand = defineNoun({
           isForced: args['force-new-cluster'],
           bump: args.bump,
           confirm: args.confirm,
+          ignoredNodes: args['ignore-nodes'],
           isDryRun: args['dry-run'],
         };
         return storeRecover({ ...options, output: parseFormat(args.output) }, streams);
@@ -87,6 +88,8 @@ interface StoreRecoverArgs {
   readonly bump: string | undefined;
   /** The cluster ID, given in place of the confirmation prompt. */
   readonly confirm: string | undefined;
+  /** The value of --ignore-nodes. */
+  readonly ignoredNodes?: string | undefined;
   readonly isDryRun: boolean;
   readonly output: Format;
 }
@@ -100,6 +103,8 @@ type RecoverStore = (options: {
   readonly config: StoreConfig;
   /** How far to raise every maxSeq. `undefined` selects the default. */
   readonly bump: bigint | undefined;
+  /** Gets the addresses of the members in the data, and rejects if one of them runs. */
+  readonly checkMembers: (addresses: readonly string[]) => Promise<void>;
   readonly clock: typeof systemClock;
   readonly random: typeof systemRandom;
 }) => Promise<object>;
@@ -111,6 +116,7 @@ type RecoverStore = (options: {
 export async function storeRecover(args: StoreRecoverArgs, streams: Streams, recover?: RecoverStore): Promise<number> {
   if (!args.isForced) throw new SeqError('INVALID_ARGUMENT', '--force-new-cluster is required');
   const bump = args.bump === undefined ? undefined : parseBump(args.bump);
+  const ignored = parseIgnoredNodes(args.ignoredNodes);
   const config = loadConfig(args.config);
   if (config.role !== 'store')
     throw new SeqError(
@@ -130,14 +136,21 @@ export async function storeRecover(args: StoreRecoverArgs, streams: Streams, rec
     { consequence, word: cluster, isConfirmed: args.confirm !== undefined, flag: `--confirm ${cluster}` },
     streams,
   );
-  await requireOthersStopped(
+  const stopped = { ignored, refusal: runningStoresRefusal, output: streams.output };
+  const configured = await otherStores(
     config,
     config.members.map(({ address }) => address),
+  );
+  // The config still lists replaced members, and not those that joined later. The data has the current ones.
+  requireStopped(
+    configured.filter(({ isCertain }) => isCertain),
+    stopped,
   );
   const report = await (recover ?? recoverFromDisk)({
     dataDir,
     config,
     bump,
+    checkMembers: async (addresses) => requireStopped(await otherStores(config, addresses), stopped),
     clock: systemClock,
     random: systemRandom,
   });
@@ -162,23 +175,14 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
   ].join('\n');
 }
 
-/** Throws RefusedError if another store is running, because the old cluster may then still have a quorum. */
-async function requireOthersStopped(
-  { cluster, advertise, tls }: StoreConfig,
-  addresses: readonly string[],
-): Promise<void> {
-  quietGrpc();
+/** While another store runs, the old cluster may still have a quorum. */
+function otherStores({ cluster, advertise, tls }: StoreConfig, addresses: readonly string[]): Promise<LiveNode[]> {
   const others = addresses.filter((address) => address !== advertise);
-  const alive = await liveNodes(others, {
-    clusterId: cluster,
-    tls: tls && { ...tls, tokenFile: undefined },
-    clock: systemClock,
-  });
-  if (alive.length === 0) return;
-  throw new RefusedError(
-    `nothing was done: other stores of the cluster are running (${alive.join(', ')}); ` +
-      'stop them permanently before you force a recovery',
-  );
+  return liveNodes(others, { clusterIds: [cluster], tls });
+}
+
+function runningStoresRefusal(nodes: string): string {
+  return `other stores of the cluster are running (${nodes}); stop them permanently before you force a recovery`;
 }
 
 function parseBump(text: string): bigint {
@@ -196,7 +200,7 @@ function tableOf(report: object): string {
     .join('');
 }
 
-const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, clock, random }) => {
+const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, checkMembers, clock, random }) => {
   // Loaded on demand, so that no other command loads LevelDB.
   const { recoverStore } = await import('../../store/snapshot/recover.js');
   const { name, peerAdvertise: peerAddress, advertise: address, cluster: clusterId } = config;
@@ -206,8 +210,7 @@ const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, clock, ran
     member: { name, peerAddress, address },
     bump,
     wallMs: clock.wallMs(),
-    // The config does not list the members that joined later.
-    checkMembers: (addresses) => requireOthersStopped(config, addresses),
+    checkMembers,
     random,
   });
   const { oldGeneration, newGeneration, lastIndex } = report;

@@ -19,7 +19,7 @@ import { fetchStatuses, type NodeAnswer } from '../../telemetry/cluster-health.j
 import { defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connection.js';
 import { adminDialerOf } from '../dial.js';
-import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, inspectHistories, probe } from '../inspect.js';
+import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, inspectHistories, membersOf, probe } from '../inspect.js';
 import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../output.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
@@ -99,7 +99,11 @@ export function remoteSampler(options: SamplerOptions): () => Promise<Sample> {
   const query = { pool, clock, timeoutMs: attemptMs };
   let last: Sample | undefined;
   return async () => {
-    const known = last ?? { table: await fetchTable(endpoints, options), answers: [], decisions: [] };
+    const known = last ?? {
+      table: await fetchTable(endpoints, { ...options, reportsOthers: true }),
+      answers: [],
+      decisions: [],
+    };
     pool.setCluster(known.table.clusterId);
     const asked = addressesOf(known.table, known.answers);
     pool.keepOnly(asked);
@@ -119,9 +123,8 @@ export function remoteSampler(options: SamplerOptions): () => Promise<Sample> {
 }
 
 function addressesOf(table: RoutingTable, answers: readonly NodeAnswer[]): ReadonlySet<string> {
-  const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
-  const nodes = [...table.stores, ...table.allocs, ...stores.flatMap(({ members, allocs }) => [...members, ...allocs])];
-  return new Set(nodes.map(({ address }) => address).filter((address) => address !== ''));
+  const listed = [...table.stores, ...table.allocs].map(({ address }) => address);
+  return new Set([...listed, ...membersOf(answers)].filter((address) => address !== ''));
 }
 
 async function fetchDecisions(leader: string, { pool, attemptMs }: SamplerOptions): Promise<ShownDecision[]> {

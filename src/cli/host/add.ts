@@ -4,6 +4,7 @@ import { reasonFor } from '../../model/audit-reason.js';
 import { type AllocId, parseAllocId } from '../../model/ids.js';
 import { policyFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { removeAlloc } from '../alloc-removal.js';
 import { drainProgress, setDraining } from '../commands/alloc.js';
 import { memberAdd } from '../commands/member.js';
 import type { ConnectionArgs } from '../connection.js';
@@ -13,6 +14,7 @@ import { memberReplace } from '../member/replace.js';
 import { storeOf } from '../member/target.js';
 import { fetchArbiter, setPolicy, type StoreSession, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
+import { warnOfTokens } from './tokens.js';
 
 interface AddArgs extends ConnectionArgs {
   readonly host: string;
@@ -60,28 +62,28 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
     const oldAlloc = allocs.find((alloc) => alloc.address === allocAddressFor(oldAddress) && alloc.id !== joining);
     const leaving = oldAlloc && parseAllocId(oldAlloc.id);
     await updateStandbys(session, { joining, reason });
-    if (leaving !== undefined) {
+    if (leaving !== undefined && oldAlloc?.state !== 'gone') {
       await setDraining(session, { name: leaving, isOver: false, reason });
       await session.pollUntil('the drain', async () => drainProgress(await fetchArbiter(session.finder), leaving));
     }
     await changeVoters(false, streams);
     if (leaving !== undefined) {
-      const request = { allocId: leaving, reason };
-      await session.finder.callLeader((channel, options) => channel.call(Placement.removeAlloc, request, options));
+      await removeAlloc(session.finder, { name: leaving, note: `replaced by ${args.host}` });
       await updateStandbys(session, { joining, leaving, reason });
     }
     const endpoints = new Set([...args.endpoints.filter((endpoint) => endpoint !== oldAddress), address]);
     if (new Settings(args.context).replaceEndpoints({ from: args.endpoints, to: [...endpoints] }))
       streams.output.talk(`your context now names ${[...endpoints].join(', ')}`);
+    await warnOfTokens({ ...args, endpoints: [address] }, streams.output);
     return EXIT.ok;
   });
 }
 
-/** Returns the current AllocSvrs once `name` is among them. Throws UNAVAILABLE at the timeout. */
+/** Returns all AllocSvrs, also those that have stopped, once `name` runs. Throws UNAVAILABLE at the timeout. */
 function awaitRegistration({ finder }: StoreSession, name: AllocId) {
   return finder.callLeader(async (channel, options) => {
-    const allocs = (await channel.call(Placement.getArbiter, {}, options)).allocs.filter((one) => one.state !== 'gone');
-    if (allocs.some(({ id }) => id === name)) return allocs;
+    const { allocs } = await channel.call(Placement.getArbiter, {}, options);
+    if (allocs.some(({ id, state }) => id === name && state !== 'gone')) return allocs;
     throw new SeqError('UNAVAILABLE', `${name} has not registered with the stores: see its log`, { definite: true });
   });
 }

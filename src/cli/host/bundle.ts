@@ -20,6 +20,7 @@ import { fetchJoinedCluster } from '../member/config.js';
 import { print } from '../output.js';
 import { fetchArbiter, type StoreSession, withSession } from '../session.js';
 import { printDryRun, type Streams } from '../terminal.js';
+import { type BundledTokens, bundleTokenWarnings, fetchTokens } from './tokens.js';
 
 /** The directory that `init` wrote, the release, and the two CAs if they were moved. */
 export interface BundleSource {
@@ -59,7 +60,9 @@ export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<numb
       return { name, address: at, template };
     };
     const nodes = [nodeOf(address, store), nodeOf(allocAddressFor(address), alloc)];
-    const bundles = await joiningBundles(nodes, cluster, args);
+    const { bundles, tokens } = await joiningBundles(nodes, cluster, args);
+    for (const warning of bundleTokenWarnings(tokens, await fetchTokens(args)))
+      streams.output.talk(`warning: ${warning}`);
     const [folder, names] = [join(args.out, 'hosts', hostOf({ address })), nodes.map(({ name }) => name)];
     if (args.isDryRun) return printDryRun(streams, args, { command: 'host bundle', change: `this writes ${folder}` });
     for (const bundle of bundles) writeBundle(args.out, bundle);
@@ -74,7 +77,7 @@ export async function joiningBundles(
   wanted: readonly (NamedAddress & { readonly template: BundledConfig })[],
   cluster: JoinedCluster,
   source: BundleSource,
-): Promise<HostBundle[]> {
+): Promise<{ readonly bundles: HostBundle[]; readonly tokens: BundledTokens[] }> {
   const nodes = wanted.map((node) => {
     const { role } = node.template;
     const text = (role === 'store' ? joiningConfig : joiningAllocConfig)(node, cluster);
@@ -87,15 +90,16 @@ export async function joiningBundles(
   const [days] = models.filter((file) => existsSync(file)).map(daysOf);
   const pems =
     roots && (await nodeCertificates(nodes, { ...roots, random: systemRandom, nowMs: systemClock.wallMs(), days }));
-  return hostBundles(source.release, nodes, pems ?? [], { ...cluster, isCombined: true });
+  const bundles = await hostBundles(source.release, nodes, pems ?? [], { ...cluster, isCombined: true });
+  return { bundles, tokens: nodes.flatMap(({ tokens }) => tokens) };
 }
 
 /** The token file at `installedPath`, if the operator has put it into the template's bundle. */
-function bundledTokens(template: BundledConfig, installedPath: string | undefined): NewFile[] {
+function bundledTokens(template: BundledConfig, installedPath: string | undefined): (NewFile & BundledTokens)[] {
   if (installedPath?.startsWith(`${TLS_ROOT}/`) !== true) return [];
   const path = join('etc', 'tls', relative(TLS_ROOT, installedPath));
   const file = join(template.bundle, path);
-  return statIfExists(file) ? [{ path, content: readTextFile(file, 'token file'), mode: 0o600 }] : [];
+  return statIfExists(file) ? [{ path, content: readTextFile(file, 'token file'), mode: 0o600, source: file }] : [];
 }
 
 /** Renames an earlier bundle of the same host. */

@@ -54,7 +54,7 @@ export interface SharedLift {
 export function surveyImport(job: ImportJob, args: ConnectionArgs): Promise<(SetSurvey | SeqError)[]> {
   return withPool(args, async (pool) => {
     const finderAt = (endpoints: readonly string[]) =>
-      new StoreFinder({ endpoints, pool: pool.branch(), clock: systemClock, timeoutMs: args.timeoutMs });
+      new StoreFinder({ ...args, endpoints, pool: pool.branch(), clock: systemClock });
     const surveySet = async (endpoints: readonly string[]): Promise<SetSurvey> => {
       const { table, level } = await fetchSetReport(finderAt(endpoints));
       const tops = topsOf(job, { table, level });

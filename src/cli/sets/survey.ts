@@ -19,10 +19,7 @@ export function setLimitMsOf(leftMs: number): number {
   return Math.max(SET_LIMIT_MIN_MS, Math.floor(leftMs * SET_SHARE));
 }
 
-/**
- * Asks a set's leader who the set is. Throws UNAVAILABLE if none of its stores is a member yet, and INVALID_ARGUMENT if
- * the addresses lead to more than one cluster.
- */
+/** Asks a set's leader who the set is. Throws UNAVAILABLE if none of its stores is a member yet. */
 export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & { readonly table: RoutingTable }> {
   const stores = await finder.search();
   const addresses = stores.map(({ address }) => address).join(', ');
@@ -30,12 +27,6 @@ export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & {
   if (best === undefined)
     throw new SeqError('UNAVAILABLE', `no store is a member of a cluster yet (${addresses})`, { definite: true });
   const { clusterId } = best.status;
-  const stranger = stores.find(({ status }) => status.clusterId !== clusterId);
-  if (stranger !== undefined)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${best.address} belongs to cluster ${clusterId}, but ${stranger.address} to ${stranger.status.clusterId}`,
-    );
   return finder.callLeader(async (channel, options) => {
     const { sets, isRehearsal = false } = await channel.call(Placement.getSets, {}, options);
     const { routing } = await channel.call(Route.getRoute, { setsVersion: 0n }, options);

@@ -1,14 +1,17 @@
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.js';
 import { invalid } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
+import type { TlsFiles } from '../../config/tls.js';
 import { parseAllocId } from '../../model/ids.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
 import type { Cluster, StoreState } from '../../store/state/state.js';
 import { parseLayout } from '../commands/init.js';
 import { hostOf } from '../host-bundle.js';
 import { bundledConfigs, type BundleSource, joiningBundles, writeBundle } from '../host/bundle.js';
+import { bundleTokenWarnings } from '../host/tokens.js';
+import { ADMIN } from '../init/certificates.js';
 import { type NamedAddress, peerAddressFor } from '../init/configs.js';
 import { idsOf } from './replaced-data.js';
 import type { RestoreTarget } from './target.js';
@@ -18,10 +21,11 @@ const INSTALL_WITHIN_HOURS = 24;
 
 /**
  * A joining bundle for each of `hosts`, whose directory `restore-ID` holds the store's `data`, the ids of the clusters
- * that it `replaces`, its `bump`, and the Unix second at which it `expires`. Throws INVALID_ARGUMENT.
+ * that it `replaces`, its `bump`, and the Unix second at which it `expires`. A rehearsal replaces neither the
+ * bundles nor the data of the snapshot's cluster and its restores. Throws INVALID_ARGUMENT.
  */
 export async function hostsTarget(
-  args: BundleSource & { readonly hosts: string },
+  args: BundleSource & { readonly hosts: string; readonly isRehearsal: boolean },
   state: StoreState,
   old: Cluster,
 ): Promise<RestoreTarget> {
@@ -45,15 +49,24 @@ export async function hostsTarget(
   }));
   const hasTls = stores.some(({ template }) => template.tls !== undefined);
   const cluster = { clusterId, geometry: old.geometry, members, hasTls, isRestored: true };
-  const bundles = await joiningBundles([...stores, ...allocs], cluster, args);
+  const { bundles, tokens } = await joiningBundles([...stores, ...allocs], cluster, args);
   const earlierIds = earlier.flatMap((config) => config.cluster ?? []);
-  const replaces = new Set([...idsOf(state), ...earlierIds]);
-  const folderOf = (store: NamedAddress): string => resolve(args.out, 'hosts', hostOf(store));
+  const successors = earlier.filter((config) => {
+    const list = join(config.bundle, `restore-${config.cluster}`, 'replaces');
+    return existsSync(list) && readFileSync(list, 'utf8').includes(old.clusterId);
+  });
+  const spared = args.isRehearsal ? [...idsOf(state), ...successors.map((config) => config.cluster)] : [];
+  const replaces = new Set([...idsOf(state), ...earlierIds].filter((id) => !spared.includes(id)));
+  const bundleOf = (host: string): string =>
+    earlier.some((config) => basename(config.bundle) === host && spared.includes(config.cluster))
+      ? `${host}.rehearsal`
+      : host;
+  const folderOf = (store: NamedAddress): string => resolve(args.out, 'hosts', bundleOf(hostOf(store)));
 
   const write: RestoreTarget['write'] = async (options) => {
     const folder = resolve(args.out, `.restore-${clusterId}`);
     const report = await restoreStores({ ...options, folder, allocs: allocs.map(({ name }) => parseAllocId(name)) });
-    for (const bundle of bundles) writeBundle(args.out, bundle);
+    for (const bundle of bundles) writeBundle(args.out, { ...bundle, name: bundleOf(bundle.name) });
     const dataDirs: string[] = [];
     for (const store of stores) {
       const restore = join(folderOf(store), `restore-${clusterId}`);
@@ -70,14 +83,13 @@ export async function hostsTarget(
     for (const parent of [join(args.out, 'hosts'), args.out]) await syncDirectory(parent);
     return { ...report, dataDirs };
   };
-  const successor = earlier.find((config) => {
-    const list = join(config.bundle, `restore-${config.cluster}`, 'replaces');
-    return existsSync(list) && readFileSync(list, 'utf8').includes(old.clusterId);
-  });
+  const [successor] = args.isRehearsal ? [] : successors;
   const nextSteps = [
     `within ${INSTALL_WITHIN_HOURS} hours, copy each bundle to its machine and run its install.sh there as root:`,
     ...stores.map((store) => `  ${folderOf(store)}`),
-    'begin with the machines that still have data, where install.sh checks the bump',
+    args.isRehearsal
+      ? 'install.sh refuses a machine of the real cluster; never give applications the addresses of a rehearsal'
+      : 'begin with the machines that still have data, where install.sh checks the bump',
     'once the cluster runs, delete restore-*/data in each bundle: installing that data again would repeat numbers',
   ];
   const isRelated = successor !== undefined || earlierIds.some((id) => idsOf(state).includes(id));
@@ -85,6 +97,8 @@ export async function hostsTarget(
   return {
     clusterId,
     members,
+    tls: adminFilesIn(args.out),
+    warnings: bundleTokenWarnings(tokens, []),
     successorId: successor?.cluster,
     oldDataDirs: successor ? [join(successor.bundle, `restore-${successor.cluster}`, 'data')] : [],
     laterCheck: 'install.sh will compare the bump with the data of each machine',
@@ -92,6 +106,13 @@ export async function hostsTarget(
     write,
     nextSteps,
   };
+}
+
+/** The operator's credentials from `init`, if they are still there. */
+function adminFilesIn(out: string): TlsFiles | undefined {
+  const at = (name: string): string => join(out, 'tls', ADMIN, name);
+  const files = { ca: at('ca.crt'), cert: at(`${ADMIN}.crt`), key: at(`${ADMIN}.key`) };
+  return Object.values(files).every((file) => existsSync(file)) ? files : undefined;
 }
 
 /** A known address keeps its name. Every other takes the first of the listed names that is still free. */

@@ -1,4 +1,4 @@
-import { resolve } from 'node:path';
+import { dirname, resolve } from 'node:path';
 import { assert } from '../../base/assert.js';
 import { systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
@@ -10,7 +10,6 @@ import { isSameGeometry, showGeometry } from '../../model/geometry.js';
 import { parseName, toUid } from '../../model/ids.js';
 import { servedKeySlotsOf } from '../../model/keys.js';
 import { keySetOf, setOf } from '../../model/sets.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
 import {
@@ -19,12 +18,14 @@ import {
   type BumpEstimate,
   safeBump,
   trafficOf,
+  wasRemoved,
 } from '../../store/snapshot/restart-state.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
+import { historyOf, otherHistoryWarnings, readBackups } from '../../store/snapshot/retention.js';
 import type { Cluster, StoreState } from '../../store/state/state.js';
 import { joinOrWarn } from '../config-join.js';
 import type { BundleSource } from '../host/bundle.js';
-import { liveNodes } from '../inspect.js';
+import { type LiveNode, liveNodes, parseIgnoredNodes, requireStopped } from '../live-nodes.js';
 import { type Format, print } from '../output.js';
 import { localShell } from '../shell.js';
 import { confirm, type Streams } from '../terminal.js';
@@ -57,6 +58,8 @@ export interface RestoreArgs {
   readonly confirm: string | undefined;
   /** True for a practice restore, during which the old cluster keeps running. */
   readonly isRehearsal: boolean;
+  /** The value of --ignore-nodes. */
+  readonly ignoredNodes?: string | undefined;
   /** The name of the home set, if the restored set is another set of its map. */
   readonly memberOf: string | undefined;
   readonly output: Format;
@@ -75,6 +78,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     );
   }
   const given = args.bump === 'auto' ? undefined : parseBump(args.bump);
+  const ignored = parseIgnoredNodes(args.ignoredNodes);
   const file = resolve(args.file);
   const snapshot = await readSnapshotFile(file);
   const { header } = snapshot;
@@ -88,7 +92,14 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     throw new RefusedError(
       `nothing was done: the bump would be ${asked}, but the maximum is ${BUMP_MAX}; give --bump N`,
     );
-  if (!args.isRehearsal) await requireOldClusterStopped(replica.state, header.clusterId, target);
+  for (const warning of [...(await folderWarnings(file, replica.state)), ...(target.warnings ?? [])])
+    voices.output.talk(`warning: ${warning}`);
+  if (!args.isRehearsal) {
+    const refusal = (nodes: string): string =>
+      `the old cluster is still running (${nodes}); ` +
+      'if this is the right snapshot, stop it permanently, or pass --rehearsal for a practice restore';
+    requireStopped(await oldNodes(replica.state, target), { ignored, refusal, output: voices.output });
+  }
   if (successorId !== undefined) {
     const risk =
       `cluster ${successorId} was restored after this snapshot was taken; use a snapshot of that cluster, ` +
@@ -148,10 +159,10 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   return EXIT.ok;
 }
 
-async function targetOf({ to }: RestoreArgs, state: StoreState, voices: Streams): Promise<RestoreTarget> {
+async function targetOf({ to, isRehearsal }: RestoreArgs, state: StoreState, voices: Streams): Promise<RestoreTarget> {
   assert(state.cluster !== undefined, 'a snapshot that was checked has a cluster');
   if (to.type === 'node') return nodeTarget(to.data, state, state.cluster);
-  if (to.type === 'hosts') return hostsTarget(to, state, state.cluster);
+  if (to.type === 'hosts') return hostsTarget({ ...to, isRehearsal }, state, state.cluster);
   const config = loadRestoreConfig(to.config, voices);
   checkCluster(config, state.cluster);
   const write: RestoreTarget['write'] = async (options) => {
@@ -363,22 +374,18 @@ function warningOf(restore: {
   ].join('\n');
 }
 
-/** Throws RefusedError if a node listed in the snapshot responds, unless it now belongs to another cluster. */
-async function requireOldClusterStopped(
-  { members, allocs }: StoreState,
-  oldClusterId: string,
-  { tls }: RestoreTarget,
-): Promise<void> {
-  quietGrpc();
-  const addresses = [...new Set([...members, ...allocs].map(({ address }) => address))];
-  const alive = await liveNodes(addresses, {
-    clusterId: oldClusterId,
-    tls: tls && { ...tls, tokenFile: undefined },
-    clock: systemClock,
+/** Finds the running nodes at the snapshot's addresses. The address of a removed AllocSvr is no longer its cluster's. */
+function oldNodes({ cluster, members, allocs }: StoreState, { tls, successorId }: RestoreTarget): Promise<LiveNode[]> {
+  const addresses = [...members, ...allocs.filter((alloc) => !wasRemoved(alloc))].map(({ address }) => address);
+  return liveNodes(addresses, { clusterIds: [cluster?.clusterId, successorId].filter((id) => id !== undefined), tls });
+}
+
+/** A folder that cannot be listed must not prevent the restore. */
+async function folderWarnings(file: string, state: StoreState): Promise<string[]> {
+  const folder = dirname(file);
+  const backups = await readBackups(folder).catch((error: unknown) => {
+    if (error instanceof Error && 'syscall' in error) return [];
+    throw error;
   });
-  if (alive.length === 0) return;
-  throw new RefusedError(
-    `nothing was done: the old cluster is still running (${alive.join(', ')}); ` +
-      'if this is the right snapshot, stop it permanently, or pass --rehearsal for a practice restore',
-  );
+  return otherHistoryWarnings(backups, historyOf(state));
 }

@@ -4,7 +4,16 @@ import { formatAge, formatDuration } from '../../base/duration.js';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { listenForShutdown } from '../../daemon/signals.js';
-import { backupsIn, verifyBackup, newestGood, nextBackupPath, prune } from '../../store/snapshot/retention.js';
+import {
+  type Backup,
+  backupsIn,
+  newestGood,
+  nextBackupPath,
+  otherHistoryWarnings,
+  prune,
+  readBackups,
+  verifyBackup,
+} from '../../store/snapshot/retention.js';
 import type { ConnectionArgs } from '../connection.js';
 import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
@@ -109,8 +118,10 @@ export async function snapshotList(
   const nowMs = systemClock.wallMs();
   const rows: SnapshotRow[] = [];
   let youngestMs = Number.POSITIVE_INFINITY;
+  const backups: Backup[] = [];
   for (const path of await backupsIn(folder)) {
     const backup = await verifyBackup(path);
+    backups.push(backup);
     if (backup.state === 'bad')
       rows.push({ file: path, state: 'bad', age: '', index: '', clusterId: '', note: backup.why });
     else {
@@ -128,6 +139,8 @@ export async function snapshotList(
     body: { folder, isFresh, snapshots: rows },
     table: renderTable(COLUMNS, rows),
   });
+  const newest = backups.find((backup) => backup.state === 'good');
+  for (const warning of newest ? otherHistoryWarnings(backups, newest.history) : []) output.talk(`warning: ${warning}`);
   if (!isFresh) output.talk(staleText(folder, youngestMs, maxAgeMs));
   return isFresh ? EXIT.ok : EXIT.unhealthy;
 }
@@ -147,7 +160,9 @@ async function failureOf(work: () => Promise<void>): Promise<Error | undefined> 
   }
 }
 
-function checkArgs({ everyMs, keep }: ScheduleArgs): void {
+function checkArgs({ everyMs, keep, clusterId }: ScheduleArgs): void {
+  if (clusterId !== undefined && !/^[0-9a-f]{32}$/.test(clusterId))
+    throw new SeqError('INVALID_ARGUMENT', `--cluster-id must be 32 hex digits, got ${show(clusterId)}`);
   if (everyMs < EVERY_MIN_MS)
     throw new SeqError(
       'INVALID_ARGUMENT',
@@ -185,9 +200,11 @@ async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Prom
   const backup = await verifyBackup(path);
   if (backup.state === 'bad') throw new RefusedError(`the saved snapshot failed verification: ${backup.why}`);
   // Prune only AFTER the new backup has been verified.
-  const removed = await prune(folder, args.keep);
+  const backups = await readBackups(folder);
+  const removed = await prune(backups, { keep: args.keep, current: backup.history });
   const more = removed.length === 0 ? '' : `; removed ${removed.length} old`;
   voices.output.talk(`saved ${path}: ${saved.fileBytes} bytes at index ${saved.index}${more}`);
+  for (const warning of otherHistoryWarnings(backups, backup.history)) voices.output.talk(`warning: ${warning}`);
 }
 
 /** Returns the exit code of a stopped schedule, and warns if the backups are stale. */

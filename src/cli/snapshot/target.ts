@@ -23,6 +23,8 @@ export interface RestoreTarget {
   requireUnused?(): Promise<void>;
   /** Called after the confirmation. Nothing may be written before. */
   write(options: Omit<RestoreOptions, 'folder'>): Promise<RestoreReport>;
+  /** Shown before the confirmation. */
+  readonly warnings?: readonly string[];
   readonly nextSteps: readonly string[];
 }
 

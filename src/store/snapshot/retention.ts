@@ -1,7 +1,10 @@
-import { readdir, rm } from 'node:fs/promises';
-import { basename, join } from 'node:path';
+import { readdir, readFile, rm } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { assert } from '../../base/assert.js';
 import { isoTime, wallMsOf } from '../../base/clock.js';
 import { messageOf, SeqError } from '../../base/errors.js';
+import { type ClusterIdentity, foundingMismatch, isSameCluster } from '../../model/identity.js';
+import type { StoreState } from '../state/state.js';
 import { SnapshotCorruptionError } from '../storage/errors.js';
 import { readSnapshotFile, stateOf } from './file.js';
 import type { SnapshotHeader } from './metadata.js';
@@ -11,12 +14,26 @@ const NAME = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z\.snap$/;
 /** Matches the temporary files of SnapshotWriter. */
 const PARTIAL = /^\.\d{8}T\d{9}Z\.snap\.[0-9a-f]{32}\.partial$/;
 
+/** Finds the cluster in the header of a file that cannot be verified. */
+const HEADER_CLUSTER = /\{"clusterId":"([0-9a-f]{32})"/;
+
+/** Where a snapshot comes from. */
+export interface History extends ClusterIdentity {
+  readonly generation: number;
+}
+
+export interface GoodBackup {
+  readonly path: string;
+  readonly state: 'good';
+  readonly header: SnapshotHeader;
+  readonly history: History;
+}
+
 /** The result of verifying one backup file. */
-export type Backup = { readonly path: string } & (
-  | { readonly state: 'good'; readonly header: SnapshotHeader }
+export type Backup =
+  | GoodBackup
   /** The file is corrupt or was written by an incompatible version. */
-  | { readonly state: 'bad'; readonly why: string }
-);
+  | { readonly path: string; readonly state: 'bad'; readonly why: string };
 
 /** Returns a name such as '20260131T120000000Z.snap'. */
 export function backupName(wallMs: number): string {
@@ -47,8 +64,7 @@ export async function backupsIn(folder: string): Promise<string[]> {
 export async function verifyBackup(path: string): Promise<Backup> {
   try {
     const snapshot = await readSnapshotFile(path);
-    stateOf(snapshot, path);
-    return { path, state: 'good', header: snapshot.header };
+    return { path, state: 'good', header: snapshot.header, history: historyOf(stateOf(snapshot, path).state) };
   } catch (error) {
     if (!(error instanceof SnapshotCorruptionError) && !SeqError.is(error)) throw error;
     return { path, state: 'bad', why: messageOf(error) };
@@ -56,7 +72,7 @@ export async function verifyBackup(path: string): Promise<Backup> {
 }
 
 /** Returns the newest backup that can be restored, if any. */
-export async function newestGood(folder: string): Promise<Extract<Backup, { state: 'good' }> | undefined> {
+export async function newestGood(folder: string): Promise<GoodBackup | undefined> {
   for (const path of await backupsIn(folder)) {
     const backup = await verifyBackup(path);
     if (backup.state === 'good') return backup;
@@ -64,24 +80,74 @@ export async function newestGood(folder: string): Promise<Extract<Backup, { stat
   return undefined;
 }
 
-/**
- * Keeps the newest `keep` good backups (at least 1), removes all older backups and returns their paths. The last good
- * backup is thus never removed, and a recent bad one stays for the operator to inspect.
- */
-export async function prune(folder: string, keep: number): Promise<readonly string[]> {
-  const kept: string[] = [];
-  const removed: string[] = [];
+/** Verifies all backups of a folder, newest first. A file that cannot be read counts as bad. */
+export async function readBackups(folder: string): Promise<Backup[]> {
+  const backups: Backup[] = [];
   for (const path of await backupsIn(folder)) {
-    if (kept.length < keep) {
-      if ((await verifyBackup(path)).state === 'good') kept.push(path);
-      continue;
-    }
-    await rm(path, { force: true });
-    removed.push(path);
+    const asBad = (error: unknown): Backup => ({ path, state: 'bad', why: messageOf(error) });
+    backups.push(await verifyBackup(path).catch(asBad));
   }
-  const oldest = kept[keep - 1];
-  if (oldest !== undefined) await removePartials(folder, oldest);
+  return backups;
+}
+
+/**
+ * Keeps the newest `keep` good backups (at least 1) of the `current` history, removes its older ones and returns their
+ * paths. Its last good backup is thus never removed, and a recent bad one stays for the operator to inspect. Backups of
+ * other histories neither count nor are removed. `backups` comes from readBackups().
+ */
+export async function prune(
+  backups: readonly Backup[],
+  { keep, current }: { readonly keep: number; readonly current: History },
+): Promise<readonly string[]> {
+  const oldest = backups.filter((backup) => backup.state === 'good' && continues(current, backup.history))[keep - 1];
+  if (oldest === undefined) return [];
+  const removed: string[] = [];
+  for (const backup of backups.slice(backups.indexOf(oldest) + 1)) {
+    if (await isOfOtherHistory(backup, current)) continue;
+    await rm(backup.path, { force: true });
+    removed.push(backup.path);
+  }
+  await removePartials(dirname(oldest.path), oldest.path);
   return removed;
+}
+
+/** Returns one sentence if `current` does not continue every good backup. */
+export function otherHistoryWarnings(backups: readonly Backup[], current: History): string[] {
+  const others = backups
+    .filter((backup) => backup.state === 'good')
+    .filter(({ history }) => !continues(current, history));
+  const [newest] = others;
+  if (newest === undefined) return [];
+  const ids = [...new Set(others.map(({ history }) => history.clusterId))];
+  const origins = ids.map((id) => (id === current.clusterId ? 'another founding of that id' : `cluster ${id}`));
+  return [
+    `${dirname(newest.path)} holds another history than that of cluster ${current.clusterId}: ${others.length} ` +
+      `of its snapshots, up to ${basename(newest.path)}, are of ${origins.join(' and ')}. ` +
+      'Check which cluster has your counters; backups never delete the snapshots of another',
+  ];
+}
+
+/** Returns the history of a verified snapshot's state. */
+export function historyOf({ cluster, lineage }: StoreState): History {
+  assert(cluster !== undefined, 'a snapshot that was checked has a cluster');
+  const { clusterId, foundingId, version } = cluster;
+  return { clusterId, foundingId, formerClusterIds: lineage, generation: version.generation };
+}
+
+/** Whether `earlier` is the same cluster or one that `current` was restored from. Another set or a rehearsal is not. */
+function continues(current: History, earlier: History): boolean {
+  // A backup by an older seqctl has no founding id.
+  const isSameFounding =
+    foundingMismatch(earlier, current) === undefined ||
+    (earlier.foundingId === undefined && earlier.generation === current.generation);
+  return isSameCluster(earlier.clusterId, current) && isSameFounding;
+}
+
+/** A newer release may be able to restore a bad file, so its header decides. An unreadable file may be anyone's. */
+async function isOfOtherHistory(backup: Backup, current: History): Promise<boolean> {
+  if (backup.state === 'good') return !continues(current, backup.history);
+  const text = await readFile(backup.path, 'latin1').catch(() => undefined);
+  return text === undefined || !isSameCluster(HEADER_CLUSTER.exec(text)?.[1] ?? current.clusterId, current);
 }
 
 /** Returns the Unix time in a backup's name, or `undefined` for any other name. */

@@ -7,7 +7,8 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
 import { transportOf } from '../../../src/cli/dial.js';
-import { inspectCluster, liveNodes } from '../../../src/cli/inspect.js';
+import { inspectCluster } from '../../../src/cli/inspect.js';
+import { liveNodes } from '../../../src/cli/live-nodes.js';
 import { StoreFinder } from '../../../src/cli/store-finder.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
@@ -194,9 +195,9 @@ describe('a cluster with TLS', function () {
   it('liveNodes detects its nodes without a certificate, and filters by cluster id with one', async () => {
     const [port = 0] = await freePorts(1);
     const addresses = [`127.0.0.1:${stores[0]}`, allocAddress, `127.0.0.1:${port}`];
-    const all = [`s1 at ${addresses[0]}`, `a1 at ${allocAddress}`];
+    const all = (isCertain: boolean) => ['s1', 'a1'].map((name, at) => ({ name, address: addresses[at], isCertain }));
     const [ours, other] = ['c'.repeat(32), 'd'.repeat(32)];
-    expect(await liveNodes(addresses, { clusterId: ours, tls: undefined, clock })).to.deep.equal(all);
+    expect(await liveNodes(addresses, { clusterIds: [ours], tls: undefined })).to.deep.equal(all(false));
     // Whom it answers hears which cluster it is, and others are no reason to refuse.
     const tls = {
       ca: join(folder, 'admin.ca'),
@@ -204,8 +205,8 @@ describe('a cluster with TLS', function () {
       key: join(folder, 'admin.key'),
       tokenFile: undefined,
     };
-    expect(await liveNodes(addresses, { clusterId: ours, tls, clock })).to.deep.equal(all);
-    expect(await liveNodes(addresses, { clusterId: other, tls, clock })).to.deep.equal([]);
+    expect(await liveNodes(addresses, { clusterIds: [ours], tls })).to.deep.equal(all(true));
+    expect(await liveNodes(addresses, { clusterIds: [other], tls })).to.deep.equal([]);
   });
 
   it('rejects an admin call with a client certificate or without a certificate', async () => {

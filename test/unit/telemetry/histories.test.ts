@@ -163,7 +163,7 @@ describe('the search for two histories', () => {
     lastUid: BigInt(at),
     seeds: ['s1:1'],
   }));
-  const sets = { ...NO_SETS, version: 1, sets: entries } as unknown as SetMap;
+  const sets = { ...NO_SETS, version: 1, home: 'set-0', sets: entries } as unknown as SetMap;
   const linked = Object.fromEntries(
     Object.entries({ ...own, ...far }).map(([host, node]) => [host, { ...node!, sets }]),
   );
@@ -196,8 +196,8 @@ describe('the search for two histories', () => {
     expect([single.canStop('s3'), voter.canStop('s3')]).to.deep.equal([true, false]);
   });
 
-  it('fetches only one routing table from a healthy cluster', async () => {
+  it('fetches a routing table only from the endpoints of a healthy cluster', async () => {
     const { tableRequests } = await inspect(own, ['s1', 's2']);
-    expect(tableRequests).to.deep.equal(['s1:1']);
+    expect(tableRequests).to.deep.equal(['s1:1', 's2:1']);
   });
 });

@@ -142,7 +142,11 @@ describe('cluster view', () => {
       'alloc-2 is draining',
       'no redundancy',
     ]);
-    expect(seen({ state: 'gone', isRemoved: true }, silent('a:2'))).to.deep.equal(['healthy', 'removed']);
+    expect(seen({ state: 'gone', isRemoved: true }, silent('a:2'))).to.deep.equal([
+      'healthy',
+      'removed',
+      'alloc-2 was removed, but is still listed',
+    ]);
   });
 
   it('counts how many more nodes may fail, which is unknown without a leader', () => {

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
 import { packTar } from 'modern-tar';
+import { readCopy } from '../../../../src/cli/snapshot/replaced-data.js';
 import { loadConfig } from '../../../../src/config/config.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { findIdentity } from '../../../../src/store/storage/data-dir.js';
@@ -66,6 +67,47 @@ describe('snapshot restore', function () {
       }
     });
 
+  it('warns that the tokens which it copies into the bundles may have been revoked', async () => {
+    writeFileSync(at('nodes/hosts/a.example/etc/tls/tokens'), `${'ab'.repeat(32)} client orders\n`);
+    const config = at('nodes/hosts/a.example/etc/store.yaml');
+    writeFileSync(config, readFileSync(config, 'utf8').replace(/^tls:/m, 'tls:\n  tokens: /etc/seqsvr/tls/tokens'));
+    const said = await run(`snapshot restore ./seq.snap --hosts d.example ${BUNDLES} ${CONFIRMED}`);
+    expect(said).to.match(/warning: the tokens from .* \(for client 'orders'\).*revoked/);
+    expect(said).not.to.include('abab');
+  });
+
+  it('warns if the folder of the snapshot holds the backups of another cluster', async () => {
+    const [other, clusterId] = [new TestReplica(), 'd'.repeat(32)];
+    other.run({ ...INIT, clusterId });
+    await writeSnapshot(at('20260101T000000000Z.snap'), other, { clusterId });
+    expect(await run(`snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`)).to.match(
+      new RegExp(`warning: .* holds another history .*${clusterId}`),
+    );
+  });
+
+  it('rehearses with --hosts, and lets the bundles replace only the cluster that init wrote there', async () => {
+    const staging = loadConfig(at('nodes/hosts/a.example/etc/store.yaml')).cluster;
+    await run(`snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED} --rehearsal`);
+    const restore = at(
+      `nodes/hosts/a.example/restore-${loadConfig(at('nodes/hosts/a.example/etc/store.yaml')).cluster}`,
+    );
+    expect(readFileSync(join(restore, 'replaces'), 'utf8')).to.equal(`${staging}\n`);
+    expect(await readCopy(join(restore, 'data'))).to.deep.include({ lineage: [], isRehearsal: true });
+    // A rehearsal is no successor, which would need an explicit bump.
+    await run(`snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`);
+  });
+
+  it("keeps the real cluster's bundle and data when a rehearsal names its machine", async () => {
+    const line = `snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`;
+    await run(line);
+    const clusterOf = (bundle: string) => loadConfig(at('nodes/hosts', bundle, 'etc/store.yaml')).cluster;
+    const real = clusterOf('a.example');
+    await run(`${line} --rehearsal`);
+    expect(clusterOf('a.example')).to.equal(real);
+    const replaces = at(`nodes/hosts/a.example.rehearsal/restore-${clusterOf('a.example.rehearsal')}/replaces`);
+    expect(readFileSync(replaces, 'utf8')).not.to.include(real).and.not.to.include(CLUSTER_ID);
+  });
+
   it('needs an explicit bump to write bundles from the same snapshot again', async () => {
     const line = `snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`;
     await run(line);
@@ -98,7 +140,7 @@ describe('snapshot restore', function () {
       [`--hosts a --out ./other --release ./release.tgz ${CONFIRMED}`, 2, '--out must be'],
       [`--hosts a --out ./nodes --release ./old.tgz ${CONFIRMED}`, 2, '0.6.0 or newer'],
       [`--hosts a ${BUNDLES} --roots ./other ${CONFIRMED}`, 2, 'ca.crt'],
-      [`--hosts a ${BUNDLES} --rehearsal ${CONFIRMED}`, 2, '--rehearsal needs'],
+      [`--hosts a ${BUNDLES} --ignore-nodes a:b ${CONFIRMED}`, 2, '--ignore-nodes must be'],
       [`--hosts a ${BUNDLES} --confirm ${CLUSTER_ID}`, 5, 'use --bump auto'],
       [`--hosts a ${BUNDLES} --bump auto --confirm yes`, 5, CLUSTER_ID],
     ] as const)
