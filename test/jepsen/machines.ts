@@ -26,6 +26,8 @@ export class Machines {
   readonly port: number;
   /** The file that a machine sees as /etc/hosts, if it has its own. */
   readonly hostsFiles = new Map<number, string>();
+  /** The flags of seqctl for a cluster with TLS. */
+  #credentials = '';
   readonly #scratch = makeScratch('machines');
   readonly #seqctl: Seqctl;
   readonly #network: Network | undefined;
@@ -36,9 +38,10 @@ export class Machines {
     this.#seqctl = seqctl;
   }
 
-  static async prepare(network?: Network): Promise<Machines> {
-    const port = await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]);
-    const machines = new Machines(port, await Seqctl.of(projectRoot), network);
+  /** With `port`, the machines have the addresses of another cluster's machines. */
+  static async prepare(network?: Network, port?: number): Promise<Machines> {
+    const basePort = port ?? (await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]));
+    const machines = new Machines(basePort, await Seqctl.of(projectRoot), network);
     // A bundle needs only these files of a release.
     writeFileSync(machines.path('SHA256SUMS'), '');
     const files = ['./SHA256SUMS', '-C', projectRoot, './deploy/systemd'];
@@ -76,18 +79,27 @@ export class Machines {
   /** Runs a command that must succeed, against the running machines. */
   seqctl(line: string): Promise<Told> {
     const endpoints = [...this.running.keys()].map((machine) => this.addressOf(machine));
-    return this.offline(`${line} --timeout 90s --endpoints ${endpoints.join()}`);
+    return this.offline(`${line} --timeout 90s --endpoints ${endpoints.join()}${this.#credentials}`);
+  }
+
+  /** Runs a command with these machines as its endpoints, whatever its exit code. */
+  ask(line: string, machines: readonly number[] = []): Promise<Told> {
+    const endpoints = machines.map((machine) => this.addressOf(machine)).join();
+    return this.#seqctl.run(`${line}${endpoints && this.#credentials}`.split(' '), endpoints || undefined);
   }
 
   async init(machines: readonly number[], ...flags: string[]): Promise<void> {
     const hosts = machines.map((machine) => this.addressOf(machine)).join();
-    await this.offline(['init --hosts', hosts, this.#bundleFlags, ...flags].join(' '));
+    await this.offline(['init --hosts', hosts, this.bundleFlags, ...flags].join(' '));
     for (const machine of machines) this.install(machine);
+    const admin = this.path('nodes/tls/admin');
+    if (flags.includes('--tls'))
+      this.#credentials = ` --ca ${admin}/ca.crt --cert ${admin}/admin.crt --key ${admin}/admin.key`;
   }
 
   /** Follows "Add a machine", and returns the notices of `host add`. */
   async add(machine: number, ...flags: string[]): Promise<string> {
-    await this.seqctl(`host bundle ${this.addressOf(machine)} ${this.#bundleFlags}`);
+    await this.seqctl(`host bundle ${this.addressOf(machine)} ${this.bundleFlags}`);
     this.install(machine);
     await this.start(machine);
     return (await this.seqctl(['host add', this.addressOf(machine), ...flags].join(' '))).talk;
@@ -97,7 +109,7 @@ export class Machines {
   async restore(machines: readonly number[], flags: string): Promise<void> {
     for (const machine of this.running.keys()) await this.kill(machine);
     const hosts = machines.map((machine) => this.addressOf(machine)).join();
-    await this.offline(`snapshot restore ${flags} --hosts ${hosts} ${this.#bundleFlags}`);
+    await this.offline(`snapshot restore ${flags} --hosts ${hosts} ${this.bundleFlags}`);
     for (const machine of machines) {
       this.install(machine);
       const { name, cluster } = loadConfig(this.path(`${machine}/store.yaml`));
@@ -154,7 +166,7 @@ export class Machines {
     this.#scratch.dispose();
   }
 
-  get #bundleFlags(): string {
+  get bundleFlags(): string {
     return `--out ${this.path('nodes')} --release ${this.path('release.tgz')}`;
   }
 }

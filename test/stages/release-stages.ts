@@ -51,6 +51,7 @@ const LIVE: Stage = {
     'empty-disk': [4, 0.8],
     restore: [3, 1],
     certificates: [2, 0.7],
+    'reused-addresses': [1.5, 1],
     'old-disks': [1.5, 1],
     'dead-set': [1.4, 0.6],
     serve: [1.3, 1],
