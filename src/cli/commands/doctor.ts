@@ -362,7 +362,7 @@ async function examineNodes(
   }
 }
 
-/** A config still lists replaced stores, so a running cluster knows better. Returns `undefined` if it does not answer. */
+/** Asks the cluster, because a config still lists replaced stores. Returns `undefined` if it does not answer. */
 async function currentStores(config: NodeConfig, pool: ChannelPool, clock: Clock): Promise<string[] | undefined> {
   if (config.role === 'gateway') return undefined;
   const own = pool.branch();

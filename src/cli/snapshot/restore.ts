@@ -374,10 +374,12 @@ function warningOf(restore: {
   ].join('\n');
 }
 
-/** Finds the running nodes at the snapshot's addresses. The address of a removed AllocSvr is no longer its cluster's. */
+/** Finds the running nodes at the snapshot's addresses. Another cluster may use that of a removed AllocSvr. */
 function oldNodes({ cluster, members, allocs }: StoreState, { tls, successorId }: RestoreTarget): Promise<LiveNode[]> {
   const addresses = [...members, ...allocs.filter((alloc) => !wasRemoved(alloc))].map(({ address }) => address);
-  return liveNodes(addresses, { clusterIds: [cluster?.clusterId, successorId].filter((id) => id !== undefined), tls });
+  // With credentials, a running successor would otherwise pass for an unrelated cluster.
+  const clusterIds = [cluster?.clusterId, tls && successorId].filter((id) => id !== undefined);
+  return liveNodes(addresses, { clusterIds, tls });
 }
 
 /** A folder that cannot be listed must not prevent the restore. */
