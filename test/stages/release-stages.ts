@@ -123,7 +123,10 @@ export const RELEASE: readonly Stage[] = [
   },
   { name: 'jepsen', usesBundle: true, serial: [script('jepsen --campaign 6', { seed: JEPSEN_SEED, minutes: 4.5 })] },
   { name: 'readers', usesBundle: true, serial: timed(script, { 'readers --only load,control': 2.5 }) },
-  { name: 'machines', serial: timed(files, { 'machines/three-machines': 6.5, 'machines/image': 1.8 }) },
+  {
+    name: 'machines',
+    serial: timed(files, { 'machines/three-machines': 6.5, 'machines/second-year': 6, 'machines/image': 1.8 }),
+  },
   {
     name: 'platforms',
     serial: timed(files, { 'platforms/macos': 0.8 }),
