@@ -76,9 +76,16 @@ describe('a cluster whose replaced machine has left its address to another clust
       expect(out).not.to.include(clusterOf(staging, 1)).and.not.to.include(production.addressOf(1));
       expect(talk).to.include(`ignoring another history: cluster ${clusterOf(staging, 1)} at ${staging.addressOf(1)}`);
       const tie = await production.ask(`${line} ${TIMEOUT}`, [1, 2]);
-      expect(tie.code, tie.talk).to.equal(3);
+      expect(tie.code, tie.talk).to.equal(line === 'set list' ? 2 : 3);
       expect(tie.talk).to.include(production.addressOf(1)).and.to.include(production.addressOf(2));
     });
+
+  it('allocates from the majority, and names the other address', async () => {
+    await production.seqctl('seq advance 7 --to 5000');
+    const { code, out, talk } = await production.ask(`seq next 7 ${TIMEOUT}`, [1, 2, 3]);
+    expect([code, out.includes('"5001"')], out + talk).to.deep.equal([0, true]);
+    expect(talk).to.include(`ignoring another history: cluster ${clusterOf(staging, 1)} at ${staging.addressOf(1)}`);
+  });
 
   it('still reports on each address without a majority', async () => {
     const health = await production.ask(`endpoint status ${TIMEOUT}`, [1, 2]);

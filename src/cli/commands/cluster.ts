@@ -230,7 +230,11 @@ async function missingAllocs(finder: StoreFinder, leader: string, { nodes }: Clu
   const removed = missing.length === 0 ? [] : await fetchRemovedAllocs(finder).catch(refusalOf);
   return missing
     .filter((id) => removed instanceof SeqError || !removed.includes(id))
-    .map((id) => `${id} is a standby, but has never registered: check its machine`);
+    .map(
+      (id) =>
+        `${id} is a standby, but has never registered: check its machine, or list only the other standbys ` +
+        "in 'seqctl policy set --standby'",
+    );
 }
 
 async function checkSets(finder: StoreFinder, leader: string): Promise<SetProblem[]> {

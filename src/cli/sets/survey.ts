@@ -1,4 +1,4 @@
-import { SeqError } from '../../base/errors.js';
+import { invalid, SeqError } from '../../base/errors.js';
 import { servedKeySlotsOf } from '../../model/keys.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { NO_SETS, type SetEntry } from '../../model/sets.js';
@@ -19,9 +19,14 @@ export function setLimitMsOf(leftMs: number): number {
   return Math.max(SET_LIMIT_MIN_MS, Math.floor(leftMs * SET_SHARE));
 }
 
-/** Asks a set's leader who the set is. Throws UNAVAILABLE if none of its stores is a member yet. */
+/**
+ * Asks a set's leader who the set is. Throws UNAVAILABLE if none of its stores is a member yet, and INVALID_ARGUMENT if
+ * the addresses lead to several clusters, none of which has a majority.
+ */
 export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & { readonly table: RoutingTable }> {
-  const stores = await finder.search();
+  const stores = await finder.search().catch((error: unknown) => {
+    throw SeqError.is(error) && error.misdirected === 'cluster' ? invalid(error.message) : error;
+  });
   const addresses = stores.map(({ address }) => address).join(', ');
   const best = bestOf(stores);
   if (best === undefined)
