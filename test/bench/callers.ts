@@ -98,8 +98,8 @@ interface CallersOptions {
 }
 
 /**
- * Starts a program that gets ADDRESS, LOAD and PREFIX. For each line `CALLERS MS`, that many callers make calls on 2,000
- * counters for that long. It answers with the number of calls, and ends if one fails.
+ * Starts a program that gets ADDRESS, LOAD and PREFIX. For each line `CALLERS MS`, that many callers make calls on
+ * 2,000 counters for that long. It answers with the number of calls, and ends if one fails.
  */
 async function callers(stage: Stage, server: Server, options: CallersOptions): Promise<Generator> {
   const { command, load, callerCount, prefix } = options;

@@ -59,8 +59,8 @@ const HEADINGS = [
  * - `poll feed|sql PREFIX INBOXES MS` polls those inboxes in turn for that long, with as many callers as suit the
  *   language. `sql` runs the feed's query instead. The first such request gets their cursors with a sync from 0, which
  *   it does not count. It answers `POLLS STATEMENTS ELAPSED_MS`.
- * - `rush PREFIX SYNCS` follows a `poll`. It begins that many syncs at once, and then writes to the key `other`. It answers
- *   `SEND_MS MEDIAN_SYNC_MS`, both from the start of that write. A call that fails ends the program.
+ * - `rush PREFIX SYNCS` follows a `poll`. It begins that many syncs at once, and then writes to the key `other`. It
+ *   answers `SEND_MS MEDIAN_SYNC_MS`, both from the start of that write. A call that fails ends the program.
  */
 describe('the cost of a feed (long)', function () {
   this.timeout(LIMIT_MS);

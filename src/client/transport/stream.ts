@@ -159,7 +159,8 @@ export class OperationStream {
     const isReady = ops.size === 1 ? this.#queue.opCount >= FLUSH_THRESHOLD_OPS : this.#unansweredCount === 0;
     // Readers' questions always wait for the end of the turn, so that those of one syncMany() make one frame.
     const isQuestion = ops.intent?.kind === OP_KIND.stable;
-    if (isReady && !isQuestion && this.#canSend()) this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
+    if (isReady && !isQuestion && this.#canSend())
+      this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
     if (this.isWaiting) this.#scheduleFlush();
   }
 
