@@ -28,7 +28,7 @@ const FAULTS = [
     name: 'a graceful restart of the active node',
     layout: { small: true },
     mayLeaveGaps: false,
-    async cause(cluster: TestCluster) {
+    cause: async (cluster: TestCluster) => {
       const active = await cluster.active();
       expect(await cluster.stop(active)).to.equal(0);
       await cluster.start(active);

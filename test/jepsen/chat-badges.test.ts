@@ -207,7 +207,7 @@ describe('the channels and badges of the chat example', function () {
       const message = { id: `m${messageCount++}`, from, ...where, text: 'hello' };
       await call('POST', '/messages', message);
       const device = anyOf(devices);
-      const [conversation = ''] = anyOf(device.received().slice(-5)) ?? [];
+      const conversation = anyOf(device.received().slice(-5))?.[0] ?? '';
       const { ids, position } = device.show(conversation) ?? {};
       if (position !== undefined) await call('PUT', `/users/${device.user}/read/${conversation}`, position);
       for (const id of ids ?? []) seen.get(device.user)!.add(id);

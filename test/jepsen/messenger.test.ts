@@ -113,7 +113,7 @@ describe('the recipes of docs/messenger.md', function () {
       send: (id: string, sender = 'bob') => recipes.send(counters, { id, conversation, sender, body: 'hello' }),
       read: (device: Device) => recipes.markRead(user, conversation, device.position(conversation)!),
       /** Waits until both devices have the table's rows, and then checks their badges and the server's. */
-      async expectBadge(count: number): Promise<void> {
+      async expectBadge(this: void, count: number): Promise<void> {
         const select = 'SELECT * FROM entries WHERE counter = ANY($1)';
         const { rows } = await recipes.db.query(select, [Object.keys(phone.cursors)]);
         for (const device of [phone, laptop]) {
