@@ -39,6 +39,14 @@ type login struct {
 	More   bool                       `json:"more"`
 }
 
+// channelError names the channel whose follow has ended a stream.
+type channelError struct {
+	error
+	channel string
+}
+
+func (e channelError) Unwrap() error { return e.error }
+
 func newChannels(stopping context.Context, client *seqsvr.Client, db *pgxpool.Pool, hasMark bool) (*channels, error) {
 	options := seqsvr.FeedOptions[string, message]{
 		Shared: true, // All subscribers get the same rows, so one query serves them all.
@@ -117,9 +125,10 @@ func (c *channels) follow(ctx context.Context, cursors map[string]string, delive
 	defer following.Wait()
 	for channel, cursor := range cursors {
 		following.Go(func() {
-			end(c.feed.Follow(ctx, channel, cursor, func(next seqsvr.Page[message]) error {
+			err := c.feed.Follow(ctx, channel, cursor, func(next seqsvr.Page[message]) error {
 				return deliver(pageOf(channel, next))
-			}))
+			})
+			end(channelError{err, channel})
 		})
 	}
 	<-ctx.Done()

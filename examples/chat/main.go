@@ -125,7 +125,7 @@ func (s server) send(toInboxes, toChannel string) handler {
 // deviceOf returns the user from the access check, and the device's cursor.
 func (s server) deviceOf(r *http.Request) (user, cursor int64, err error) {
 	named, userErr := strconv.ParseInt(r.PathValue("user"), 10, 64)
-	after, cursorErr := strconv.ParseUint(cmp.Or(r.FormValue("cursor"), "0"), 10, 63)
+	after, cursorErr := strconv.ParseUint(cmp.Or(r.URL.Query().Get("cursor"), "0"), 10, 63)
 	if err := errors.Join(userErr, cursorErr); err != nil {
 		return 0, 0, fmt.Errorf("%w: %v", errInvalid, err)
 	}
@@ -207,8 +207,12 @@ func (s server) markRead(w http.ResponseWriter, r *http.Request) error {
 	if kind != "users" && kind != "groups" && kind != "channels" {
 		return fmt.Errorf(`%w: a conversation begins with "users", "groups" or "channels", got %q`, errInvalid, kind)
 	}
-	id, early := "read/"+kind+"/"+r.PathValue("name"), append([]string{}, read.Early...)
-	return s.inboxes.send(r.Context(), markRead, []int64{user}, pgx.NamedArgs{"id": id, "upTo": read.UpTo, "early": early})
+	return s.inboxes.send(r.Context(), markRead, []int64{user}, pgx.NamedArgs{
+		"user":         user,
+		"conversation": kind + "/" + r.PathValue("name"),
+		"upTo":         read.UpTo,
+		"early":        append([]string{}, read.Early...),
+	})
 }
 
 func (s server) badges(w http.ResponseWriter, r *http.Request) error {
@@ -259,7 +263,11 @@ func stream(
 // endStream sends an error only if the cursor is wrong, because the device then starts again from 0.
 func endStream(lines *json.Encoder, cause error) error {
 	if seqsvr.Argument(cause) == "cursor" {
-		return lines.Encode(map[string]string{"error": cause.Error()})
+		line := map[string]string{"error": cause.Error()}
+		if failed, isChannel := errors.AsType[channelError](cause); isChannel {
+			line["channel"] = failed.channel
+		}
+		return lines.Encode(line)
 	}
 	if statusOf(cause) == http.StatusInternalServerError {
 		log.Print(cause)

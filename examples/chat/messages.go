@@ -47,10 +47,12 @@ const (
 		SELECT user_id, @from, @id, @to, @group, @text, seq, seq FROM taken ORDER BY user_id
 		ON CONFLICT (user_id, sender, id) DO UPDATE SET seq = GREATEST(old.seq, excluded.seq)`
 	// change edits or deletes. A tombstone stays one. A condition on seq instead of GREATEST would drop a change that
-	// commits after one with a higher number.
+	// commits after one with a higher number. It locks the rows in the same order as upsert.
 	change = `UPDATE messages AS old SET seq = GREATEST(old.seq, taken.seq), is_deleted = is_deleted OR @deleted,
 			body = CASE WHEN is_deleted OR @deleted THEN '' ELSE @text END
-		FROM taken WHERE old.user_id = taken.user_id AND sender = @from AND id = @id`
+		FROM (SELECT taken.* FROM taken JOIN messages USING (user_id) WHERE sender = @from AND id = @id
+			ORDER BY user_id FOR UPDATE OF messages) AS taken
+		WHERE old.user_id = taken.user_id AND sender = @from AND id = @id`
 )
 
 // draft is what a device sends. It chooses the id, and repeats it in every resend.

@@ -138,7 +138,9 @@ describe('the channels and badges of the chat example', function () {
   /** Sends a request again until it succeeds, as a device does. */
   const call: Call = async (method, path, body) => {
     const { status, text } = await until(`${method} ${path} is answered`, PATIENT_MS, async () => {
-      const response = await fetch(url + path, { method, body: body === undefined ? null : JSON.stringify(body) });
+      // The README's commands send the default type of curl.
+      const headers = { 'content-type': 'application/x-www-form-urlencoded' };
+      const response = await fetch(url + path, { method, headers, body: body ? JSON.stringify(body) : null });
       return response.status === 503 ? undefined : { status: response.status, text: await response.text() };
     });
     expect(status, `${method} ${path}: ${text}`).to.equal(200);
@@ -187,9 +189,38 @@ describe('the channels and badges of the chat example', function () {
     const { pages, errors } = await call<{ pages: Page[]; errors: object[] }>('POST', '/users/2/login', cursors);
     expect(pages.flatMap(({ messages }) => messages.map(({ id }) => id))).to.deep.equal(['to-room-7']);
     expect(errors).to.deep.equal([{ id: 'room-8', code: 'OUT_OF_RANGE', argument: 'cursor' }]);
+    const stream = await fetch(`${url}/users/2/channels`, { method: 'POST', body: JSON.stringify(cursors) });
+    const lastLine = JSON.parse((await stream.text()).trim().split('\n').at(-1)!);
+    expect(lastLine).to.include({ channel: 'room-8' }).and.to.have.property('error');
     const stranger = JSON.stringify({ id: 'x', from: 1, channel: 'private', text: 'hello' });
     expect((await fetch(`${url}/messages`, { method: 'POST', body: stranger })).status).to.equal(400);
     await call('PATCH', '/messages', { id: 'to-private', from: 9, channel: 'private', deleted: true });
+  });
+
+  it('counts the messages that follow a position which is too high', async () => {
+    await call('PUT', '/channels/high/subscribers/20');
+    await call('PUT', '/channels/high/subscribers/21');
+    await call('PUT', '/groups/high/members/20');
+    await call('PUT', '/groups/high/members/21');
+    const wanted = { 'users/20': 1, 'groups/high': 1, 'channels/high': 1 };
+    for (const round of ['a', 'b']) {
+      for (const conversation of Object.keys(wanted))
+        await call('PUT', `/users/21/read/${conversation}`, { upTo: '999999999', early: [] });
+      for (const [at, where] of [{ to: 21 }, { group: 'high' }, { channel: 'high' }].entries())
+        await call('POST', '/messages', { id: `${round}${at}`, from: 20, ...where, text: 'hello' });
+      expect(await call('GET', '/users/21/badges')).to.deep.equal(wanted);
+    }
+    await call('PATCH', '/messages', { id: 'a2', from: 20, channel: 'high', deleted: true });
+    await call('PATCH', '/messages', { id: 'b2', from: 20, channel: 'high', deleted: true });
+  });
+
+  it('edits and resends a message to a group concurrently, without a deadlock', async () => {
+    for (let user = 100; user < 160; user += 1) await call('PUT', `/groups/large/members/${user}`);
+    const body = JSON.stringify({ id: 'a', from: 100, group: 'large', text: 'hello' });
+    const send = async (method: string) => (await fetch(`${url}/messages`, { method, body })).status;
+    await send('POST');
+    for (let round = 0; round < 30; round += 1)
+      expect(await Promise.all(['POST', 'PATCH', 'PATCH'].map(send))).to.deep.equal([200, 200, 200]);
   });
 
   it('gives every device the count of messages that its user has not seen, after kill -9', async () => {

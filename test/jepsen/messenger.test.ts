@@ -39,11 +39,12 @@ interface Recipes {
   readonly client: SeqClient;
   readonly Device: new (user: string, channels: string[]) => Device;
   send(counters: string[], message: Record<'id' | 'conversation' | 'sender' | 'body', string>): Promise<bigint[]>;
-  edit(counters: string[], id: string, body: string | null): Promise<unknown>;
+  edit(counters: string[], id: string, sender: string, body: string | null): Promise<unknown>;
   serve(cursors: Record<string, string>, push: (update: object) => unknown, signal: AbortSignal): Promise<void>;
   markRead(user: string, conversation: string, position: Position): Promise<bigint[]>;
   badges(user: string, channels: string[]): Promise<Record<string, number>>;
   rowsAfter(counter: string, highest: string, waitMs?: number): Promise<{ id: string; seq: string }[]>;
+  positionAt(counter: string, conversation: string, highest: string): Promise<Position>;
 }
 
 describe('the recipes of docs/messenger.md', function () {
@@ -145,12 +146,22 @@ describe('the recipes of docs/messenger.md', function () {
       await expectBadge(2);
       await read(phone);
       await expectBadge(0);
-      await Promise.all([send('a'), recipes.edit(counters, 'b', 'edited')]);
+      await Promise.all([send('a'), recipes.edit(counters, 'b', 'bob', 'edited')]);
       await expectBadge(0);
       for (const id of ['c', 'd']) await send(id);
-      await recipes.edit(counters, 'c', null);
-      await recipes.edit(counters, 'c', 'too late');
+      await recipes.edit(counters, 'c', 'bob', null);
+      await recipes.edit(counters, 'c', 'bob', 'too late');
+      await recipes.edit(counters, 'd', 'someone else', null);
       await expectBadge(1);
+    });
+
+    it(`counts the messages that follow a position which is too high (${kind})`, async () => {
+      const { phone, conversation, send, expectBadge } = newScene(kind);
+      for (const id of ['a', 'b']) {
+        await recipes.markRead(phone.user, conversation, { upTo: '9223372036854775807', early: [] });
+        await send(id);
+        await expectBadge(1);
+      }
     });
 
     it(`counts a slow writer's message as unread, but not the early one that was read (${kind})`, async () => {
@@ -169,6 +180,16 @@ describe('the recipes of docs/messenger.md', function () {
       await expectBadge(1);
     });
   }
+
+  it('edits and resends a message to a group concurrently, without a deadlock', async () => {
+    const members = times(60, (at) => `inbox/member-${at}`);
+    const send = () => recipes.send(members, { id: 'a', conversation: 'group', sender: 'bob', body: 'hello' });
+    await send();
+    for (let round = 0; round < 30; round += 1)
+      await Promise.all([send(), ...[members, members.toReversed()].map((all) => recipes.edit(all, 'a', 'bob', 'new'))]);
+    const { rows } = await recipes.db.query("SELECT DISTINCT body FROM entries WHERE conversation = 'group'");
+    expect(rows).to.deep.equal([{ body: 'new' }]);
+  });
 
   it('gives no position while a device is still catching up', () => {
     const device = new recipes.Device('ada', []);
@@ -198,6 +219,25 @@ describe('the recipes of docs/messenger.md', function () {
     expect(await recipes.rowsAfter(counters[0]!, '0', 500)).to.deep.equal([]);
     await commit();
     expect((await recipes.rowsAfter(counters[0]!, '0')).map(({ id }) => id)).to.deep.equal(['slow', 'quick']);
+  });
+
+  it('keeps a message unread if an edit has hidden it from a device without a cursor', async () => {
+    const { phone, conversation, counters, send, expectBadge } = newScene('inbox');
+    const readAfter = async (highest: string) => {
+      const rows = await recipes.rowsAfter(counters[0]!, highest);
+      const position = await recipes.positionAt(counters[0]!, conversation, rows.at(-1)!.seq);
+      await recipes.markRead(phone.user, conversation, position);
+      return rows;
+    };
+    for (const id of ['a', 'b']) await send(id);
+    const commit = await beginSlowSend(counters[0]!, 'another');
+    await recipes.edit(counters, 'a', 'bob', 'edited');
+    const shown = await readAfter('0');
+    expect(shown.map(({ id }) => id)).to.deep.equal(['b']);
+    await expectBadge(1);
+    await commit();
+    await readAfter(shown[0]!.seq);
+    await expectBadge(0);
   });
 
   it('keeps badges right after a crash, and holds the poll of a device without a cursor', async () => {
