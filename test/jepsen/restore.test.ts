@@ -232,6 +232,18 @@ describe('snapshot restore', function () {
         await serve();
       });
 
+    it("continues above a damaged record of LevelDB's log, although the node has been started on it", async () => {
+      await outgrowSnapshot();
+      // Each block begins with a checksum, which only LevelDB's repair ignores.
+      spoil(/\d\.log$/, (bytes) => Buffer.from(bytes.map((byte, at) => (at % 32_768 === 0 ? ~byte : byte))));
+      for (let start = 0; start < 2; start += 1) {
+        await launch().logged('quarantined');
+        await machines.kill(1);
+      }
+      expect((await machines.offline(lineOf())).talk).to.include('the bump is increased');
+      await serve();
+    });
+
     it('explains a zeroed sector in a table, and restores over any', async () => {
       await outgrowSnapshot();
       await serve();

@@ -6,6 +6,7 @@ import { InvariantError } from '../../base/assert.js';
 import { nextTurn } from '../../base/clock.js';
 import { flushDrive, syncFile } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
+import { deleteKeptLogs, keepIfDamaged, keptLogsIn, reinstateKeptLogs } from './damaged-logs.js';
 import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js';
 import { type Database, type DatabaseOperation, type Disk, type DiskFile, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
@@ -75,6 +76,7 @@ export async function requireUnlocked(dataDir: string): Promise<void> {
 /** Returns all records that LevelDB's repair can save. It REWRITES the files, and omits damaged blocks. */
 export async function readRepaired(databasePath: string): Promise<[string, Uint8Array][]> {
   await disableDamagedBlocks(databasePath);
+  await reinstateKeptLogs(databasePath);
   await ClassicLevel.repair(databasePath);
   const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
   try {
@@ -120,6 +122,7 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
   });
   // The previous process may have died between a write and its flush.
   await flushDrive(databasePath);
+  const keptLogs = await keptLogsIn(databasePath);
   return {
     get: (key) => database.get(key),
     getSync: (key) => database.getSync(key),
@@ -127,6 +130,8 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
       if (operations.length > RECORDS_PER_TURN_MAX) await writeInTurns(database, operations);
       else await database.batch(operations, how);
       await flushDrive(databasePath);
+      // A store writes only after it has verified that no acknowledged record is lost.
+      if (keptLogs.length > 0) await deleteKeptLogs(keptLogs.splice(0));
     },
     pause,
     iterator: (range) => database.iterator(range),
@@ -145,7 +150,9 @@ async function withLogsOpen<Value>(databasePath: string, recover: () => Promise<
   try {
     for (const name of names.filter((each) => /^\d+\.log$/.test(each))) {
       try {
-        logs.push(await open(join(databasePath, name)));
+        const log = await open(join(databasePath, name));
+        logs.push(log);
+        await keepIfDamaged(join(databasePath, name), await log.readFile());
       } catch (error) {
         // Another store has just removed it, and `recover` will report that store's lock.
         if (!hasCode(error, 'ENOENT')) throw error;

@@ -62,6 +62,23 @@ export function liveTablesIn(manifest: Buffer): number[] {
   return [...live];
 }
 
+/** Whether a write-ahead log consists of whole fragments that match their checksums. */
+export function isLogIntact(log: Buffer): boolean {
+  let at = 0;
+  while (at + HEADER_BYTES <= log.length) {
+    const end = at + HEADER_BYTES + log.readUInt16LE(at + 4);
+    if (checksumOf(log.subarray(at + 6, end)) !== log.readUInt32LE(at)) return false;
+    at = fragmentAfter(end);
+  }
+  return at >= log.length;
+}
+
+/** A block is padded if no header fits into its rest. */
+function fragmentAfter(end: number): number {
+  const leftBytes = LOG_BLOCK_BYTES - (end % LOG_BLOCK_BYTES);
+  return leftBytes < HEADER_BYTES ? end + leftBytes : end;
+}
+
 /** Returns the values of an index block, which ends with its restart points and their count. */
 function handlesIn(block: Buffer): BlockHandle[] {
   const entries = new VarintReader(block.subarray(0, -4 * (block.readUInt32LE(block.length - 4) + 1)));
@@ -89,7 +106,7 @@ function* recordsIn(log: Buffer): Generator<Buffer> {
     else if (fragments.length === 0) return;
     fragments.push(log.subarray(at + HEADER_BYTES, end));
     if (type === FRAGMENT.whole || type === FRAGMENT.last) yield Buffer.concat(fragments.splice(0));
-    at = blockEnd - end < HEADER_BYTES ? blockEnd : end;
+    at = fragmentAfter(end);
   }
 }
 

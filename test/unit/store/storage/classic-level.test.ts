@@ -1,4 +1,4 @@
-import { readdirSync, renameSync } from 'node:fs';
+import { appendFileSync, readdirSync, renameSync } from 'node:fs';
 import { expect } from 'chai';
 import { messageOf } from '../../../../src/base/errors.js';
 import { openDatabase, toCorruption } from '../../../../src/store/storage/classic-level.js';
@@ -42,6 +42,19 @@ describe('LevelDB on each platform', () => {
     expect(await fixture.opened().catch((error: unknown) => error)).to.include({ syscall: 'open' });
     renameSync(aside, log);
     expect((await fixture.opened()).storage.lastIndex).to.equal(8);
+  });
+
+  it('keeps a copy of a torn write-ahead log until the next write, and none of an intact one', async () => {
+    const copies = () => readdirSync(`${fixture.path}/db`).filter((name) => name.endsWith('.damaged')).length;
+    const counts: number[] = [];
+    for (const isTorn of [false, false, true]) {
+      if (isTorn) appendFileSync(fileLike(/\.log$/), 'half a record');
+      const database = await openDatabase(await openDataDir(fixture.path, NODE));
+      counts.push(copies());
+      await database.batch([{ type: 'put', key: 'key', value: new Uint8Array(100_000) }], { sync: true });
+      await database.close();
+    }
+    expect([...counts, copies()]).to.deep.equal([0, 0, 1, 0]);
   });
 
   it('takes a missing manifest for corruption, but not a busy one, in any language', () => {
