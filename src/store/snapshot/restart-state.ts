@@ -121,6 +121,8 @@ export function restoreState(
   const oldAddresses = new Set([...state.members, ...state.allocs].map(({ address }) => address));
   const liftedCount = retire(state, options);
   for (const { id } of state.members) state.removeMember(id);
+  // A rehearsal would take production's AllocSvrs for stray nodes until its own have registered.
+  if (isRehearsal) for (const { id } of state.allocs) state.removeAlloc(id);
   // Members removed from the old cluster are not banned from the new one.
   state.setRemoved([]);
   setInitialMembers(state, members);

@@ -176,6 +176,16 @@ describe('restoreState', () => {
     expect([stored.cluster?.sets, stored.isRehearsal]).to.deep.equal([NO_SETS, true]);
   });
 
+  it("forgets production's AllocSvrs only in a rehearsal", () => {
+    for (const isRehearsal of [true, false]) {
+      const store = new TestReplica();
+      store.run({ ...INIT, members: [founder] });
+      store.register(A);
+      restoreState(store.state, { ...restoration, isRehearsal });
+      expect(store.state.allocs).to.have.length(isRehearsal ? 0 : 1);
+    }
+  });
+
   it('retires the key slots only if isMember is set', () => {
     for (const isMember of [true, false]) {
       const store = new TestReplica();
