@@ -65,9 +65,9 @@ export function requireStopped(nodes: readonly LiveNode[], { ignored, refusal, o
   if (nodes.some(({ isCertain }) => isCertain)) throw new RefusedError(`nothing was done: ${refusal(listOf(nodes))}`);
   if (!nodes.every(isIgnored))
     throw new RefusedError(
-      `nothing was done: ${refusal(listOf(nodes.filter((node) => !isIgnored(node))))}. ` +
-        'These nodes do not reveal their cluster without its certificates. If you have checked that they belong to ' +
-        `another one, pass --ignore-nodes ${nodes.map(({ address }) => address).join()}`,
+      `nothing was done: the nodes at the addresses of ${listOf(nodes.filter((node) => !isIgnored(node)))} do not ` +
+        'reveal their cluster without its certificates. Check their configs. Stop them permanently if they belong to ' +
+        `the old cluster, and otherwise pass --ignore-nodes ${nodes.map(({ address }) => address).join()}`,
     );
   if (nodes.length > 0) output.talk(`warning: ignoring ${listOf(nodes)}; numbers repeat if that is the old cluster`);
 }

@@ -186,7 +186,10 @@ describe('the recipes of docs/messenger.md', function () {
     const send = () => recipes.send(members, { id: 'a', conversation: 'group', sender: 'bob', body: 'hello' });
     await send();
     for (let round = 0; round < 30; round += 1)
-      await Promise.all([send(), ...[members, members.toReversed()].map((all) => recipes.edit(all, 'a', 'bob', 'new'))]);
+      await Promise.all([
+        send(),
+        ...[members, members.toReversed()].map((all) => recipes.edit(all, 'a', 'bob', 'new')),
+      ]);
     const { rows } = await recipes.db.query("SELECT DISTINCT body FROM entries WHERE conversation = 'group'");
     expect(rows).to.deep.equal([{ body: 'new' }]);
   });

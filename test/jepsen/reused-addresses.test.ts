@@ -76,7 +76,7 @@ describe('a cluster whose replaced machine has left its address to another clust
       expect(out).not.to.include(clusterOf(staging, 1)).and.not.to.include(production.addressOf(1));
       expect(talk).to.include(`ignoring another history: cluster ${clusterOf(staging, 1)} at ${staging.addressOf(1)}`);
       const tie = await production.ask(`${line} ${TIMEOUT}`, [1, 2]);
-      expect(tie.code, tie.talk).to.equal(line === 'set list' ? 2 : 3);
+      expect(tie.code, tie.talk).to.equal(3);
       expect(tie.talk).to.include(production.addressOf(1)).and.to.include(production.addressOf(2));
     });
 
@@ -85,6 +85,11 @@ describe('a cluster whose replaced machine has left its address to another clust
     const { code, out, talk } = await production.ask(`seq next 7 ${TIMEOUT}`, [1, 2, 3]);
     expect([code, out.includes('"5001"')], out + talk).to.deep.equal([0, true]);
     expect(talk).to.include(`ignoring another history: cluster ${clusterOf(staging, 1)} at ${staging.addressOf(1)}`);
+  });
+
+  it('keeps the exit code of set add without a majority', async () => {
+    const { code, talk } = await production.ask(`set add main --seeds ${production.addressOf(2)} --yes`, [1, 2]);
+    expect([code, talk.includes('none has a majority')], talk).to.deep.equal([2, true]);
   });
 
   it('still reports on each address without a majority', async () => {

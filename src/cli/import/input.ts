@@ -26,7 +26,8 @@ const OTHER_FORMATS: readonly { readonly prefix: string; readonly marker?: strin
   { prefix: '<', description: `HTML or XML, whatever its name: save the table as CSV, or ${EXPORT_ADVICE}` },
   ...['{', '['].map((prefix) => ({
     prefix,
-    description: "JSON: let jq print it as CSV, such as jq -r '.[] | [.uid, .seq] | @csv'",
+    description:
+      "JSON: let jq print it as CSV, such as jq -r '.[] | [.uid, .seq] | @csv', or run mongoexport with --type=csv",
   })),
 ];
 
