@@ -263,6 +263,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     canStop: 'boolean',
     isLeader: 'boolean',
     obstacles: [{ kind: 'text', node: 'text?', message: 'text' }],
+    warnings: ['text'],
   },
   ClusterVersion: {
     version: 'text',
