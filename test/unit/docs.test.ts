@@ -155,7 +155,6 @@ function linksPrintedBy(commit: string): string[] {
   return found.trim().split('\n');
 }
 
-/** Counts as `wc -w` does, so code and table borders count too. */
 function foldersIn(folder: string): string[] {
   return readdirSync(folder, { withFileTypes: true })
     .filter((entry) => entry.isDirectory())
