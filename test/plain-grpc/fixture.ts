@@ -23,7 +23,7 @@ export class UnknownGrpcFixture {
       recursive: true,
       filter: (path) => !LEFT_OUT.test(path),
     });
-    for (const file of ['package.json', 'test/harness/environment.mjs'])
+    for (const file of ['package.json', 'test/harness/environment.mjs', 'test/harness/calibration.mjs'])
       cpSync(join(projectRoot, file), join(this.root, file));
     // Sources: some tests read the .proto files.
     symlinkSync(join(projectRoot, 'src'), join(this.root, 'src'), 'junction');
