@@ -121,6 +121,12 @@ function run(program: string, args: readonly string[]): Started {
 /** npx and npm do not pass a signal on, so the command gets a process group, which is signalled as by a terminal. */
 function launch({ command: [name, ...words], cwd, env }: Launcher, args: readonly string[]): Started {
   const child = spawn(name, [...words, ...args], { cwd, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
+  // A Ctrl-C of the tests does not reach that group. This shell interrupts it when its input ends with this process.
+  const guard = spawn('/bin/sh', ['-c', `read -r _; kill -INT -${child.pid}`], {
+    detached: true,
+    stdio: ['pipe', 'ignore', 'ignore'],
+  });
+  for (const event of ['exit', 'error']) child.once(event, () => guard.kill('SIGKILL'));
   const signalGroup = (signal: NodeJS.Signals): void => {
     if (child.pid !== undefined) process.kill(-child.pid, signal);
   };
