@@ -68,6 +68,15 @@ describe('the code blocks in the documentation', function () {
     });
   }
 
+  it('include a feed in the README that delivers an edited message', async () => {
+    const block = found.find(({ page, text }) => page === 'README.md' && text.includes('feed.sync('))!;
+    const edit = "await inbox.write(async (seq) => db.set('message-1', { seq, text: 'edited' }));";
+    const text = block.text.replace('const feed =', `${edit}\n$&`);
+    const { code, out, talk } = await runTypeScript({ ...block, text });
+    expect(code, talk).to.equal(0);
+    expect(out).to.match(/'again'.*'edited'/s);
+  });
+
   function runBlock(block: Block & { readonly page: string }): Promise<Outcome> {
     if (block.language === 'python')
       return stranger.run('python3', ['-c', block.text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress)]);
