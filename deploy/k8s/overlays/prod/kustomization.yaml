@@ -6,7 +6,7 @@ namespace: seqsvr
 resources: [../../base]
 components: [../../components/pod-monitor, ../../components/backup]
 images:
-  - { name: seqsvr, newName: registry.example.net/seqsvr, newTag: 0.10.0 }
+  - { name: seqsvr, newName: registry.example.net/seqsvr, newTag: 0.11.0 }
 replicas:
   - { name: alloc, count: 5 }
 configMapGenerator:
