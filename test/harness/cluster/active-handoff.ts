@@ -14,7 +14,7 @@ export type Trigger = 'alloc drain' | 'SIGTERM';
 
 /** With a `program`, the nodes are separate processes, because releases before 0.5.0 cannot combine them. */
 export interface ActiveHandoffOptions extends Pick<ClusterOptions, 'placeOf' | 'program'> {
-  /** At most two. The second applies to the node that took over in the first. */
+  /** There can be at most two triggers. The second applies to the node that took over after the first. */
   readonly triggers: readonly Trigger[];
   /** Called immediately before each handoff, for example to inject a fault. */
   readonly before?: (trigger: Trigger, cluster: TestCluster) => void;
@@ -22,7 +22,7 @@ export interface ActiveHandoffOptions extends Pick<ClusterOptions, 'placeOf' | '
 
 export interface ActiveHandoff extends Omit<LiveStop, 'stopMs' | 'startMs' | 'nodes'> {
   readonly trigger: Trigger;
-  /** Until the command or the stopped process has exited. */
+  /** The time until the drain command or the stopped process exited. */
   readonly tookMs: number;
   /** The CPU time of all nodes. `undefined` after SIGTERM, because an exited process cannot be measured. */
   readonly cpuMs: number | undefined;
@@ -63,7 +63,7 @@ export async function handOffActive(options: ActiveHandoffOptions): Promise<Acti
     await cluster.active();
     const uids = uidsOf({ sectionCount: DEFAULT_SECTIONS, usedCount: DEFAULT_SECTIONS, uidsPerUsed: 1 });
     let seqs = await takeAll(patient, uids);
-    // Put a higher counter into each section, so that a section that lost its counters makes its other uid jump.
+    // Put a higher counter into each section. If a handoff loses the counters, the uid under test then jumps visibly.
     for (let round = 0; round <= triggers.length; round++) await takeAll(patient, uids.map(spareBeside));
     const results: ActiveHandoff[] = [];
     for (const trigger of triggers) {

@@ -70,7 +70,7 @@ export async function startPrimaryBalancer(
   return { http, redis, stop: await runHaproxy(haproxy, cluster, { sections: [config], redisAddress: redis }) };
 }
 
-/** Resolves with a function that stops it, once a gateway answers through it. */
+/** Starts HAProxy and waits until a node answers PING through it. Resolves with a function that stops HAProxy. */
 async function runHaproxy(
   haproxy: string,
   cluster: TestCluster,

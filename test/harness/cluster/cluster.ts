@@ -21,25 +21,25 @@ const ASK_LIMIT_MS = 1_000;
 const LEADER_LIMIT_MS = 20_000;
 const SERVING_LIMIT_MS = 60_000;
 const LOG_LINES_SHOWN = 40;
-/** One command of the program, waits of its own included. */
+/** The time limit for one seqctl or seqsvr command, including any waiting that the command does. */
 const RUN_LIMIT_MS = 60_000;
-/** The ports that `init --hosts` uses above the port of a host. */
+/** `init --hosts` also uses the ports at these offsets above each host's port. */
 const HOST_OFFSETS = [7, 9, 10, 20, 100, 120];
 const EXTRA_PORTS = ['redisListen', 'httpListen', 'adminListen'] as const;
 
-/** What a command of the program ended with. */
+/** The exit code and output of a seqctl or seqsvr command. */
 export interface Ran {
   readonly code: number;
   readonly stdout: string;
   readonly stderr: string;
 }
 
-/** Where a node runs, when not simply on loopback. */
+/** The address and environment of a node, for tests that need more than a plain process on loopback. */
 export interface Place {
   readonly host: string;
   readonly prefix?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
-  /** When something stands before the node at `host`: where the node itself listens. */
+  /** The address on which the node itself listens, if a proxy listens in front of it at `host`. */
   readonly listenHost?: string;
 }
 
@@ -47,13 +47,13 @@ export interface Place {
 export type ExtraPort = (typeof EXTRA_PORTS)[number];
 
 export interface ClusterOptions {
-  /** `dataDir`: where the node will have its data. */
+  /** Chooses where a node runs. `dataDir` is the node's future data directory. */
   readonly placeOf?: (name: string, dataDir: string) => Place;
-  /** Opens what stands before a node with a `listenHost`. */
+  /** Opens the proxy in front of a node that has a `listenHost`. */
   readonly front?: (name: string, route: ProxyRoute) => Promise<void>;
   readonly stores?: number;
   readonly allocs?: number;
-  /** Runs store-N and alloc-N in one process, which both names then address. */
+  /** Runs store-N and alloc-N in one process. Both names then refer to that process. */
   readonly combined?: boolean;
   /**
    * Uses the configs that `init --hosts` writes: combined processes with all ports, of which one is active. It excludes
@@ -66,20 +66,20 @@ export interface ClusterOptions {
   readonly gateways?: number;
   /** The ports that every AllocSvr and gateway opens beside `listen`. */
   readonly extraPorts?: readonly ExtraPort[];
-  /** Laid over the config of every store: the keys of a config file. */
+  /** Config file keys that override the config of every store. */
   readonly storeConfig?: Readonly<Record<string, unknown>>;
   readonly allocConfig?: Readonly<Record<string, unknown>>;
-  /** The main.js that the nodes run, when not this build's: that of another version. */
+  /** The main.js of another version, which the nodes then run instead of this build. */
   readonly program?: string;
-  /** Where the folder of the cluster is made. Absent: the system's temporary folder. */
+  /** The folder in which the cluster's folder is created. The default is the system's temporary folder. */
   readonly parentFolder?: string;
 }
 
-/** A real cluster: every node its own process, with data of its own, on loopback. */
+/** A real cluster for tests. By default, each node is a separate process on loopback with its own data directory. */
 export class TestCluster {
   readonly #folder: string;
   readonly #nodes = new Map<string, NodeProcess>();
-  /** The store on whose machine an AllocSvr runs, in a combined cluster. */
+  /** In a combined cluster, this maps each AllocSvr to the store whose machine it shares. */
   readonly #machines = new Map<string, string>();
   readonly #addresses = new Map<string, string>();
   readonly #extraAddresses = new Map<string, string>();
@@ -120,8 +120,8 @@ export class TestCluster {
   }
 
   /**
-   * Resolves once every section has an owner that serves, and every AllocSvr has a share. Leaves nothing behind when
-   * that fails.
+   * Starts a cluster, and resolves once every section is served and every AllocSvr has a share. If the start fails, it
+   * removes all processes and files.
    */
   static async start(options: ClusterOptions = {}): Promise<TestCluster> {
     const cluster = new TestCluster(options);
@@ -136,7 +136,7 @@ export class TestCluster {
     }
   }
 
-  /** Everything but the processes: whoever calls brings the data, and starts them. */
+  /** Writes the cluster's configs without starting any process. The caller supplies the data and starts the nodes. */
   static async prepare(options: ClusterOptions = {}): Promise<TestCluster> {
     const cluster = new TestCluster(options);
     await cluster.#layOut(options);
@@ -149,8 +149,8 @@ export class TestCluster {
   }
 
   /**
-   * A store that is no member yet: it waits to be added. Returns where it listens. `program`: its main.js, when not
-   * that of the others.
+   * Starts a store that is not a member yet and waits to be added. Returns its address. `program` is its main.js, if
+   * that differs from the other nodes'.
    */
   async startJoiner(name: string, program = this.#program): Promise<string> {
     const ports = await freePorts(4);
@@ -177,7 +177,7 @@ export class TestCluster {
     return api.address;
   }
 
-  /** The name of the place where a node runs. It stays the same when its process is split. */
+  /** Returns the name of the machine on which a node runs. Splitting a combined process does not change it. */
   machineOf(name: string): string {
     return this.#machines.get(name) ?? name;
   }
@@ -200,14 +200,14 @@ export class TestCluster {
     this.#addProcess(alloc);
   }
 
-  /** It is out of the cluster for good. */
+  /** Removes a stopped store from this test cluster permanently. */
   forget(name: string): void {
     if (this.isRunning(name)) throw new Error(`${name} still runs`);
     this.#storeNames.splice(this.#storeNames.indexOf(name), 1);
     this.#nodes.delete(name);
   }
 
-  /** Of every node that runs: its process, and its name. */
+  /** Maps the pid of each running process to the name of its machine. */
   get pids(): ReadonlyMap<number, string> {
     return new Map(
       this.#running().map(({ pid, name }) => [pid ?? fail(`${name} has no process`), this.machineOf(name)]),
@@ -226,7 +226,7 @@ export class TestCluster {
     return join(this.#folder, `${name}.yaml`);
   }
 
-  /** Returns the files of a node or of `admin`, if the cluster has the option `tls`. */
+  /** Returns the certificate files of a node or of `admin`, if the cluster has the option `tls`. */
   certificateOf(name: string): CertificateFiles | undefined {
     return this.#hasTls ? certificateIn(this.#folder, name) : undefined;
   }
@@ -240,7 +240,7 @@ export class TestCluster {
     return { ...certificateIn(this.#folder, name), ca: `${root}.crt` };
   }
 
-  /** Changes the file of a node; it counts from its next start on. */
+  /** Edits a node's config file. The change takes effect at the node's next start. */
   editConfig(name: string, edit: (config: Record<string, unknown>) => object): void {
     const config = JSON.parse(readFileSync(this.configOf(name), 'utf8')) as Record<string, unknown>;
     writeFileSync(this.configOf(name), JSON.stringify(edit(config), undefined, 2));
@@ -261,17 +261,17 @@ export class TestCluster {
     return until(`${name} ends by itself`, limitMs, () => this.#node(name).exitCode);
   }
 
-  /** From its next start on a node runs this main.js. */
+  /** Makes a node run this main.js from its next start on. */
   useProgram(name: string, program: string): void {
     this.#node(name).program = program;
   }
 
-  /** Runs seqctl, or seqsvr: they are one program. Never throws for its exit code. */
+  /** Runs a seqctl or seqsvr command; both are the same program. A nonzero exit code does not make it reject. */
   run(...args: readonly string[]): Promise<Ran> {
     return runProgram(PROGRAM, args);
   }
 
-  /** As run(), with a Ctrl-C after so many ms. */
+  /** Works like run(), but sends SIGINT (Ctrl-C) after `afterMs`. */
   runInterrupted(afterMs: number, ...args: readonly string[]): Promise<Ran> {
     return runProgram(PROGRAM, args, afterMs);
   }
@@ -294,17 +294,17 @@ export class TestCluster {
     return this.#node(name).start();
   }
 
-  /** kill -9. Resolves once the process is gone. */
+  /** Kills the node with SIGKILL, and resolves once the process has exited. */
   async kill(name: string): Promise<void> {
     await this.#node(name).stop('SIGKILL');
   }
 
-  /** SIGTERM: a clean stop. Resolves with the exit code once the process is gone. */
+  /** Stops the node cleanly with SIGTERM, and resolves with the exit code once the process has exited. */
   stop(name: string): Promise<number | string | null> {
     return this.#node(name).stop('SIGTERM');
   }
 
-  /** Sends a signal and waits for nothing: SIGSTOP pauses the process, SIGCONT lets it go on. */
+  /** Sends a signal without waiting for its effect. For example, SIGSTOP pauses the process and SIGCONT resumes it. */
   signal(name: string, signal: NodeJS.Signals): void {
     process.kill(this.#node(name).pid ?? fail(`${name} does not run`), signal);
   }
@@ -313,7 +313,7 @@ export class TestCluster {
     await Promise.all(this.#running().map((node) => node.stop('SIGKILL')));
   }
 
-  /** A clean stop of everything, stores last. Returns what each process ended with: 0 when it was content. */
+  /** Stops all nodes cleanly, the stores last. Returns each process's exit code or signal; 0 means a clean exit. */
   async stopAll(): Promise<ReadonlyMap<string, number | string | null>> {
     const ends = new Map<string, number | string | null>();
     for (const names of [this.gatewayNames, this.allocNames, this.storeNames]) {
@@ -329,12 +329,12 @@ export class TestCluster {
     return this.#addresses.get(name) ?? fail(`no node is called ${name}`);
   }
 
-  /** Where clients begin. */
+  /** The addresses of the AllocSvrs, through which clients discover the cluster. */
   get endpoints(): string[] {
     return this.allocNames.map((name) => this.addressOf(name));
   }
 
-  /** The name of the store that leads now, as it says itself. */
+  /** Waits until a store reports that it is the leader, and returns its name. */
   leader(): Promise<string> {
     return until('a store leads', LEADER_LIMIT_MS, async () => {
       const leading = await Promise.all(
@@ -360,7 +360,7 @@ export class TestCluster {
     return role?.$case === 'alloc' ? role.value : fail(`${name} is no AllocSvr`);
   }
 
-  /** The sections that a node owns, by the table that `teller` has. */
+  /** Returns the sections that `owner` owns, according to the routing table of the node `teller`. */
   async sectionsOf(owner: string, teller: string): Promise<SectionId[]> {
     const index = new RoutingIndex(await this.#tableAt(teller));
     const count = sectionCountIn(index.table);
@@ -369,7 +369,7 @@ export class TestCluster {
     );
   }
 
-  /** Waits until one AllocSvr serves all sections, and returns its name. A paused process is passed over. */
+  /** Waits until one AllocSvr serves all sections, and returns its name. It skips a paused process. */
   active(): Promise<string> {
     return until('one AllocSvr serves all sections', SERVING_LIMIT_MS, async () => {
       for (const name of this.allocNames.filter((alloc) => this.isRunning(alloc))) {
@@ -407,14 +407,14 @@ export class TestCluster {
     if (!(await this.allocStatus(name)).isServing) fail(`${name} has not renewed its lease`);
   }
 
-  /** For a failed test: what each node said last. */
+  /** Returns the end of each node's log, to print when a test fails. */
   lastWords(): string {
     return [...this.#nodes.values()]
       .map((node) => `--- ${node.name} (pid ${node.pid})\n${node.lastWords(LOG_LINES_SHOWN)}`)
       .join('\n');
   }
 
-  /** What the last run of a node ended with; undefined while it runs, and before. */
+  /** Returns the exit code or signal of a node's last run, or undefined if the node is running or has never run. */
   endOf(name: string): number | string | undefined {
     return this.#node(name).end;
   }
@@ -424,7 +424,7 @@ export class TestCluster {
     return this.#node(name).lastWords(count);
   }
 
-  /** Whether the log of its last run tells of an event. */
+  /** Returns whether the log of the node's last run contains the event. */
   logHas(name: string, event: string): boolean {
     return readFileSync(this.logOf(name), 'utf8').includes(`"${event}"`);
   }
@@ -434,12 +434,14 @@ export class TestCluster {
     return this.#node(name).logFile;
   }
 
-  /** A path in the cluster's folder, which goes with it. */
+  /** Returns a path inside the cluster's folder, which dispose() removes. */
   path(name: string): string {
     return join(this.#folder, name);
   }
 
-  /** Ends every process by its own pid and removes the data, unless `keep`: then it says where everything is. */
+  /**
+   * Kills every process by its pid and removes the cluster's folder. With `keep`, it prints the folder's path instead.
+   */
   async dispose({ keep = false } = {}): Promise<void> {
     await this.killAll();
     this.#pool.close();
@@ -447,7 +449,7 @@ export class TestCluster {
     else rmSync(this.#folder, { recursive: true });
   }
 
-  /** Three stores, and one supervisor 'alloc-1' with as many workers, each an AllocSvr: 'alloc-1-1' and so on. */
+  /** Starts three stores and a supervisor 'alloc-1' with `workers` AllocSvrs, named 'alloc-1-1' and so on. */
   static async startWorkers(
     options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder' | 'placeOf'> & { readonly workers: number },
   ): Promise<TestCluster> {
@@ -470,7 +472,7 @@ export class TestCluster {
     }
   }
 
-  /** Starts the stores and nothing else; whoever calls brings the load. */
+  /** Starts only the stores. The caller generates the load. */
   static async startStores(options: Omit<ClusterOptions, 'allocs' | 'allocConfig'> = {}): Promise<TestCluster> {
     const cluster = new TestCluster({ ...options, allocs: 0 });
     try {
@@ -569,7 +571,7 @@ export class TestCluster {
     }
   }
 
-  /** Returns the lines of the node's config. */
+  /** Allocates the node's extra ports, and returns the config entries for them. */
   async #openExtraPorts(name: string, extraPorts: readonly ExtraPort[]): Promise<Record<string, string>> {
     const config: Record<string, string> = {};
     for (const port of extraPorts) {
@@ -580,7 +582,7 @@ export class TestCluster {
     return config;
   }
 
-  /** Of the two ports the second is for what stands before the node, when something does. */
+  /** Returns the addresses of one service. The node listens on the first port, and its proxy, if any, on the second. */
   async #doorOf(name: string, [port, frontPort]: readonly number[]): Promise<Door> {
     const { host, listenHost } = this.#placeOf(name);
     if (port === undefined || frontPort === undefined) return fail('a door takes two ports');
@@ -591,7 +593,7 @@ export class TestCluster {
 
   #add(name: string, address: string, config: object): void {
     const configFile = join(this.#folder, `${name}.yaml`);
-    // JSON is YAML. Nodes in network namespaces listen where others reach them.
+    // JSON is valid YAML. `insecure` is needed because nodes in network namespaces do not listen on loopback.
     writeFileSync(configFile, JSON.stringify({ insecure: !this.#hasTls, ...config }, undefined, 2));
     this.#addresses.set(name, address);
     this.#addProcess(name);
@@ -625,7 +627,7 @@ export class TestCluster {
   }
 }
 
-/** Where others dial a service of a node, and where the node listens for it. */
+/** The address that others connect to for a node's service, and the address on which the node listens for it. */
 interface Door {
   readonly address: string;
   readonly listen: string;
@@ -643,7 +645,7 @@ function fail(message: string): never {
   throw new Error(message);
 }
 
-/** Runs one command of the program whose main.js is given. Never throws for its exit code. */
+/** Runs one command with the given main.js. A nonzero exit code does not make it reject. */
 export function runProgram(program: string, args: readonly string[], interruptAfterMs?: number): Promise<Ran> {
   return new Promise((resolve) => {
     const child = execFile(process.execPath, [program, ...args], { timeout: RUN_LIMIT_MS }, (error, stdout, stderr) => {
@@ -651,7 +653,7 @@ export function runProgram(program: string, args: readonly string[], interruptAf
       const code = error === null ? 0 : typeof error.code === 'number' ? error.code : -1;
       resolve({ code, stdout, stderr });
     });
-    // Not by execFile's own timeout: that throws away what comes after it.
+    // execFile's own timeout is not used for this, because it discards the output that follows the signal.
     const timer = interruptAfterMs === undefined ? undefined : setTimeout(() => child.kill('SIGINT'), interruptAfterMs);
   });
 }

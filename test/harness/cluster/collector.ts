@@ -3,12 +3,13 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { pause } from '../until.js';
 
-/** What has a finalizer is only gone after a few of them. */
+/** An object with a finalizer is freed only after several garbage collections. */
 const COLLECTIONS = 5;
 const COLLECT_EVERY_MS = 200;
 
 /**
- * Loaded before a program, by --import: at each SIGUSR2 it collects its garbage, and writes what memory is in use then.
+ * Tests preload this module with --import. On each SIGUSR2, it collects garbage and then writes the process's memory
+ * usage to this file.
  */
 const file = process.env['SEQSVR_BENCH_MEMORY'];
 if (file !== undefined) {

@@ -7,7 +7,7 @@ import { freeDevPort, freePorts } from '../ports.js';
 import { until } from '../until.js';
 import { PROGRAM } from './node-process.js';
 
-/** From the start of a process to one that serves. */
+/** The time that a process may take from its start until it serves. */
 const SERVING_LIMIT_MS = 120_000;
 const STOP_LIMIT_MS = 30_000;
 
@@ -19,7 +19,7 @@ export interface DevClusterOptions {
   readonly port?: number;
   /** The main.js to run instead of this build's. */
   readonly program?: string;
-  /** Starts the cluster as a user types it in a project, such as `npx seqsvr dev`. */
+  /** Starts the cluster with the command that a user would type in a project, such as `npx seqsvr dev`. */
   readonly launcher?: Launcher;
 }
 
@@ -43,7 +43,7 @@ export interface DevCluster extends Started {
   readonly httpAddress: string;
   readonly redisPort: string;
   readonly consoleUrl: string;
-  /** Its data, configs and logs. */
+  /** The folder with the cluster's data, configs and logs. */
   readonly folder: string;
   /** Runs a command of `program` against this cluster. Never rejects for an exit code. */
   seqctl(...args: string[]): Promise<{ readonly code: number; readonly out: string; readonly talk: string }>;
@@ -88,8 +88,8 @@ export async function startDevCluster(options: DevClusterOptions = {}): Promise<
 }
 
 /**
- * A StoreSvr alone with an admin port, which the nodes of a dev cluster do not have. `folder`: where its data go, not
- * its own to remove.
+ * Starts a single StoreSvr with an admin port, which the nodes of a dev cluster do not have. Its data goes into
+ * `folder`, which the caller must remove.
  */
 export async function startAdminNode(folder: string): Promise<{ readonly admin: string; stop(): Promise<void> }> {
   const [listen, peer, admin] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
@@ -118,10 +118,11 @@ function run(program: string, args: readonly string[]): Started {
   return watch(child, { interrupt: () => child.kill('SIGTERM'), kill: () => child.kill('SIGKILL') });
 }
 
-/** npx and npm do not pass a signal on, so the command gets a process group, which is signalled as by a terminal. */
+/** npx and npm do not forward signals, so the command gets its own process group, and signals go to the whole group. */
 function launch({ command: [name, ...words], cwd, env }: Launcher, args: readonly string[]): Started {
   const child = spawn(name, [...words, ...args], { cwd, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
-  // A Ctrl-C of the tests does not reach that group. This shell interrupts it when its input ends with this process.
+  // Ctrl-C in the tests' terminal does not reach that group. This shell therefore sends it SIGINT when the shell's
+  // stdin closes, which happens when this process exits.
   const guard = spawn('/bin/sh', ['-c', `read -r _; kill -INT -${child.pid}`], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
@@ -166,7 +167,7 @@ function hasEnded(child: ChildProcess): boolean {
   return child.exitCode !== null || child.signalCode !== null;
 }
 
-/** Without variables that would be options of the commands. */
+/** Returns the environment without the SEQSVR_ variables, which the commands would read as options. */
 function ownEnvironment(): NodeJS.ProcessEnv {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SEQSVR_')));
 }

@@ -18,8 +18,8 @@ import { run } from '../processes/run.js';
 const START_LIMIT_MS = 60_000;
 const PING_LIMIT_MS = 2_000;
 /**
- * Leases keep their defaults, so that a takeover lasts as long as it does for users. A short write timeout only spares
- * followers a wait.
+ * Leases keep their defaults, so that a takeover lasts as long as it does for users. The write timeout is short only so
+ * that readers need not wait long.
  */
 const STORE_CONFIG = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 }, writeTimeout: '2s' };
 
@@ -37,7 +37,8 @@ export async function startPlainCluster(): Promise<TestCluster> {
 }
 
 /**
- * A cluster with TLS on every port. It is laid out apart from its start, because clients read the CA when they start.
+ * A cluster with TLS on every port. Preparing and starting it are separate steps, because clients need the CA file when
+ * they start.
  */
 export class TlsCluster {
   readonly cluster: TestCluster;
@@ -47,7 +48,7 @@ export class TlsCluster {
     this.cluster = cluster;
   }
 
-  /** Makes the certificates and the token, as SECURITY.md and SECURITY.md describe. */
+  /** Creates the certificates and the token, as SECURITY.md describes. */
   static async prepare(options: ClusterOptions = {}): Promise<TlsCluster> {
     const cluster = await TestCluster.prepare({
       extraPorts: ['redisListen'],
@@ -130,7 +131,7 @@ export async function keysOf(cluster: TestCluster, alloc: string): Promise<(pref
   };
 }
 
-/** A port that is still starting answers an inline PING with an error. */
+/** Waits until a Redis port answers PING with PONG. A port that is still starting answers with an error. */
 export async function untilReady(address: string): Promise<void> {
   await until(`${address} answers PING`, START_LIMIT_MS, async () => {
     const { hostname, port } = new URL(`redis://${address}`);

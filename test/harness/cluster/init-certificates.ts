@@ -28,7 +28,7 @@ export function certificateFlags(files: CertificateFiles | undefined): string[] 
   return Object.entries(files ?? {}).map(([flag, file]) => `--${flag}=${file}`);
 }
 
-/** Returns channels that present a certificate, or plain ones. The caller closes them. */
+/** Returns channels that present the certificate, or channels without TLS if there is none. The caller closes them. */
 export function openChannels(files: CertificateFiles | undefined): ChannelPool {
   const security = files && { identity: new TlsIdentity(readCertificate(files)) };
   return new ChannelPool({ clock: systemClock, wire: clientTransport({ security }) });

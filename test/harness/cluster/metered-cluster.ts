@@ -44,7 +44,7 @@ export async function callWhile(
   return count;
 }
 
-/** Returns the calls a second, after a warm-up of a quarter of the time. */
+/** Calls for `forMs` and returns the calls per second. A warm-up of a quarter of that time comes first. */
 export async function rateOf(call: (index: number) => Promise<unknown>, forMs: number): Promise<number> {
   const callFor = (ms: number): Promise<number> => {
     const over = AbortSignal.timeout(Math.ceil(ms));

@@ -6,23 +6,26 @@ import { IS_WINDOWS } from '../platform.js';
 import { projectRoot } from '../project-root.js';
 import { until } from '../until.js';
 
-/** What `seqsvr start` and the image run. A supervisor's workers and the image's health check need this path. */
+/**
+ * The unbundled entry point, which `seqsvr start` and the container image run. A supervisor's workers and the image's
+ * health check need this path.
+ */
 export const MODULES_PROGRAM = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
-/** A stage that does not test the modules sets the variable, and starts the bundle, which takes less CPU time. */
+/** CI stages that do not test the unbundled modules set this variable to run the bundle, which takes less CPU time. */
 export const PROGRAM =
   process.env['SEQSVR_TEST_BUNDLE'] === 'true' ? join(projectRoot, 'dist', 'bundle', 'main.js') : MODULES_PROGRAM;
 const READY_LIMIT_MS = 30_000;
-/** The wait beyond the stop timeout, at which the process ends itself. */
+/** A process exits by itself at its stop timeout. stop() waits this much longer for it. */
 const EXIT_MARGIN_MS = 5_000;
-/** Of the log of a process that ended before it served: there it says why. */
+/** If a process exits before it serves, the error quotes this many of its last log lines, which give the reason. */
 const END_LINES = 3;
 
-/** One node: the same name, config and data over many runs of its process. */
+/** The process of one node. The node keeps its name, config and data across restarts. */
 export class NodeProcess {
   readonly name: string;
-  /** The main.js that its next run is: this build's, or that of another version. */
+  /** The main.js that the next start runs, either from this build or from another version. */
   program: string;
-  /** The files of its next run: two for a combined process. */
+  /** The config files for the next start. A combined process has two. */
   configFiles: readonly string[];
   readonly #logFolder: string;
   readonly #prefix: readonly string[];
@@ -31,14 +34,16 @@ export class NodeProcess {
   #isReady = false;
   #runCount = 0;
 
-  /** `prefix`: what is put before its command, such as a network namespace; it must replace itself by the program. */
+  /**
+   * `prefix` goes before the command, for example to enter a network namespace. It must exec the program, not fork it.
+   */
   constructor(options: {
     readonly name: string;
     readonly configFile: string;
     readonly logFolder: string;
     readonly prefix?: readonly string[];
     readonly env?: Readonly<Record<string, string>>;
-    /** Absent: this build's. */
+    /** The default is this build's main.js. */
     readonly program?: string;
   }) {
     this.name = options.name;
@@ -49,14 +54,14 @@ export class NodeProcess {
     this.#env = options.env ?? {};
   }
 
-  /** Resolves once it says that it serves. Its output goes to a log of this run. */
+  /** Starts the process, and resolves once it reports that it serves. Each run writes its output to a new log file. */
   async start(): Promise<void> {
     if (this.isRunning) throw new Error(`${this.name} is running already`);
     if (!existsSync(this.program)) throw new Error(`${this.program} is not there; build first: npm run build`);
     this.#runCount++;
     const log = openSync(this.#logFile, 'w');
     const flags = this.configFiles.flatMap((file) => ['--config', file]);
-    // A process with a supervisor ends when that one is gone, so that nothing outlives a test run that was killed.
+    // A supervised process exits when its parent does, so no node outlives a test run that was killed.
     const [command = '', ...args] = [...this.#prefix, process.execPath, this.program, 'start', ...flags];
     const child = spawn(command, args, {
       stdio: ['ignore', log, log, 'ipc'],
@@ -75,15 +80,16 @@ export class NodeProcess {
   }
 
   /**
-   * Sends the signal to this very process and waits until it is gone. Returns its exit code, or the signal that ended
-   * it.
+   * Sends the signal to the node's own process and waits until it exits. Returns its exit code, or the signal that
+   * ended it.
    */
   async stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<number | string | null> {
     const child = this.#process;
     if (child === undefined || !this.isRunning) throw new Error(`${this.name} is not running`);
     // On Windows, every signal kills.
     if (signal === 'SIGKILL' || !IS_WINDOWS) child.kill(signal);
-    // A store that has a supervisor waits 3 s for its word, so that the AllocSvrs of a group that is stopped go first.
+    // After SIGTERM, a supervised store waits 3 s for this message, so that AllocSvrs stop first when a whole process
+    // group is stopped.
     if (signal === 'SIGTERM' && child.connected) child.send({ type: 'stop' }, () => undefined);
     const byDefault = this.configFiles.length > 1 ? '110s' : '25s';
     const limitMs = parseDurationMs(this.#env['SEQSVR_STOP_TIMEOUT'] ?? byDefault) + EXIT_MARGIN_MS;
@@ -95,7 +101,7 @@ export class NodeProcess {
     return this.#process?.pid !== undefined && this.#process.exitCode === null && this.#process.signalCode === null;
   }
 
-  /** Of the run that ended last; undefined while it runs, and after a signal. */
+  /** The exit code of the last run. It is undefined while the process runs, and if a signal ended it. */
   get exitCode(): number | undefined {
     return this.#process?.exitCode ?? undefined;
   }

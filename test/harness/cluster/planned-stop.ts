@@ -19,11 +19,11 @@ export interface StopOptions extends Pick<ClusterOptions, 'placeOf'> {
   readonly sectionCount: number;
   /** The sections in use, spread evenly over the set. */
   readonly usedCount: number;
-  /** The random uids in use in each of those sections. */
+  /** The number of random uids in use in each used section. */
   readonly uidsPerUsed: number;
-  /** With 1, the only AllocSvr is stopped and started again. */
+  /** The number of AllocSvrs. If there is only one, it is stopped and started again. */
   readonly allocCount: number;
-  /** Whether to measure the turns and the memory of each node. The meter makes a stop slower. */
+  /** Whether to measure each node's event loop turns and memory. Measuring makes a stop slower. */
   readonly isMetered?: boolean;
   /** Whether to record what ran in the longest turns. */
   readonly isTraced?: boolean;
@@ -32,18 +32,18 @@ export interface StopOptions extends Pick<ClusterOptions, 'placeOf'> {
 }
 
 export interface LiveStop {
-  /** From SIGTERM until the process has exited. */
+  /** The time from SIGTERM until the process exited. */
   readonly stopMs: number;
-  /** From the new start until the first answer. `undefined` unless the only AllocSvr was stopped. */
+  /** The time from the restart until the first answer. It is `undefined` unless the only AllocSvr was stopped. */
   readonly startMs: number | undefined;
   readonly exitCode: number | string | null;
-  /** The calls made during a stop with successors. */
+  /** The number of calls made during the stop. Calls are made only if other AllocSvrs can take over. */
   readonly callCount: number;
   readonly slowestCallMs: number;
   readonly errors: readonly string[];
-  /** The uids whose next number was not the one after their last. */
+  /** The number of uids whose sequence did not continue with the next consecutive number. */
   readonly jumpedCount: number;
-  /** Empty unless it was metered. */
+  /** The measurements of each node. The list is empty unless `isMetered` was set. */
   readonly nodes: readonly ({ readonly name: string } & Turns)[];
 }
 
@@ -69,7 +69,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
     const uids = uidsOf(options);
     const spares = uids.filter((_, at) => at % options.uidsPerUsed === 0).map(spareBeside);
     const before = await takeAll(patient, uids);
-    // Put a higher counter into each section, so that a section that lost its counters makes its other uids jump.
+    // Put a higher counter into each section. If a section loses its counters, its other uids then jump visibly.
     for (let round = 0; round < 2; round++) await takeAll(patient, spares);
     for (const name of cluster.pids.values()) toggleMeter(name);
     options.beforeStop?.();
@@ -100,7 +100,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
   }
 }
 
-/** Distinct even uids in section order. The odd ones are spare, for calls whose numbers are not compared. */
+/** Returns distinct even uids in section order. Odd uids are spares, for calls whose numbers are not compared. */
 export function uidsOf({ sectionCount, usedCount, uidsPerUsed }: Omit<StopOptions, 'allocCount'>): Float64Array {
   const random = new SeededRandom(1);
   return Float64Array.from({ length: usedCount * uidsPerUsed }, (_, at) => {
@@ -128,7 +128,7 @@ export async function takeAll(client: SeqClient, uids: Float64Array): Promise<Bi
   return seqs;
 }
 
-/** Calls the spares of random uids until `end` resolves. */
+/** Requests numbers for the spare uids next to random ones of `uids`, until `end` resolves. */
 export async function callUntil(
   end: Promise<unknown>,
   client: SeqClient,
@@ -153,7 +153,8 @@ export async function callUntil(
 }
 
 /**
- * Returns the time until `uid` gets a number. Turns are measured from the registration, after the modules have loaded.
+ * Restarts the stopped AllocSvr, and returns the time until `uid` gets a number. Event loop turns are measured only
+ * from the node's registration, after its modules have loaded.
  */
 async function restart(cluster: TestCluster, uid: number, toggleMeter: (name: string) => void): Promise<number> {
   const fromMs = performance.now();

@@ -7,7 +7,7 @@ import { PROGRAM } from './node-process.js';
 import { pause } from '../until.js';
 import { projectRoot } from '../project-root.js';
 
-/** Between two looks at the cluster, in ms. */
+/** The interval between two checks of the cluster's status, in ms. */
 const LOOK_EVERY_MS = 500;
 const HEALTHY_LIMIT_MS = 60_000;
 const PAGES = ['docs/operations/changes.md', 'docs/operations/scaling.md', 'docs/operations/upgrade.md'];
@@ -17,22 +17,24 @@ export interface Roll {
   readonly cluster: TestCluster;
   /** The main.js with which nodes are started. */
   readonly program: string;
-  /** Limits each command of the manual, in place of its default, such as '5s'. */
+  /** A timeout, such as '5s', that replaces the default of each command from the manual. */
   readonly timeout?: string;
 }
 
-/** All StoreSvrs, one after another, the leader last. */
+/** Replaces all StoreSvrs one after another, the leader last. */
 export async function replaceStores(roll: Roll, procedure = 'Upgrade a store'): Promise<void> {
   const { name: leader } = JSON.parse(await seqctl(roll, 'leader', 'show', '-o', 'json')) as { readonly name: string };
   await rollOut(roll, procedure, [...roll.cluster.storeNames.filter((store) => store !== leader), leader]);
 }
 
-/** All AllocSvrs, one after another. */
+/** Restarts all AllocSvrs one after another. */
 export function replaceAllocs(roll: Roll): Promise<void> {
   return rollOut(roll, 'Restart the nodes', roll.cluster.allocNames);
 }
 
-/** All AllocSvrs, each drained first: a release may not hand off all sections within the time that a stop allows. */
+/**
+ * Drains and replaces each AllocSvr in turn. An older release may not hand off all sections within its stop timeout.
+ */
 export function drainAndReplaceAllocs(roll: Roll): Promise<void> {
   return rollOut(roll, 'Upgrade an AllocSvr', roll.cluster.allocNames);
 }
@@ -71,7 +73,9 @@ function stepsOf(procedure: string): string[] {
   return steps;
 }
 
-/** Each command has its own timeout, which may be longer than runProgram() allows. */
+/**
+ * Runs a seqctl command. It avoids runProgram(), because the command's own timeout may exceed that function's limit.
+ */
 async function type({ cluster, timeout }: Roll, args: readonly string[]): Promise<string> {
   const flags = ['--endpoints', cluster.storeEndpoints, ...(timeout === undefined ? [] : ['--timeout', timeout])];
   try {
@@ -92,7 +96,7 @@ async function systemctl({ cluster, program }: Roll, command: string, name: stri
   if (verb === undefined) throw new Error(`nothing stands in for 'sudo ${command}'`);
   if (verb !== 'enable --now' && cluster.isRunning(name)) {
     const end = await cluster.stop(name);
-    // A store that was removed exits by itself, with a code of its own.
+    // Only a restart must exit with 0. A store that was removed exits by itself, with a special code.
     if (end !== 0 && verb === 'restart') throw new Error(`${name} ended its clean stop with ${end}`);
   }
   if (verb === 'disable --now') return;
@@ -118,7 +122,7 @@ export async function untilHealthy({ cluster, program }: Roll): Promise<void> {
   }
 }
 
-/** What a command that must succeed printed. */
+/** Runs a seqctl command and returns its output. Throws if the command fails. */
 export async function seqctl({ cluster, program }: Roll, ...args: readonly string[]): Promise<string> {
   const { code, stdout, stderr } = await runProgram(program, [...args, '--endpoints', cluster.storeEndpoints]);
   if (code !== 0) throw new Error(`seqctl ${args.join(' ')} ended with ${code}: ${stderr}`);

@@ -13,7 +13,7 @@ export function freeServePort(): Promise<number> {
 
 export interface ServedOptions {
   readonly env?: Readonly<Record<string, string>>;
-  /** What comes before the command, such as a network namespace. */
+  /** Words to put before the command, for example to enter a network namespace. */
   readonly prefix?: readonly string[];
   /** The main.js of a release, instead of this build's. */
   readonly program?: string;

@@ -12,7 +12,7 @@ const ADVANCE_MAX = 100;
 const SWEEP_BATCH = 1_000;
 const REST_LIMIT_MS = 30_000;
 
-/** The history records uids only, so key N stands in it as uid KEY_BASE + N, which no set serves. */
+/** The history records only uids, so key N is recorded as uid KEY_BASE + N, which no set serves. */
 const KEY_BASE = 2n ** 63n;
 
 /** Which callers a load has, and what they call. A caller makes one call at a time, on one of its uids. */
@@ -25,13 +25,13 @@ export interface Pattern {
   readonly paceMs: number;
   /** The clients' default timeout, if it is not the product's. */
   readonly timeoutMs?: number;
-  /** Whether the history says that `current` is exact, until expectFaults(). */
+  /** Whether the history records the `exact` flag of `current`. expectFaults() turns this off. */
   readonly checksExact?: boolean;
 }
 
 /**
- * Each client is one fast caller. Every fourth calls on all uids, and the others on a third each, so that they continue
- * while another third is down. It takes no keys.
+ * Each client has one fast caller. Every fourth client calls all uids. The others each call one third of the uids, so
+ * that they keep working while another third is unavailable. This pattern does not support keys.
  */
 export const CONTENDED: Pattern = {
   callersOf: (uids, { index }) => {
@@ -43,7 +43,7 @@ export const CONTENDED: Pattern = {
   checksExact: true,
 };
 
-/** Each uid has one patient caller of `next`, so the history shows how long a section did not answer. */
+/** Each uid has one caller of `next` with a long timeout, so the history shows how long a section was unavailable. */
 export const ONE_CALLER_EACH: Pattern = {
   callersOf: (uids, { index, count }) => uids.filter((_, at) => at % count === index).map((uid) => [uid]),
   percent: { next: 100, range: 0, many: 0 },
@@ -58,15 +58,15 @@ export const EVERY_CLIENT: Pattern = {
   paceMs: 200,
 };
 
-/** The options that are not listed here are those of each client. */
+/** All inherited options are passed to each client. */
 export interface CallLoadOptions extends thisClient.SeqClientOptions {
   readonly pattern: Pattern;
-  /** May include keysAsUids(). */
+  /** The uids to call. They may include the placeholders for keys that keysAsUids() returns. */
   readonly uids: readonly bigint[];
   readonly history: History;
   /** A number of clients of this build, or the module of each client by its name in the history. Default 1. */
   readonly clients?: number | Readonly<Record<string, ClientModule>>;
-  /** Gateways, each with one more client that knows only its address. */
+  /** The addresses of gateways. Each gets an additional client that knows only that address. */
   readonly gateways?: readonly string[];
   readonly seed?: number;
   /** The percentage of single numbers that are requested with STRICT. Default 0. */
@@ -136,12 +136,12 @@ export class CallLoad {
     return new CallLoad(options, connected, callers);
   }
 
-  /** From now on calls may be retried, and `current` may return a number that a lost attempt took. */
+  /** Stops recording `current` as exact. After a fault, it may return a number that a lost attempt took. */
   expectFaults(): void {
     this.#checksExact = false;
   }
 
-  /** The skips that showed since `fromNs`. The history must have every call on its uids, and no advance. */
+  /** Returns the skips seen since `fromNs`. The history must contain every call on its uids, and no `advance`. */
   skips(fromNs = 0): Skips {
     const { gaps, jumps } = skipsOf(this.#options.history.operations, this.#timedOut);
     const isRecent = ({ atNs }: Skip): boolean => atNs >= fromNs;
@@ -163,7 +163,9 @@ export class CallLoad {
       await this.#nextMany({ name: 'sweep', watched: this.#clients[0]! }, uids.slice(from, from + SWEEP_BATCH));
   }
 
-  /** Runs `act` while no other call is in flight. Work that blocks this process would otherwise time calls out. */
+  /**
+   * Pauses the callers and runs `act` once no call is in flight. Otherwise, blocking work would make calls time out.
+   */
   async whileResting<Value>(act: () => Promise<Value>): Promise<Value> {
     this.#isResting = true;
     try {
@@ -249,7 +251,10 @@ export class CallLoad {
     ]);
   }
 
-  /** Records a call as one operation for each uid. Throws an error that is no SeqError, which is a client's bug. */
+  /**
+   * Records a call as one operation for each uid. Rethrows any error other than a SeqError, because that is a client
+   * bug.
+   */
   async #record(
     { name, watched }: Pick<Caller, 'name' | 'watched'>,
     uids: readonly bigint[],
@@ -278,17 +283,17 @@ export function gatewayWorkerOf(index: number): string {
   return `grpc-at-gateway-${index + 1}`;
 }
 
-/** Stand-ins for `count` keys, to list among the uids of a load. */
+/** Returns placeholder uids for `count` keys, which can be listed among the uids of a load. */
 export function keysAsUids(count: number): bigint[] {
   return Array.from({ length: count }, (_, at) => KEY_BASE + BigInt(at));
 }
 
-/** The key that a stand-in stands for. */
+/** Returns the key for a placeholder uid from keysAsUids(). */
 export function keyOf(standIn: bigint): string {
   return `key-${standIn - KEY_BASE}`;
 }
 
-/** Avoids `client.uid()`, which 0.1.0 lacks. */
+/** Returns the calls for a uid or key. It avoids `client.uid()`, which release 0.1.0 lacks. */
 function callsOn(
   client: thisClient.SeqClient,
   uid: bigint,

@@ -3,7 +3,7 @@ import { optional } from '../../../src/base/errors.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { pause } from '../until.js';
 
-/** The work of one process of a crowd. */
+/** The instructions for one of the processes that connect many clients at once. */
 export interface CrowdOrder {
   readonly endpoints: readonly string[];
   /** The clients use consecutive uids, starting with this one. */
@@ -17,7 +17,7 @@ export interface CrowdOrder {
 
 /** The outcome of one client's first call. */
 export interface FirstNumber {
-  /** Counted from when the client was due, so that a busy process cannot hide a delay. */
+  /** The duration counts from the client's scheduled start, so that a busy process cannot hide a delay. */
   readonly tookMs: number;
   readonly error?: string;
 }

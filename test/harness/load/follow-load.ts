@@ -15,7 +15,10 @@ const LAST_UID = 2n ** 32n - 1n;
 const UIDS_PER_SECTION = 100_000n;
 /** One in this many transactions is rolled back. */
 const ROLLBACK_EVERY = 3;
-/** A cursor may trail by the write timeout and its margins, which the report must show instead of a timeout. */
+/**
+ * This limit is long because a cursor may lag by the write timeout and its margins. The report must show such a lag, so
+ * the wait must not time out first.
+ */
 const CAUGHT_UP_LIMIT_MS = 60_000;
 const READER_DELAY_MAX_MS = scaled(1_000);
 const SHOWN_MAX = 5;
@@ -25,7 +28,7 @@ export interface Usage {
   /** The uids and keysAsUids() that a CallLoad takes plain numbers of. */
   readonly calledUids: readonly bigint[];
   readonly followedUids: readonly bigint[];
-  /** Each followed counter has a writer for each of these times, which it takes to store a record. */
+  /** How long each writer takes to store a record. Every followed counter gets one writer for each entry. */
   readonly storeTimesMs: readonly number[];
   /** The pause between two writes of a writer. */
   readonly paceMs: number;
@@ -49,7 +52,7 @@ export function application(lastUid = LAST_UID): Usage {
   };
 }
 
-/** The slow writer of each counter is overtaken by the other, and has a write open during most restarts. */
+/** Each counter has a fast writer that overtakes a slow one. The slow writer has a write open during most restarts. */
 export const OPEN_WRITES: Usage = {
   calledUids: [],
   followedUids: [2n],
@@ -58,7 +61,7 @@ export const OPEN_WRITES: Usage = {
   usesNewCalls: true,
 };
 
-/** The options that are not listed here are those of each client. */
+/** All inherited options are passed to each client. */
 export interface FollowLoadOptions extends thisClient.SeqClientOptions {
   readonly usage: Usage;
   /** The module of each client, by its name. Default: one client of this build. */
@@ -74,7 +77,7 @@ export interface LoadReport {
   /** Records that were stored after a follower's cursor had passed them. */
   readonly missed: readonly string[];
   readonly jumps: readonly string[];
-  /** Skips that attempts which timed out account for. */
+  /** The skips that timed-out attempts can explain. */
   readonly gaps: readonly string[];
   /** The longest time from storing a record until a follower read it. */
   readonly readerDelayMs: number;
@@ -92,7 +95,9 @@ interface Inbox {
 interface Follower {
   readonly name: string;
   readonly readIds: Set<number>;
-  /** The other records, by their id, with their current number and the time when they were first stored. */
+  /**
+   * The records that the follower has not read yet, by id, with their current number and the time of their first store.
+   */
   readonly unread: Map<number, { readonly seq: bigint; readonly storedMs: number }>;
   cursor: bigint;
 }
@@ -126,8 +131,8 @@ export class FollowLoad {
   }
 
   /**
-   * Resolves once every follower has read a record. No other client may use the counters meanwhile, but one load may
-   * follow another.
+   * Starts the load, and resolves once every follower has read a record. No other client may use the counters while the
+   * load runs, but a later load may reuse them.
    */
   static async start({ usage, clients = { this: thisClient }, ...options }: FollowLoadOptions): Promise<FollowLoad> {
     const history = new History();
@@ -200,7 +205,9 @@ export class FollowLoad {
       this.#writers.push(this.#writeMany(client, storeMs).catch(failed('writing to all counters')));
   }
 
-  /** An early follower too is judged by what it read up to `upTo`, because that is the cursor that it saves. */
+  /**
+   * Follows a counter. Even with `early`, only records up to `upTo` count as read, because `upTo` is the saved cursor.
+   */
   async #follow(
     counter: thisClient.Counter,
     inbox: Inbox,
@@ -268,7 +275,7 @@ export class FollowLoad {
     );
   }
 
-  /** A failure ends the wait too, because a failed follower never arrives and the report shows why. */
+  /** A failure also ends the wait, because a failed follower would never finish. The report shows the failure. */
   async #untilEachFollower(what: string, isDone: (follower: Follower) => boolean): Promise<void> {
     const followers = this.#inboxes.flatMap((inbox) => inbox.followers);
     await until(
@@ -320,7 +327,7 @@ function missedOf(inbox: Inbox): string[] {
   );
 }
 
-/** The first number of a counter is no skip, because it may follow those of an earlier load. */
+/** Formats the skips. It ignores a skip before a counter's first number, because an earlier load may have caused it. */
 function showSkips(skips: readonly Skip[]): string[] {
   return skips.filter(({ from }) => from > 0n).map(({ uid, from, to }) => `${uid} from ${from} to ${to}`);
 }

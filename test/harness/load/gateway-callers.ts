@@ -12,17 +12,25 @@ export type Protocol = (typeof PROTOCOLS)[number];
 export type Addresses = Readonly<Record<Protocol, string>>;
 
 const POLL_MS = 1_000;
-/** For callers without retries. A draining gateway closes its connections after a second without a new call. */
+/**
+ * Callers without retries poll this briefly, because a draining gateway closes its connections after a second without a
+ * new call.
+ */
 const SHORT_POLL_MS = 200;
 const CALL_EVERY_MS = 10;
-/** It covers the write timeout, for which a neighbour in the same key slot may hold an inbox. */
+/**
+ * This limit exceeds the write timeout, because another key in the same slot may hold back the stable number that long.
+ */
 const CATCH_UP_LIMIT_MS = 30_000;
 /** How often a Redis command is sent on a new connection after the old one has closed, as most libraries do. */
 const RESENDS_MAX = 3;
-/** Longer than a balancer needs to mark a node as down, and shorter than a drain. */
+/**
+ * Connections are replaced at this age. It is longer than a balancer needs to mark a node as down, and shorter than a
+ * drain.
+ */
 export const CONNECTION_AGE_MS = 5_000;
 
-/** What an application does in one protocol. Each method rejects for any error. */
+/** The calls that an application makes, implemented for one protocol. Each method rejects for any error. */
 interface Caller {
   next(key: string): Promise<bigint>;
   /** Reserves a number, stores a record under it and settles it. */
@@ -32,7 +40,7 @@ interface Caller {
   close(): unknown;
 }
 
-/** What well-behaved callers got from a gateway. */
+/** The results that well-behaved callers got from a gateway. */
 export interface CallerReport {
   readonly errors: string[];
   /** Numbers that were not above the one before. */
@@ -90,7 +98,7 @@ interface Run {
   readonly mayRetry: boolean;
 }
 
-/** Repeats a step with a caller of its own until `isOver`, and notes its errors. */
+/** Repeats `step` on a separate Caller until `isOver` returns true, and adds any errors to the report. */
 async function repeat(run: Run, isOver: () => boolean, step: (caller: Caller) => Promise<unknown>): Promise<void> {
   const ageMaxMs = run.mayRetry ? Infinity : CONNECTION_AGE_MS;
   while (!isOver()) {

@@ -19,7 +19,7 @@ const SILENCE: MemorySeqFault = { type: 'delay', delayMs: 60 * ATTEMPT_MAX_MS };
 describe('the load generators', function () {
   this.timeout(2 * LIMIT_MS);
   let server: MemorySeqServer;
-  /** Changes the numbers that the planted client returns, which a real client would check. */
+  /** A test sets these functions to falsify numbers after the real client has checked them. */
   let plant: { next?: (seq: bigint) => bigint; write?: (seq: bigint) => bigint };
 
   beforeEach(async () => {
@@ -30,7 +30,9 @@ describe('the load generators', function () {
   afterEach(() => server.close());
 
   describe('CallLoad', () => {
-    /** Takes number 1, runs `disturb`, and takes another number, if `batch` is given by a `nextMany` of it. */
+    /**
+     * Takes number 1, runs `disturb`, and takes another number. With `batch`, the second call is a `nextMany` of it.
+     */
     async function twoCalls(disturb: () => void, batch?: bigint[]): Promise<Skips & { readonly history: History }> {
       const history = new History();
       const clients = { planted: plantedModule() };
@@ -155,7 +157,7 @@ describe('the load generators', function () {
     await until(`uid ${uid} receives a number`, LIMIT_MS, () => server.lastSeqOf(uid) > before || undefined);
   }
 
-  /** This build's client, whose `next` and `write` apply `plant`. */
+  /** Returns this build's client module, wrapped so that `next` and `write` pass their numbers through `plant`. */
   function plantedModule(): ClientModule {
     const connect = async (options: thisClient.SeqClientOptions): Promise<thisClient.SeqClient> => {
       const client = await thisClient.SeqClient.connect(options);

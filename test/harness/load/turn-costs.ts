@@ -8,12 +8,15 @@ const CALLS_PER_SECOND = 10_000;
 const LIMIT_MS = 30_000;
 const KEY_COUNT = 100_000;
 const SWEEP_BATCH = 1_000;
-/** Further calls are skipped, because the burst after a stall of the load's process would be the longest turn. */
+/**
+ * At most this many calls start at once. Otherwise, the burst after a stall of this process would cause the longest
+ * turn.
+ */
 const BURST_MAX = 50;
 const IN_FLIGHT_MAX = 500;
 const SCRAPE_EVERY_MS = 1_000;
 const RAISE_EVERY_MS = 250;
-/** Most of a first window, so that it makes a raise due. */
+/** A range of this size uses most of a section's first window, so it triggers a raise. */
 const RAISING_RANGE = 9_000;
 /** The last section of uids is a busy one: all of its uids are in use, and it gets this share of the calls. */
 const BUSY_SHARE = 0.1;
@@ -21,7 +24,7 @@ const BUSY_SECTION = sectionCountOf(DEFAULT_GEOMETRY) - 1;
 const BUSY_FIRST_UID = BUSY_SECTION * DEFAULT_GEOMETRY.uidsPerSection;
 const BUSY_UID_COUNT = Number(DEFAULT_GEOMETRY.lastUid) + 1 - BUSY_FIRST_UID;
 
-/** The turns of each AllocSvr in one phase. */
+/** The event loop measurements of each AllocSvr in one phase. */
 export type Phase = readonly ({ readonly name: string } & Turns)[];
 
 export interface TurnFigures {
@@ -32,13 +35,13 @@ export interface TurnFigures {
   readonly restMs: number;
   readonly moveMs: number;
   readonly drainMs: number;
-  /** `first` is the first move of the processes, whose code is not compiled yet. */
+  /** The phase `first` is the first move after the processes start, when the JIT has not compiled their code yet. */
   readonly phases: Readonly<Record<'first' | 'rest' | 'move' | 'drain', Phase>>;
 }
 
 /**
- * Measures the turns of three AllocSvrs with default settings that serve keys in all key sections, are scraped and
- * raise. `seconds` is the length of the warm-up and of the phase at rest.
+ * Measures the event loop turns of three AllocSvrs with default settings. They serve keys in all key sections, answer
+ * metrics scrapes and raise ceilings. `seconds` is the length of the warm-up and of the phase at rest.
  */
 export async function measureTurns({
   seconds,

@@ -15,7 +15,10 @@ export class WatchedClient {
   readonly #draws: { count: number };
   #readAtDrawCount = 0;
   #timeoutCount = 0;
-  /** How often a server has fallen silent. A batch counts a retry under one reason only, which may hide a timeout. */
+  /**
+   * How often a server has stopped responding. This is needed because a batch counts each retry under only one reason,
+   * which may hide a timeout.
+   */
   #silenceCount = 0;
   /** How often a server has refused or closed a stream or connection. */
   #breakCount = 0;
@@ -41,15 +44,16 @@ export class WatchedClient {
     return new WatchedClient(module, client, draws);
   }
 
-  /** Whether this client's version reports an expected failure with `error`. */
+  /** Returns whether `error` is a SeqError of this client's version. */
   isSeqError(error: unknown): error is Client.SeqError {
     return error instanceof this.#module.SeqError;
   }
 
   /**
-   * Call this before a call, and the returned function after it. The client counts its retries without naming their
-   * calls, so the result is also limited by how many attempts fit into the call's duration. It is 0 if a stream broke
-   * meanwhile, because a later timeout must not excuse the numbers that the break lost.
+   * Call this before a call, and call the returned function afterwards to get the number of attempts that may have
+   * timed out. The client does not count retries per call, so the result is also capped by how many attempts fit into
+   * the call's duration. It is 0 if a stream broke meanwhile, because a later timeout must not explain the numbers lost
+   * in the break.
    */
   countTimeouts(): () => number {
     const fromMs = performance.now();
@@ -62,7 +66,10 @@ export class WatchedClient {
     };
   }
 
-  /** metrics() costs more than a call. The client draws a backoff for each retry, so nothing changes between draws. */
+  /**
+   * Caches the count, because metrics() costs more than a call. The client draws a random backoff for each retry, so
+   * the count can change only after a new draw.
+   */
   #readTimeoutCount(): number {
     if (this.#readAtDrawCount !== this.#draws.count) {
       this.#readAtDrawCount = this.#draws.count;

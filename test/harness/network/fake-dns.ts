@@ -12,7 +12,7 @@ export interface DnsState {
 /** Resolves every name of this process to 127.0.0.1, until the returned function is called. */
 export function fakeDns(stateNow: () => DnsState): () => void {
   const [{ lookup }, { lookup: lookupAsync }] = [dns, dns.promises];
-  // Sockets and listeners use this form. Only gRPC channels get the faults.
+  // Sockets and listeners use this callback form, which has no faults. Only gRPC channels use the faulty promise form.
   const loopback = (_host: string, ...rest: unknown[]): unknown => Reflect.apply(lookup, dns, ['127.0.0.1', ...rest]);
   const faulty = async (host: string): Promise<unknown> => {
     const { delayMs = 0, isFailing = false } = stateNow();

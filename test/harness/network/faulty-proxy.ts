@@ -1,16 +1,16 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 
 /**
- * A door that a test can wall up: the first `swallowed` connections are accepted and never answered, later ones reach
- * `target`.
+ * A TCP proxy that can ignore connections. It accepts the first `swallowed` connections but never answers them, and
+ * forwards later ones to `target`.
  */
 export class FaultyProxy {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   acceptedCount = 0;
-  /** Connections that come from now on are accepted and never answered. */
+  /** While this is true, new connections are accepted but never answered. */
   isWalled = false;
-  /** Where they lead. */
+  /** The address to which new connections are forwarded. */
   target: string | undefined;
 
   private constructor(server: Server) {
@@ -24,7 +24,7 @@ export class FaultyProxy {
     server.on('connection', (socket) => {
       proxy.#keep(socket);
       if (++proxy.acceptedCount <= swallowed || proxy.isWalled || proxy.target === undefined) {
-        // Read all the same, or nobody would hear that the other side has closed it.
+        // Keep reading, because otherwise the socket would not notice when the other side closes it.
         socket.resume();
         return;
       }
@@ -42,12 +42,12 @@ export class FaultyProxy {
     return typeof bound === 'object' && bound !== null ? `127.0.0.1:${bound.port}` : '';
   }
 
-  /** Sockets that are open: one for a connection that is not answered, two for one that is. */
+  /** The number of open sockets. An unanswered connection has one, and a forwarded connection has two. */
   get openCount(): number {
     return this.#sockets.size;
   }
 
-  /** Nothing more is taken from the connections that are open: what is sent through them waits. */
+  /** Stops reading from the open connections, so that data sent through them is left waiting. */
   stopReading(): void {
     for (const socket of this.#sockets) socket.pause();
   }

@@ -1,12 +1,12 @@
 import { execFileSync } from 'node:child_process';
 import { messageOf } from '../../../src/base/errors.js';
 
-/** The side of a node that a cut is on: what comes in from the peer, what goes out to it, or both. */
+/** The direction of a cut, seen from a node: packets from the peer, packets to the peer, or both. */
 export type Way = 'in' | 'out' | 'both';
 
 /**
- * Network namespaces of this machine, one for each place, joined by a bridge: the test itself lives at the bridge.
- * Every connection between two places can be cut, in one direction too, without either end hearing of it.
+ * A network of local namespaces, which are called places here and are joined by a bridge. The test process uses the
+ * bridge's address. Traffic between two places can be dropped in one or both directions, without notifying either end.
  */
 export class Network {
   readonly #tag: string;
@@ -19,7 +19,7 @@ export class Network {
     this.#subnet = `10.${200 + (Math.floor(process.pid / 250) % 40)}.${process.pid % 250}`;
   }
 
-  /** Why there can be no network namespaces here; undefined when there can. */
+  /** Returns the reason why network namespaces are unavailable on this machine, or undefined if they are available. */
   static whyNot(): string | undefined {
     try {
       for (const tool of ['ip', 'nft']) execFileSync(tool, ['-V'], { stdio: 'ignore' });
@@ -34,7 +34,7 @@ export class Network {
     }
   }
 
-  /** `names`: the places, at most 200. */
+  /** Creates a network with one namespace for each of `names`. There can be at most 200. */
   static create(names: readonly string[]): Network {
     const network = new Network(`sq${process.pid}`);
     try {
@@ -47,7 +47,7 @@ export class Network {
     }
   }
 
-  /** One more place. */
+  /** Adds a namespace with this name, and connects it to the bridge. */
   add(place: string): void {
     const number = this.#places.size + 2;
     this.#places.set(place, number);
@@ -64,7 +64,7 @@ export class Network {
     return this.#places.has(place);
   }
 
-  /** Where the test itself is. */
+  /** The address of the test process, which is outside all namespaces. */
   get outside(): string {
     return `${this.#subnet}.1`;
   }
@@ -73,13 +73,14 @@ export class Network {
     return `${this.#subnet}.${this.#numberOf(place)}`;
   }
 
-  /** What to put before a command so that it runs in that place. */
+  /** Returns the command prefix that runs a program in the place's namespace. */
   prefixOf(place: string): readonly string[] {
     return ['ip', 'netns', 'exec', this.#namespaceOf(place)];
   }
 
   /**
-   * From now on packets between a place and a peer (another place, or `outside`) are dropped, on the side of the place.
+   * Starts dropping packets between a place and a peer, which is another place or `outside`. The filter is installed in
+   * the namespace of `place`.
    */
   cut(place: string, peer: string, way: Way): void {
     const host = peer === 'outside' ? this.outside : this.hostOf(peer);
@@ -87,7 +88,7 @@ export class Network {
       if (way === side || way === 'both') this.#nft(place, `add element inet chaos ${side} { ${host} }`);
   }
 
-  /** From now on so many percent of the packets that come to a place and leave it are lost, at random; in [1, 99]. */
+  /** Starts dropping a random `percent` of the packets to and from a place. `percent` must be in [1, 99]. */
   lose(place: string, percent: number): void {
     this.#nft(place, `add rule inet chaos loss numgen random mod 100 < ${percent} counter name lost drop`);
   }
@@ -106,7 +107,7 @@ export class Network {
     this.#nft(place, 'flush set inet chaos in\nflush set inet chaos out\nflush chain inet chaos loss');
   }
 
-  /** How many packets of a place were dropped since it was made: by cuts, and at random. */
+  /** Returns how many of a place's packets have been dropped since its creation, by cuts and by random loss. */
   dropped(place: string): { readonly cut: number; readonly lost: number } {
     const listed = execFileSync('ip', ['netns', 'exec', this.#namespaceOf(place), 'nft', 'list', 'counters'], {
       encoding: 'utf8',
@@ -118,7 +119,8 @@ export class Network {
 
   dispose(): void {
     for (const place of this.#places.keys()) {
-      // A namespace, and with it its port, lives on while a closed connection still waits for its peer.
+      // Delete the link explicitly. A namespace and its link survive while a closed connection still waits for its
+      // peer.
       quietly(['ip', 'link', 'del', this.#portOf(place)]);
       quietly(['ip', 'netns', 'del', this.#namespaceOf(place)]);
     }
@@ -165,7 +167,7 @@ function run([command = '', ...args]: readonly string[], input = ''): void {
   execFileSync(command, args, { input, stdio: ['pipe', 'pipe', 'pipe'] });
 }
 
-/** What is not there need not be removed. */
+/** Runs a cleanup command without throwing. It prints any error, unless the target does not exist. */
 function quietly(command: readonly string[]): void {
   try {
     run(command);

@@ -1,18 +1,18 @@
 import { Proxy, type ProxyCounts, type ProxyFaults, type ProxyRoute } from './proxy.js';
 
-/** What the test says to a proxy that runs in another place. */
+/** A request from the test to a proxy that runs in another network namespace. */
 export type ProxyOrder = { readonly id: number; readonly open?: ProxyRoute; readonly faults?: ProxyFaults };
-/** Its answer. */
+/** The proxy's reply to a ProxyOrder. */
 export interface ProxyAnswer {
   readonly id: number;
   readonly counts: ProxyCounts;
   readonly error?: string;
 }
 
-// A process of its own, in the network namespace of its place: `proxy-main.js PLACE`. It ends with the test. Ways are
-// not told apart here: the packet filter does that.
+// `proxy-main.js PLACE` runs as a separate process in that place's network namespace, and exits with the test. It does
+// not identify the source of a connection, because the packet filter handles directional cuts.
 const proxy = new Proxy({ place: process.argv[2] ?? '', sourceOf: () => '' });
-// A Ctrl-C reaches the whole group; the test decides when this ends.
+// Ignore Ctrl-C, which reaches the whole process group. The test decides when this process exits.
 process.on('SIGINT', () => undefined);
 process.on('disconnect', () => process.exit(0));
 process.on('message', (order: ProxyOrder) => {

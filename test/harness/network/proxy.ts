@@ -1,20 +1,23 @@
 import { createServer, connect, type Server, type Socket } from 'node:net';
 
-/** From where to where, in the words of whoever asks `sourceOf`; one way. */
+/** One direction of traffic between two places, with the names that `sourceOf` returns. */
 export interface Way {
   readonly from: string;
   readonly to: string;
 }
 
-/** What is wrong with the connections that come to a place. All of it can be changed while they are open. */
+/** The faults to inject into the connections to a place. They can all be changed while connections are open. */
 export interface ProxyFaults {
-  /** In ms: each piece comes so much later, at random between the two. */
+  /** Delays each chunk of data by a random time between `min` and `max`, in ms. */
   readonly delayMs?: { readonly min: number; readonly max: number };
-  /** Each connection ends after so many further bytes, at random below this, in the middle of whatever it was. */
+  /** Closes each connection after a random number of further bytes below this, even in the middle of a message. */
   readonly cutAfterBytes?: number;
-  /** With cutAfterBytes: it ends by a reset, and not by an orderly end. */
+  /** Makes `cutAfterBytes` reset the connection instead of closing it normally. */
   readonly isReset?: boolean;
-  /** What goes one of these ways is taken in and not passed on, until it is healed: the other end hears nothing. */
+  /**
+   * Data in these directions is buffered instead of forwarded until the fault is removed. The receiver sees only
+   * silence.
+   */
   readonly held?: readonly Way[];
 }
 
@@ -32,12 +35,12 @@ export interface ProxyRoute {
 }
 
 /**
- * Connections to one place go through it: delay and jitter, black holes one way, an end in the middle of a message,
- * resets.
+ * A TCP proxy for the connections to one place. It can inject delay and jitter, block one direction, and close or reset
+ * a connection in the middle of a message.
  */
 export class Proxy {
   acceptedCount = 0;
-  /** What the client has sent on each connection since the last forget(). */
+  /** The number of bytes that the client has sent on each connection since the last forget(). */
   lostBytes: readonly number[] = [];
   readonly #place: string;
   readonly #sourceOf: (socket: Socket) => string;
@@ -46,7 +49,7 @@ export class Proxy {
   readonly #counts = { delayed: 0, cut: 0, held: 0 };
   #faults: ProxyFaults = {};
 
-  /** `sourceOf`: the name of the place that a connection comes from. */
+  /** `sourceOf` returns the name of the place that a connection comes from. */
   constructor(options: { readonly place: string; readonly sourceOf: (socket: Socket) => string }) {
     this.#place = options.place;
     this.#sourceOf = options.sourceOf;
@@ -56,7 +59,7 @@ export class Proxy {
     return { ...this.#counts };
   }
 
-  /** Resolves once it listens. Rejects when it cannot. */
+  /** Resolves once the proxy listens on the route's port, and rejects if it cannot listen. */
   async open({ host, port, targetHost, targetPort }: ProxyRoute): Promise<void> {
     const server = createServer({ allowHalfOpen: true }, (near) => {
       this.acceptedCount += 1;
@@ -111,7 +114,7 @@ class Link {
   readonly #far: Socket;
   readonly #counts: { delayed: number; cut: number; held: number };
   readonly #pipes: readonly Pipe[];
-  /** Undefined: it is not going to be cut. */
+  /** The number of bytes until the connection is cut, or undefined if no cut is planned. */
   #leftBytes: number | undefined;
   #faults: ProxyFaults = {};
 
@@ -154,7 +157,7 @@ class Link {
     this.#near.on('data', onLost);
   }
 
-  /** `isReset`: both ends see a reset. */
+  /** Closes both sockets. With `isReset`, both ends receive a TCP reset. */
   end(isReset: boolean): void {
     for (const socket of [this.#near, this.#far]) {
       if (socket.destroyed) continue;
@@ -184,7 +187,7 @@ class Link {
   }
 }
 
-/** One direction. What comes in goes out in the same order. `undefined` in the queue is the end. */
+/** Forwards one direction of a connection, in order. `undefined` in the queue marks the end of the stream. */
 class Pipe {
   readonly input: Socket;
   readonly output: Socket;

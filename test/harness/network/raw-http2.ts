@@ -2,19 +2,20 @@ import { connect, type Socket } from 'node:net';
 import { nextTurn } from '../until.js';
 
 /**
- * Where an abuser comes from: a neighbour of the good client would share the blame, and loopback has many addresses.
+ * The source address of the abusive client. It differs from the well-behaved client's, because the server would
+ * otherwise penalize both. Loopback has many addresses to choose from.
  */
 export const ABUSER_ADDRESS = '127.0.0.66';
 
-/** What an attack is turned against, and where it writes down what became of it. */
+/** The test server that the abusive client connects to, and a callback that records the outcomes. */
 export interface Target {
   readonly host: string;
   readonly port: number;
-  /** Counts what happened to the abuser: 'opened', 'cut', or the name of a status that it got. */
+  /** Counts an outcome for the abusive client: 'opened', 'cut', or the name of a status that it received. */
   readonly note: (what: string, count?: number) => void;
 }
 
-/** Frames of RFC 9113 by hand: no HTTP/2 client would send what an attack is made of. */
+/** The frame types of RFC 9113. The tests build frames by hand, because no HTTP/2 client would send abusive ones. */
 export const TYPES = {
   data: 0,
   headers: 1,
@@ -34,7 +35,7 @@ export interface Frame {
   readonly flags?: number;
   readonly stream?: number;
   readonly payload?: Buffer;
-  /** What it says of its payload, where that is a lie. */
+  /** Overrides the length in the frame header, so that it differs from the real length of the payload. */
   readonly length?: number;
 }
 
@@ -53,7 +54,7 @@ export function frame({
   return Buffer.concat([head, payload]);
 }
 
-/** A header block of RFC 7541: every field a literal that no table keeps. */
+/** Encodes a header block (RFC 7541). Every field is a literal without indexing. */
 export function headerBlock(fields: readonly (readonly [name: string, value: string])[]): Buffer {
   return Buffer.concat(fields.flatMap(([name, value]) => [Buffer.of(0), text(name), text(value)]));
 }
@@ -85,7 +86,7 @@ export function callHeaders(path: string, more: readonly (readonly [string, stri
   ]);
 }
 
-/** A header block over as many frames as it takes: a peer takes 16 KiB in one without being asked. */
+/** Splits a header block into as many frames as needed. By default, a peer accepts at most 16 KiB in one frame. */
 export function headerFrames(block: Buffer, stream: number): Buffer {
   const frames: Buffer[] = [];
   for (let from = 0; from < block.length; from += FRAME_MAX_BYTES) {
@@ -96,10 +97,10 @@ export function headerFrames(block: Buffer, stream: number): Buffer {
   return Buffer.concat(frames);
 }
 
-/** A connection that says whatever it is told to. */
+/** A TCP connection on which a test sends arbitrary bytes. */
 export class RawConnection {
   readonly #socket: Socket;
-  /** Resolves when it is over, whoever ended it. */
+  /** Resolves when either side has closed the connection. */
   readonly over: Promise<void>;
   #isOpen = true;
 
@@ -114,12 +115,12 @@ export class RawConnection {
     );
   }
 
-  /** Undefined: refused. `reads`: what comes is read and thrown away. */
+  /** Connects, or returns undefined if the connection is refused. With `reads`, incoming data is read and discarded. */
   static async dial({ host, port, note }: Target, { reads = true } = {}): Promise<RawConnection | undefined> {
     const socket = connect({ host, port, localAddress: ABUSER_ADDRESS });
     const isOpen = await new Promise<boolean>((resolve) => {
       socket.once('connect', () => resolve(true)).once('close', () => resolve(false));
-      // A reset is how a server cuts: 'close' comes after it.
+      // Ignore errors: the server drops a connection with a reset, and 'close' follows the error.
       socket.on('error', () => undefined);
     });
     if (!isOpen) {
@@ -132,7 +133,7 @@ export class RawConnection {
     return connection;
   }
 
-  /** One that has begun as HTTP/2 begins. `settings`: its own, as pairs. */
+  /** Connects and sends the HTTP/2 preface and a SETTINGS frame. `settings` holds that frame's [id, value] pairs. */
   static async greet(
     target: Target,
     { reads = true, settings = [] }: { reads?: boolean; settings?: readonly (readonly [number, number])[] } = {},
@@ -147,7 +148,7 @@ export class RawConnection {
     return connection;
   }
 
-  /** Resolves when it may send more, or will never: then with false. */
+  /** Sends bytes, and resolves with true once more can be sent, or with false if the connection has closed. */
   async send(bytes: Buffer): Promise<boolean> {
     if (!this.#isOpen) return false;
     if (this.#socket.write(bytes)) await nextTurn();

@@ -2,18 +2,18 @@ import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
 /**
- * Whose connection is it that came in on loopback? By the kernel's table of sockets, and the open files of each
- * process. Linux only.
+ * Finds the process that opened an incoming loopback connection, using the kernel's socket table and the open files of
+ * each process. It works only on Linux.
  */
 export class SourceFinder {
   readonly #pids: () => ReadonlyMap<number, string>;
 
-  /** `pids`: the names of the processes that may have opened it. */
+  /** `pids` returns the names of the candidate processes, by pid. */
   constructor(pids: () => ReadonlyMap<number, string>) {
     this.#pids = pids;
   }
 
-  /** Undefined: none of them. */
+  /** Returns the name of the process that opened the connection, or undefined if no candidate did. */
   placeOf({ remotePort, localPort }: Socket): string | undefined {
     const inode = inodeOf(remotePort ?? 0, localPort ?? 0);
     if (inode === undefined) return undefined;
@@ -22,7 +22,7 @@ export class SourceFinder {
   }
 }
 
-/** Of the socket at the other end: its own port is our remote one. */
+/** Returns the inode of the socket at the other end of a connection. That socket's local port is our remote port. */
 function inodeOf(port: number, peerPort: number): string | undefined {
   const hex = (value: number): string => value.toString(16).toUpperCase().padStart(4, '0');
   for (const line of readFileSync('/proc/net/tcp', 'utf8').split('\n').slice(1)) {
@@ -52,7 +52,7 @@ function filesOf(folder: string): readonly string[] {
   }
 }
 
-/** What was there a moment ago may be gone. Throws what is no such thing. */
+/** Returns false for ENOENT, because a process or its file can vanish during the scan. Rethrows any other error. */
 function isGone(error: unknown): false {
   if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return false;
   throw error;

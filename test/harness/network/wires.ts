@@ -7,32 +7,33 @@ import { Proxy, type ProxyCounts, type ProxyFaults, type ProxyRoute, type Way } 
 import type { ProxyAnswer, ProxyOrder } from './proxy-main.js';
 import { SourceFinder } from './source-finder.js';
 
-/** Where the test and its clients are. */
+/** The name of the place where the test process and its clients run. */
 export const OUTSIDE = 'outside';
 
-/** All connections of a cluster, and what can be wrong with them. Faults add up until they are healed. */
+/** Injects network faults into the connections of a cluster. Faults accumulate until heal() is called. */
 export interface Wires {
   readonly kind: 'namespaces' | 'loopback';
   placeOf(name: string): Place;
-  /** Opens what stands before a node: connections to `route` reach it. */
+  /** Opens a proxy in front of a node, which forwards the connections to `route` to that node. */
   front(name: string, route: ProxyRoute): Promise<void>;
-  /** Nothing passes these ways any more, and neither end hears of it. */
+  /** Blocks all traffic in these directions, without notifying either end. */
   cut(ways: readonly Way[]): Promise<void>;
-  /** So many percent of the packets of a node are lost. Only where `kind` is 'namespaces'. */
+  /** Drops this percentage of a node's packets. It works only if `kind` is 'namespaces'. */
   lose(name: string, percent: number): void;
   /** Drops the packets that come to these ports of a node. Only where `kind` is 'namespaces'. */
   blockPorts(name: string, ports: readonly number[]): void;
-  /** What is wrong with the connections that come to a node. */
+  /** Sets the proxy faults for the connections to a node. */
   disturb(name: string, faults: Omit<ProxyFaults, 'held'>): Promise<void>;
-  /** Heals everything. */
+  /** Removes all faults. */
   heal(): Promise<void>;
-  /** Since the start. */
+  /** Returns how much traffic the faults have affected since the start. */
   counts(): Promise<WireCounts>;
   dispose(): void;
 }
 
 /**
- * `cut`, `lost`: packets, or pieces that were taken in and held. `ended`: connections cut in the middle of a message.
+ * `cut` and `lost` count dropped packets, or the chunks that a proxy held back. `ended` counts the connections that
+ * were closed in the middle of a message.
  */
 export interface WireCounts {
   readonly cut: number;
@@ -41,7 +42,9 @@ export interface WireCounts {
   readonly ended: number;
 }
 
-/** A place of its own for each node, in network namespaces. With `proxied`, a proxy stands in each of them. */
+/**
+ * Runs each node in its own network namespace. With `isProxied`, each namespace also has a proxy in front of its node.
+ */
 export class NamespaceWires implements Wires {
   readonly kind = 'namespaces';
   readonly #network = Network.create([]);
@@ -72,7 +75,7 @@ export class NamespaceWires implements Wires {
   }
 
   cut(ways: readonly Way[]): Promise<void> {
-    // Where it would come in; the test's own place has no filter, so there where it would go out.
+    // Drop packets at the receiver. The test process has no packet filter, so packets to it are dropped at the sender.
     for (const { from, to } of ways) {
       if (to === OUTSIDE) this.#network.cut(from, OUTSIDE, 'out');
       else this.#network.cut(to, from, 'in');
@@ -116,8 +119,8 @@ export class NamespaceWires implements Wires {
 }
 
 /**
- * All nodes on loopback, each behind a proxy of this process. Where a connection comes from is told by whose socket it
- * is.
+ * Runs all nodes on loopback, each behind a proxy in this process. The source of a connection is identified by the
+ * process that owns its socket.
  */
 export class LoopbackWires implements Wires {
   readonly kind = 'loopback';
@@ -126,7 +129,7 @@ export class LoopbackWires implements Wires {
   readonly #sources: SourceFinder;
   #held: readonly Way[] = [];
 
-  /** `pids`: the process of each node that runs. */
+  /** `pids` returns the name of each running node, by pid. */
   constructor(pids: () => ReadonlyMap<number, string>) {
     this.#sources = new SourceFinder(pids);
   }
@@ -185,7 +188,7 @@ export class LoopbackWires implements Wires {
   }
 }
 
-/** A proxy in another place: a process of its own, which ends with this one. */
+/** Controls a proxy in another network namespace. The proxy is a child process, which exits when this process does. */
 class RemoteProxy {
   readonly #process: ChildProcess;
   readonly #waiting = new Map<number, (answer: ProxyAnswer) => void>();

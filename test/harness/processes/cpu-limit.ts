@@ -22,7 +22,7 @@ export async function limitCpu(
   try {
     for (const untilMs = performance.now() + durationMs; performance.now() < untilMs; ) {
       const endMs = performance.now() + PERIOD_MS;
-      // Unused time expires, and an overrun is paid back.
+      // Unused CPU time does not carry over to the next period, but an overrun is deducted from it.
       allowedMs = Math.min(allowedMs, cpuMsOf(pid)) + share * PERIOD_MS;
       if (cpuMsOf(pid) < allowedMs) process.kill(pid, 'SIGCONT');
       while (performance.now() < endMs && cpuMsOf(pid) < allowedMs) await pause(POLL_EVERY_MS);
@@ -37,7 +37,7 @@ export async function limitCpu(
   return throttledCount;
 }
 
-/** /proc/PID/stat counts in steps of 10 ms, which is most of a period's quota. */
+/** Reads schedstat, because /proc/PID/stat counts in steps of 10 ms, which is most of a period's quota. */
 function cpuMsOf(pid: number): number {
   const nanosOf = (task: string): number => parseInt(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8'), 10);
   return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosOf(task), 0) / 1e6;

@@ -2,7 +2,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { projectRoot } from '../project-root.js';
 
-/** Debian keeps PostgreSQL's programs away from the PATH, one folder for each version. */
+/** Debian installs PostgreSQL's programs outside the PATH, in one folder for each version. */
 const POSTGRES_FOLDER = '/usr/lib/postgresql';
 
 /** The path of a program, or undefined when it is not installed. */
@@ -16,7 +16,10 @@ export function findProgram(name: string): string | undefined {
     .find((path) => existsSync(path));
 }
 
-/** Does the same in one of the folders that `.ci/install` fills, such as `mysql-8.4`. */
+/**
+ * Returns the path of a program in a folder that `.ci/install` fills, such as `mysql-8.4`, or undefined if it is
+ * missing.
+ */
 export function findInstalled(folder: string, name: string): string | undefined {
   const path = join(projectRoot, 'node_modules', '.cache', folder, 'bin', name);
   return existsSync(path) ? path : undefined;

@@ -8,19 +8,19 @@ const LOG_LINES_SHOWN = 20;
 export interface GuardedOptions {
   readonly program: string;
   readonly args: readonly string[];
-  /** Where it writes what it has to say. */
+  /** The file that receives the server's stdout and stderr. */
   readonly logFile: string;
   readonly env?: Readonly<Record<string, string>>;
-  /** Whose it is; absent: ours. */
+  /** The user and group that run the server. The default is those of this process. */
   readonly owner?: { readonly uid: number; readonly gid: number } | undefined;
-  /** What ends it. Absent: KILL. */
+  /** The signal that stops the server. The default is KILL. */
   readonly signal?: 'KILL' | 'QUIT' | 'TERM';
 }
 
 /**
- * A server that knows no parent. A shell stands between: it ends the server when its own input ends, whatever this
- * process died of. Both are in a group of their own, so that a Ctrl-C at the terminal reaches neither before this
- * process has its say.
+ * Runs a server that would not exit with its parent by itself. A wrapper shell stops the server when the shell's stdin
+ * closes, which happens however this process dies. Both run in their own process group, so that Ctrl-C in the terminal
+ * does not stop them before this process has handled it.
  */
 export class GuardedProcess {
   readonly #shell: ChildProcess;
@@ -40,12 +40,12 @@ export class GuardedProcess {
     this.#logFile = logFile;
   }
 
-  /** The shell, whose only child is the server. */
+  /** The pid of the wrapper shell, whose only child is the server. */
   get pid(): number {
     return this.#shell.pid ?? 0;
   }
 
-  /** For whoever finds that it does not serve. */
+  /** Returns the end of the server's log, for example to explain why it did not start. */
   lastWords(): string {
     return readFileSync(this.#logFile, 'utf8').trimEnd().split('\n').slice(-LOG_LINES_SHOWN).join('\n');
   }

@@ -1,4 +1,4 @@
-/** Is there a process of this id? A zombie counts as one. */
+/** Returns whether a process with this pid exists. A zombie counts as existing. */
 export function isAlive(pid: number): boolean {
   try {
     process.kill(pid, 0);

@@ -10,16 +10,16 @@ import { until } from '../until.js';
 const START_LIMIT_MS = 30_000;
 
 export interface MariaDbServer {
-  /** What a client of MySQL is given to get there. */
+  /** The flags with which a MySQL command-line client connects to this server. */
   readonly connection: readonly string[];
-  /** Runs statements, and gives what the client prints. */
+  /** Runs SQL statements, and returns the client's output. */
   readonly run: (sql: string) => Promise<string>;
   readonly stop: () => Promise<void>;
 }
 
 /**
- * One that answers on loopback, with its data below `folder`. It has no table of users, so anybody may do anything, and
- * nothing need be installed first.
+ * Starts MariaDB on loopback, with its data below `folder`. It runs without grant tables, so every client has all
+ * privileges and the data directory needs no initialization.
  */
 export async function startMariaDb(
   { server, client }: { readonly server: string; readonly client: string },

@@ -10,7 +10,7 @@ export const FENCE_FOLDER = join(projectRoot, 'examples', 'fence');
 
 let databaseCount = 0;
 
-/** A new database, with the commands of examples/fence in its product's spelling. */
+/** A new test database, with helpers that run the commands of examples/fence in the server's SQL dialect. */
 export class Database {
   readonly server: SqlServer;
   readonly address: SqlAddress;
@@ -55,7 +55,7 @@ export class Database {
     await this.shell(`${client} <<< "$SQL"`, { sql });
   }
 
-  /** Returns what the commands print. */
+  /** Runs the `protect` procedure for a table, and returns the output of the commands. */
   protect({
     feed = 'inboxes',
     table = 'messages',
@@ -70,7 +70,7 @@ export class Database {
     return this.#call('unprotect', ['inboxes', table]);
   }
 
-  /** Runs commands as the manual spells them, with this database in place of `chat`. */
+  /** Runs shell commands as they appear in the manual, with this database in place of `chat`. */
   async shell(commands: string, { sql = '', user = this.address.user } = {}): Promise<string> {
     const login = this.isPostgres ? `--username=${user}` : `--user=${user}`;
     const quoted = (words: readonly string[]) =>
@@ -87,7 +87,7 @@ export class Database {
     await pool.query(`DROP DATABASE ${this.address.database}`);
   }
 
-  /** The installed dump program of MariaDB serves all its versions. */
+  /** Returns the dump command. The system's `mariadb-dump` is used for all MariaDB versions. */
   #dumpCommand(): string[] {
     const [client, ...flags] = this.server.client;
     if (this.isPostgres) return [join(dirname(client), 'pg_dump'), ...flags.filter((flag) => flag.startsWith('--'))];

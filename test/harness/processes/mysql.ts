@@ -28,7 +28,7 @@ export interface MySqlServer {
 /** Returns undefined if the product is not installed. */
 export function findMySql(product: 'MySQL' | 'MariaDB', version?: string): MySqlPrograms | undefined {
   if (product === 'MySQL') {
-    // The PATH is no help, because Debian's `mysqld` and `mysql` are MariaDB's.
+    // Do not search the PATH, because Debian's `mysqld` and `mysql` are really MariaDB.
     const [server, client] = ['mysqld', 'mysql'].map((name) =>
       findInstalled(version ? `mysql-${version}` : 'mysql', name),
     );

@@ -11,16 +11,16 @@ import { GuardedProcess } from './guarded-process.js';
 const START_LIMIT_MS = 30_000;
 const INITDB_LIMIT_MS = 60_000;
 const CONNECTIONS_MAX = 200;
-/** The name of PostgreSQL's own superuser here; nobody of this machine. */
+/** The name of the PostgreSQL superuser. It is not an account of the operating system. */
 const USER = 'bench';
-/** Whose it is when we are root, which PostgreSQL refuses to run as. */
+/** PostgreSQL refuses to run as root, so tests that run as root start it under one of these accounts. */
 const ACCOUNTS = ['postgres', 'nobody'];
 
 type Owner = { readonly uid: number; readonly gid: number };
 
 export interface PostgresServer {
   readonly port: number;
-  /** Its superuser, who needs no password. */
+  /** The name of the server's superuser, which needs no password. */
   readonly user: string;
   readonly pid: number;
   readonly stop: () => Promise<void>;
@@ -35,7 +35,7 @@ export async function startPostgresServer(
   const owner = userInfo().uid === 0 ? accountOf(ACCOUNTS) : undefined;
   const home = mkdtempSync(join(folder, 'postgres-'));
   if (owner !== undefined) chownSync(home, owner.uid, owner.gid);
-  // It has to get there as well; what it does not own it can still only pass through.
+  // The server's account must be able to reach its home folder. Mode 711 lets it traverse `folder` but not list it.
   if (owner !== undefined) chmodSync(folder, 0o711);
   const dataDir = join(home, 'data');
   const options = { cwd: home, timeout: INITDB_LIMIT_MS, ...owner };
@@ -61,7 +61,7 @@ export async function startPostgresServer(
     args: ['-D', dataDir, ...Object.entries(settings).flatMap(([name, value]) => ['-c', `${name}=${value}`])],
     logFile: join(folder, primary === undefined ? 'postgres.log' : 'replica.log'),
     owner,
-    // Immediate shutdown: all its processes end, and nobody needs the data any more.
+    // SIGQUIT shuts down all of PostgreSQL's processes immediately. That is safe, because the data is no longer needed.
     signal: 'QUIT',
   });
   try {

@@ -1,12 +1,12 @@
 import { readdirSync, readFileSync } from 'node:fs';
 
-/** What the kernel counts of a process in /proc/PID/stat, on every Linux that Node runs on. */
+/** /proc/PID/stat counts CPU time in ticks of this rate, on every Linux that Node supports. */
 const TICKS_PER_SECOND = 100;
 
-/** Whether this system tells what other processes use. Elsewhere these figures are left out. */
+/** Whether this system reports the resource usage of other processes. Other systems omit these measurements. */
 const TELLS_OF_PROCESSES = process.platform === 'linux';
 
-/** A process and everything below it, as of now. One that is gone has nobody. */
+/** Returns the pids of a process and all its current descendants, or an empty list if the process has exited. */
 export function familyOf(pid: number): number[] {
   const threads = namesIn(`/proc/${pid}/task`);
   const children = threads.flatMap((thread) =>
@@ -15,14 +15,12 @@ export function familyOf(pid: number): number[] {
   return threads.length === 0 ? [] : [pid, ...children.flatMap((child) => familyOf(Number(child)))];
 }
 
-/**
- * Time on a processor of all threads of these processes, in us, since they began; NaN where the system does not tell.
- */
+/** Returns the total CPU time of all threads of these processes in µs, or NaN if the system does not report it. */
 export function cpuMicrosOf(pids: readonly number[]): number {
   return TELLS_OF_PROCESSES ? pids.reduce((sum, pid) => sum + cpuMicrosOfOne(pid), 0) : Number.NaN;
 }
 
-/** The CPU time of a process and all below it, including children that have ended. It is 0 except on Linux. */
+/** Returns the CPU time of a process and its descendants, including exited children. It is 0 except on Linux. */
 export function familyCpuSecondsOf(pid: number): number {
   return familyOf(pid).reduce((sum, each) => sum + ticksOf(each, { withEnded: true }), 0) / TICKS_PER_SECOND;
 }
@@ -41,7 +39,9 @@ function statusOf(task: string, field: string): number {
   return Number(new RegExp(`^${field}:\\s*(\\d+)`, 'm').exec(textOf(`/proc/${task}/status`) ?? '')?.[1] ?? 0);
 }
 
-/** schedstat is exact to the last tick of each thread; utime and stime, where there is none, to 10 ms. */
+/**
+ * Prefers schedstat, which is accurate to each thread's last tick. It falls back to utime and stime, in 10 ms steps.
+ */
 function cpuMicrosOfOne(pid: number): number {
   let nanos = 0;
   for (const thread of namesIn(`/proc/${pid}/task`)) {
@@ -59,7 +59,7 @@ function ticksOf(pid: number, { withEnded = false } = {}): number {
   return fields.slice(11, withEnded ? 15 : 13).reduce((sum, ticks) => sum + Number(ticks), 0);
 }
 
-/** Undefined: it is not there, or no longer; processes end while they are looked at. */
+/** Returns undefined if the file cannot be read, because a process may exit while it is being measured. */
 function textOf(file: string): string | undefined {
   try {
     return readFileSync(file, 'latin1');

@@ -32,7 +32,7 @@ export class Program {
     return this.#errorText;
   }
 
-  /** Its output, for a reader that waits without a limit. */
+  /** The lines of the program's output. Unlike read(), this has no time limit. */
   get lines(): AsyncIterable<string> {
     return { [Symbol.asyncIterator]: () => this.#lines };
   }
@@ -41,7 +41,9 @@ export class Program {
     this.#child.stdin.write(`${line}\n`);
   }
 
-  /** Returns the next line of its output. Throws if it ends first; one that stays silent too long is killed. */
+  /**
+   * Returns the next output line. Throws if the program exits first, and kills it if it prints nothing for `limitMs`.
+   */
   async read(limitMs = LINE_LIMIT_MS): Promise<string> {
     const line = await this.#limited(this.#lines.next(), limitMs);
     if (line.done !== true) return line.value;

@@ -8,22 +8,22 @@ import { until } from '../until.js';
 
 const START_LIMIT_MS = 30_000;
 const SLOTS = 16_384;
-/** As few as a Redis Cluster can have. */
+/** A Redis Cluster needs at least three masters. */
 const MASTERS = 3;
 
 export interface RedisCluster {
   readonly ports: readonly number[];
   readonly pids: readonly number[];
-  /** For whoever may do anything. */
+  /** A client with full permissions. */
   readonly client: Cluster;
-  /** Ends one master: a third of the keys is gone with it. */
+  /** Kills one master, which makes a third of the keys unavailable. */
   readonly kill: (at: number) => Promise<void>;
   readonly stop: () => Promise<void>;
 }
 
 /**
- * Starts three masters on loopback. With `tls` they speak only TLS and ask for a certificate. `acl` is a user, as ACL
- * SETUSER takes it.
+ * Starts three masters on loopback. With `tls`, they accept only TLS and require a client certificate. `acl` holds the
+ * arguments of ACL SETUSER for one user.
  */
 export async function startRedisCluster(
   program: string,

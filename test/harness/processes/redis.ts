@@ -25,7 +25,7 @@ export interface RedisTls {
 }
 
 export interface RedisOptions {
-  /** With it, the server speaks only TLS. */
+  /** If this is set, the server accepts only TLS connections. */
   readonly tls?: RedisTls | undefined;
   /** Further lines of redis.conf. */
   readonly settings?: Readonly<Record<string, string | number>>;
@@ -55,7 +55,7 @@ export async function startRedis(program: string, folder: string, options: Redis
   return { port, pid: server.pid, stop: () => server.stop() };
 }
 
-/** Starts a redis-server with its data in `folder`, and waits for nothing. */
+/** Starts a redis-server with its data in `folder`, without waiting until it is ready. */
 export function spawnRedis(
   program: string,
   folder: string,

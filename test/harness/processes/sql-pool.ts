@@ -14,7 +14,9 @@ export interface SqlAddress {
 }
 
 export interface Sql {
-  /** With values, it runs one prepared statement whose parameters are `?`. Without, it accepts several statements. */
+  /**
+   * With values, runs one prepared statement with `?` placeholders. Without values, `sql` may hold several statements.
+   */
   query(sql: string, ...values: SqlValue[]): Promise<Rows>;
 }
 
@@ -27,7 +29,10 @@ interface Driver {
   end(): Promise<void>;
 }
 
-/** Connections to any of the products. A pool of size 1 is one session, which survives failed statements. */
+/**
+ * A connection pool for PostgreSQL, MySQL or MariaDB. A pool of size 1 is one session, which survives failed
+ * statements.
+ */
 export class SqlPool implements Sql {
   readonly product: Product;
   readonly #driver: Driver;
@@ -88,7 +93,8 @@ function openPostgres({ port, user, database }: SqlAddress, size: number): Drive
             let count = 0;
             return (await client.query({ name, text: sql.replaceAll('?', () => `$${++count}`), values })).rows;
           } catch (error) {
-            // PostgreSQL reports an error BEFORE it releases the transaction's locks. Its next answer comes afterwards.
+            // PostgreSQL reports an error BEFORE it releases the transaction's locks. An empty query waits for the
+            // release.
             await Promise.allSettled([client.query('')]);
             throw error;
           }

@@ -12,15 +12,15 @@ export interface SqlServer {
   readonly address: SqlAddress;
   /** The command-line client with the flags of that login, but without the database. */
   readonly client: Command;
-  /** Only PostgreSQL has it. The replica stops with the primary at the latest. */
+  /** Starts a replica, and exists only for PostgreSQL. Stopping the primary also stops the replica. */
   readonly startReplica?: () => Promise<PostgresServer>;
   readonly stop: () => Promise<void>;
 }
 
 interface ServerOptions {
-  /** One of the further versions that `.ci/install` adds. */
+  /** One of the additional versions that `.ci/install` installs. */
   readonly version?: string | undefined;
-  /** For MySQL and MariaDB. */
+  /** Additional server flags, which apply only to MySQL and MariaDB. */
   readonly flags?: readonly string[];
 }
 

@@ -10,11 +10,11 @@ const COMMAND_LIMIT_MS = 60_000;
 
 export interface Said {
   readonly code: number;
-  /** Both streams, one after the other. */
+  /** The tool's stdout, followed by its stderr. */
   readonly text: string;
 }
 
-/** Skips the test, with a word on the console, where the tool is not in PATH: `.ci/install` installs all of them. */
+/** Skips the test and prints the reason if the tool is not in PATH. `.ci/install` installs all required tools. */
 export function need(context: Context, tool: string): void {
   if (hasTool(tool)) return;
   skip(context, `${tool} is not installed`);
@@ -32,7 +32,7 @@ export function hasTool(tool: string): boolean {
   });
 }
 
-/** Runs it in the project's folder. Never throws for an exit code. */
+/** Runs a tool in the project's root folder. A nonzero exit code does not make it throw. */
 export function run(tool: string, args: readonly string[], env: Readonly<Record<string, string>> = {}): Said {
   const { status, stdout, stderr, error } = spawnSync(tool, args, {
     cwd: projectRoot,

@@ -3,11 +3,12 @@ import { type PerformanceEntry, PerformanceObserver } from 'node:perf_hooks';
 import { TurnTrace } from './turn-trace.js';
 import type { LongTurn, Turns } from './turns.js';
 
-// Preloaded into a node. One SIGUSR2 starts a measurement; the next, or the exit, ends it and logs its longest turns.
+// Tests preload this module into a node to measure the turns of its event loop. One SIGUSR2 starts a measurement. The
+// next one, or the process's exit, ends the measurement and logs the longest turns.
 
 /** On Linux, the first field is how long this thread has run, in ns. */
 const SCHEDSTAT = '/proc/thread-self/schedstat';
-/** Shorter turns are only counted. */
+/** Turns shorter than this are counted, but not recorded individually. */
 const LONG_TURN_MS = 1;
 const LONG_TURNS_LOGGED = 50;
 
@@ -36,8 +37,8 @@ function start(): void {
     turnCount += 1;
     last = end;
   };
-  // A turn runs from one poll for I/O to the next. An immediate without a reference fires in every turn and causes
-  // none, but precedes the other immediates. A timer follows them, and is due after every long turn.
+  // A turn lasts from one poll for I/O to the next. An unref'd immediate fires in every turn without causing extra
+  // turns, but it runs before the other immediates. A timer runs after them, and is always due after a long turn.
   let polled: Reading | undefined;
   let immediate = setImmediate(onPolled).unref();
   function onPolled(): void {

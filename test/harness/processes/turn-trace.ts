@@ -1,7 +1,7 @@
 import { type Profiler, Session } from 'node:inspector';
 import { basename } from 'node:path';
 
-/** A function with a smaller share of its turn is left out. */
+/** The call tree omits functions that take less than this share of their turn. */
 const SHARE_MIN = 0.08;
 
 interface Call {
@@ -73,7 +73,7 @@ export class TurnTrace {
   }
 }
 
-/** Omits the functions through which Node reaches ours. */
+/** Returns a frame's name for the call tree. It omits Node's internal frames unless they are leaves. */
 function namesOf(
   { functionName, url }: Profiler.ProfileNode['callFrame'],
   { isLeaf }: { readonly isLeaf: boolean },

@@ -13,7 +13,7 @@ export interface Turns {
   readonly longestCpuMs: number;
   /** The longest turn in which no garbage was collected. */
   readonly longestWithoutGcMs: number;
-  /** The longest turn less its garbage collection, which only a traced node can subtract. */
+  /** The longest turn after subtracting its garbage collection time. Only a traced node can subtract that time. */
   readonly longestLessGcMs: number;
   /** The longest turns, longest first. */
   readonly longest: readonly LongTurn[];
@@ -35,7 +35,9 @@ export function meteredPlace({ isTraced = false, sampleEveryUs = 200 }): Place {
   };
 }
 
-/** Waits until a node has logged the measurement with this index. `log` is its file, or reads it. */
+/**
+ * Waits until a node has logged the measurement with this index. `log` is the log's path, or a function that reads it.
+ */
 export async function turnsIn(log: string | (() => string), index = 0): Promise<Turns> {
   const readLog = typeof log === 'string' ? () => readFileSync(log, 'utf8') : log;
   const read = (): string | undefined => [...readLog().matchAll(/^\{"turns":(.*)\}\n/gm)][index]?.[1];

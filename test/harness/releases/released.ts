@@ -30,7 +30,7 @@ export interface Release {
   readonly modules: readonly string[];
   /** The folder of its command transcript, below `test`. */
   readonly transcript: string;
-  /** The folder of the `shape.ts` that the transcript imports, if that is another. */
+  /** The folder of the `shape.ts` that the transcript imports, if it is not the transcript's own folder. */
   readonly shapeFolder?: string;
 }
 
@@ -119,12 +119,14 @@ export const NEWEST_RELEASE = RELEASES.at(-1)!.version;
 
 /** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
 export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
-/** It is `true` if mixed clusters are to run for every chosen release. */
+/** If this variable is `true`, the mixed-version suites run for every chosen release. */
 export const ALL_MIXED_VARIABLE = 'SEQSVR_COMPAT_ALL_MIXED';
 
-/** Install and compile, on a slow registry too. */
+/** The time limit for installing and compiling a release. It allows for a slow registry. */
 const BUILD_LIMIT_MS = 600_000;
-/** Begins the name of a folder that is being built; the id of the process that does it follows. */
+/**
+ * The name of a folder with an unfinished build begins with this prefix, followed by the pid of the building process.
+ */
 const UNFINISHED = 'unfinished-';
 
 const run = promisify(execFile);
@@ -132,7 +134,7 @@ const run = promisify(execFile);
 export interface Released {
   /** The checkout of the released commit, installed and built. */
   readonly root: string;
-  /** Its program: seqsvr and seqctl are one. */
+  /** The path of the release's main.js, which is both seqsvr and seqctl. */
   readonly main: string;
 }
 
@@ -142,7 +144,10 @@ export interface ReleasedSource {
   readonly commit: string;
   /** Where builds are kept. Git, linters and formatters ignore it. */
   readonly cacheFolder: string;
-  /** Where builds are made, on the same file system. Below `node_modules` the compiler cannot write all typings. */
+  /**
+   * The folder in which builds run. It must be on the cache's file system, but not below `node_modules`, where the
+   * compiler cannot write all typings.
+   */
   readonly workFolder: string;
   /** Installs and compiles a checkout. */
   readonly build: (root: string) => Promise<void>;
@@ -201,7 +206,7 @@ export function isAtLeast(release: Release, version: string): boolean {
   return release.version.localeCompare(version, 'en', { numeric: true }) >= 0;
 }
 
-/** Whether the cluster level rises after an upgrade from the release, which then ends the way back. */
+/** Whether the cluster level rises after an upgrade from the release. A rollback is impossible after that. */
 export function isOfLowerLevel({ level }: Release): boolean {
   return level < NEWEST_LEVEL;
 }
@@ -212,8 +217,8 @@ export function clientOf({ root }: Pick<Released, 'root'>): Promise<typeof Clien
 }
 
 /**
- * The released program, built from this repository's own history the first time and kept. Undefined in a clone without
- * that history (a shallow clone, an unpacked tarball): nothing is fetched.
+ * Returns a release's program, which is built from this repository's history on first use and then cached. It fetches
+ * no commits, so it returns undefined in a shallow clone or an unpacked tarball that lacks the history.
  */
 export async function releasedProgram(source: ReleasedSource): Promise<Released | undefined> {
   const { repository, commit, cacheFolder, workFolder, build } = source;
@@ -234,7 +239,7 @@ export async function releasedProgram(source: ReleasedSource): Promise<Released 
   return released;
 }
 
-/** For a `before` hook: the released program, or the suite is skipped where its history is missing. */
+/** Returns a release's program, or skips the suite if the clone lacks its commit. Call it from a `before` hook. */
 export async function releasedOrSkip(context: Mocha.Context, release: Release): Promise<Released> {
   context.timeout(BUILD_LIMIT_MS);
   return (
@@ -249,14 +254,15 @@ export async function hasCommit(repository: string, commit: string): Promise<boo
     await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: repository });
     return true;
   } catch (error) {
-    // Git ends with a code when the commit or the repository is not there, and cannot be run at all where it is not
-    // installed.
+    // The error has a code if the commit or the repository is missing, and also if Git is not installed.
     if (error instanceof Error && 'code' in error) return false;
     throw error;
   }
 }
 
-/** The folder appears whole or not at all. Of two that build at once the second takes what the first has made. */
+/**
+ * Moves a finished build into the cache atomically. If two processes build at once, the second uses the first's result.
+ */
 function publish(folder: string, root: string): void {
   try {
     renameSync(folder, root);
@@ -265,7 +271,7 @@ function publish(folder: string, root: string): void {
   }
 }
 
-/** A build whose process was killed left its folder behind. */
+/** Removes the folders of unfinished builds whose processes were killed. */
 function removeAbandoned(workFolder: string): void {
   for (const name of readdirSync(workFolder)) {
     if (name.startsWith(UNFINISHED) && !isAlive(Number.parseInt(name.slice(UNFINISHED.length), 10)))
@@ -295,12 +301,12 @@ async function installAndCompile(root: string): Promise<void> {
   const include = ['src', 'test/**/json-shapes.ts', 'test/harness/interfaces/commands.ts'];
   writeFileSync(join(root, config), JSON.stringify({ extends: './tsconfig.json', compilerOptions, include }));
   await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
-  // The console's files, since 0.2.0.
+  // Releases since 0.2.0 have a script that builds the web console's files.
   if (existsSync(join(root, 'scripts', 'assets.mjs')))
     await run(process.execPath, [join('scripts', 'assets.mjs')], options);
 }
 
-/** What `npm ci` installs in a checkout. The entry without a name is the project itself, with its version. */
+/** Returns the packages that `npm ci` installs. It omits the unnamed entry, which holds the project's own version. */
 function lockedPackagesOf(root: string): readonly unknown[] {
   const { packages } = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')) as {
     readonly packages: object;

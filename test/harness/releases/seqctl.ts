@@ -2,10 +2,10 @@ import type { Shape } from '../interfaces/json-shapes.js';
 import type { Release } from './released.js';
 import { loadVersion, type Version } from './version.js';
 
-/** What a command line ended with. */
+/** The exit code and output of a command. */
 export type Told = Awaited<ReturnType<Version['run']>>;
 
-/** The seqctl of one version, run within this process: its own code, without a start of Node for each command. */
+/** Runs the seqctl code of one version inside this process, to avoid starting Node for each command. */
 export class Seqctl {
   readonly #version: Version;
 
@@ -13,12 +13,12 @@ export class Seqctl {
     this.#version = version;
   }
 
-  /** `root`: the folder of a checkout that is built: this project, or else `release`. */
+  /** `root` is a built checkout of `release`, or of this project if `release` is absent. */
   static async of(root: string, release?: Release): Promise<Seqctl> {
     return new Seqctl(await loadVersion(root, release));
   }
 
-  /** Of its JSON, by kind. */
+  /** The shapes of this version's JSON output, by kind. */
   get shapes(): Readonly<Record<string, Shape>> {
     return this.#version.shapes;
   }
@@ -27,7 +27,7 @@ export class Seqctl {
     return this.#version.run(...args, ...(endpoints === undefined ? [] : ['--endpoints', endpoints]), '-o', 'json');
   }
 
-  /** What a command that must succeed printed. */
+  /** Runs a command and returns its parsed JSON output. Throws if the command fails. */
   async ok(line: string, endpoints?: string): Promise<Record<string, unknown>> {
     const { code, out, talk } = await this.run(line.split(' '), endpoints);
     if (code !== 0) throw new Error(`seqctl ${line} ended with ${code}:\n${talk}${out}`);

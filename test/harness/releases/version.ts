@@ -14,7 +14,7 @@ interface Said {
   readonly talk: string;
 }
 
-/** One version of the program, in this very process. */
+/** One version of the program, loaded into this process. */
 export interface Version {
   readonly commands: typeof COMMANDS;
   readonly shapes: typeof JSON_SHAPES;
@@ -44,7 +44,7 @@ interface Exports {
   readonly runProgram: typeof runProgram;
 }
 
-/** The version that is built in `root`: this project, or else `release`. */
+/** Loads the version that is built in `root`. That is `release`, or this project if `release` is absent. */
 export async function loadVersion(root: string, release?: Release): Promise<Version> {
   const paths = (release?.modules ?? MODULES).map((name) => pathToFileURL(join(root, 'dist', `${name}.js`)).href);
   const program: Exports = Object.assign({}, ...(await Promise.all(paths.map((path) => import(path)))));
