@@ -3,7 +3,7 @@ import { SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
 import { violation } from '../violation.js';
 import { Copy, failDatabase, Gate, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
 
-/** What a message to a channel may cost, however many devices follow it. */
+/** The most SQL statements that delivering one message may take, however many devices follow its chat channel. */
 export const STATEMENTS_PER_MESSAGE_MAX = 20;
 
 const IDLE_POLLS: Scenarios = {
@@ -56,12 +56,12 @@ const SHARING: Scenarios = {
     const feed = await scene.open({ shared: true });
     const copies = times(200, () => Copy.following(feed.follow(a, '0')));
     for (const name of ['first', 'second', 'third']) {
-      // A driver may still be reading the replies to the last pages, and a busy device cannot join the others' read.
+      // A test driver may still be reading the last pages. A device that is still busy cannot join the shared read.
       await pause(scene.scaled(QUIET_MS));
       const before = table.reads.length + table.raises.length;
       const seq = await write(a, name);
       await until(() => copies.every(({ cursor }) => cursor === seq));
-      // The first message meets devices that are still connecting.
+      // The first message is not counted, because some devices are still connecting when it arrives.
       if (name !== 'first')
         expect(table.reads.length + table.raises.length - before).to.be.at.most(STATEMENTS_PER_MESSAGE_MAX);
     }
@@ -100,7 +100,7 @@ const SHARING: Scenarios = {
     const page = await late;
     expect([namesOf(page), page.cursor], violation('a row was missed')).to.deep.equal([['first', 'second'], seq]);
     expect(namesOf(await early)).to.deep.equal(['first']);
-    // A device that had joined would also get the row, by reading on from the first.
+    // Check the reads too. A device that had joined the first read would also get the row, through a follow-up read.
     expect(table.reads.map(({ after }) => after)).to.deep.equal([0n, 0n]);
   },
 
@@ -165,5 +165,5 @@ const SHARING: Scenarios = {
   },
 };
 
-/** The queries that a feed avoids. */
+/** These scenarios check that a feed avoids unnecessary queries. */
 export const COST_SCENARIOS: Scenarios = { ...IDLE_POLLS, ...SHARING };

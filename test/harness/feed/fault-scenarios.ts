@@ -151,7 +151,7 @@ const LOST_REPLIES: Scenarios = {
   async 'serves the inboxes of raises whose replies were lost'({ a, table, open, write, until }) {
     const ids = times(10, (at) => `${a}/${at}`);
     const gate = new Gate();
-    // Two such calls would fill all slots for raises.
+    // The first two raises hang. They would occupy all slots for raises if the feed did not time them out.
     table.onRaise = () => (table.raises.length <= 2 ? gate.opened : undefined);
     const feed = await open({ timeoutMs: 500 });
     const copies = ids.map((id) => Copy.following(feed.follow(id, '0')));
@@ -201,7 +201,7 @@ const LOST_REPLIES: Scenarios = {
     const gate = new Gate();
     table.onRead = (rows, { id }) => (id.startsWith(a) ? gate.opened.then(() => rows) : rows);
     const feed = await scene.open({ shared: true, concurrency: 10, timeoutMs: 100, hasMark: false });
-    /** Returns the number of reads once no more can start. */
+    /** Starts reads that hang until the feed refuses to start more, and returns the total number of reads. */
     const hangAll = async (idAt: (at: number) => string): Promise<number> => {
       for (let at = 0, refusedCount = 0; refusedCount < 3; at++) {
         expect(table.reads.length).to.be.at.most(ABANDONED_MAX + 10);
@@ -228,7 +228,8 @@ const LOST_REPLIES: Scenarios = {
     const commit = await scene.begin(a, 'stuck');
     const copy = Copy.following((await scene.open()).follow(a, '0'));
     await until(() => hasWaited(3), 20_000);
-    // The waits last 0.5, 1 and 2 s. Their own pauses would be three times that, but now they grow to 4.5 and 13.5 s.
+    // The waits last 0.5, 1 and 2 s. A pause is normally three times its wait, but repeated timeouts lengthen the
+    // second and third pauses to 4.5 and 13.5 s.
     expect(pauseMsBefore(2)).to.be.within(3_300, 6_000);
     await pause(7_000);
     expect(table.waitingRaises).to.have.length(3);
@@ -278,5 +279,5 @@ const CLOSING: Scenarios = {
   },
 };
 
-/** What a feed does when a callback or a writer misbehaves, and when it is closed. */
+/** These scenarios check a feed when a callback or a writer misbehaves, and when the feed is closed. */
 export const FAULT_SCENARIOS: Scenarios = { ...SHORT_RESULTS, ...WRONG_COUNTERS, ...LOST_REPLIES, ...CLOSING };

@@ -8,7 +8,7 @@ export interface Read {
   readonly id: string;
   readonly after: bigint;
   readonly limit: number;
-  /** Whose context the callback ran in. */
+  /** The name of the caller in whose context the read callback ran. */
   readonly caller: string;
 }
 
@@ -27,15 +27,15 @@ interface Inbox {
   waiting?: { readonly ended: Promise<void>; readonly writersGone: Canceller } | undefined;
 }
 
-/** A table with the mark and its locks, which records what a feed asks of it. */
+/** An in-memory table that models the mark and its locks, and records a feed's reads and raises. */
 export class MemoryTable {
   readonly reads: Read[] = [];
   readonly raises: Raise[] = [];
   /** The highest number of reads that ran at once. */
   readsAtOnce = 0;
-  /** Can delay, fail or falsify a read, whose rows are those of its start. */
+  /** A test sets this to delay, fail or alter a read. `rows` holds the rows as they were when the read began. */
   onRead: (rows: RowText[], read: Read) => RowText[] | Promise<RowText[]> = (rows) => rows;
-  /** Runs before a raise. A string replaces the raise and its answer. */
+  /** Runs before each raise. If it returns a string, the raise is skipped and the string is its answer. */
   onRaise: (raise: Raise) => unknown = () => undefined;
   readonly #clock: Clock;
   readonly #inboxes = new Map<string, Inbox>();
@@ -60,7 +60,10 @@ export class MemoryTable {
       .map(([name, { seq, body }]) => `${seq}:${name}:${body}`);
   }
 
-  /** Upserts rows, which keep their higher number. Returns the commit, or nothing if the mark rejects the number. */
+  /**
+   * Begins a transaction that upserts rows. An existing row keeps its number if that is higher. Returns a function that
+   * commits, or undefined if the mark rejects the number.
+   */
   async begin(id: string, seq: bigint, names: readonly string[], body = ''): Promise<(() => void) | undefined> {
     const inbox = this.#inbox(id);
     await inbox.waiting?.ended;

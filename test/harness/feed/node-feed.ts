@@ -6,16 +6,16 @@ import { counterNameOf, type ManyPages, type Settings, type SyncTerms, type Test
 const callers = new AsyncLocalStorage<string>();
 
 interface NodeSettings extends Settings {
-  /** Selects `readMany`. */
+  /** Makes the feed use `readMany` instead of `read`. */
   readonly isBatched?: boolean;
   readonly counter?: (id: string) => Counter;
   /** Receives the client's warnings. */
   readonly warnings: readonly string[];
-  /** Writes with the client. */
+  /** Makes a write with the client, to check that the client still works after the feed is closed. */
   readonly write: () => Promise<unknown>;
 }
 
-/** Opens a feed of the Node client in this process. Its follows end with the client. */
+/** Opens a feed of the Node client in this process. Closing the client ends the feed's `follow` calls. */
 export function openNodeFeed(
   client: SeqClient,
   table: MemoryTable,
@@ -66,7 +66,7 @@ export function mappedCounterOf(client: SeqClient, id: string): Counter {
   return typeof name === 'string' ? client.key(name) : client.uid(name);
 }
 
-/** Empties the page's list, which must not affect another device. */
+/** Moves the rows out of the page's array, so that a test fails if two devices share that array. */
 function takeRows(page: Page<RowText>): Page<RowText> {
   return { ...page, rows: page.rows.splice(0) };
 }

@@ -7,9 +7,9 @@ import { Copy, failDatabase, type Scene, times } from './scene.js';
 const WRITER_COUNT = 4;
 const WRITES_EACH = 30;
 const DEVICES_PER_INBOX = 3;
-/** With these, several devices are at the same cursor, and others are not. */
+/** With this many devices, several have the same cursor and can share a read, while others cannot. */
 const SHARING_DEVICES_PER_INBOX = 8;
-/** The rows that edits and deletes compete for. */
+/** The number of rows that concurrent edits and deletes are spread over. */
 const EDITED_COUNT = 5;
 const CATCH_UP_LIMIT_MS = 30_000;
 
@@ -89,7 +89,7 @@ export async function runRandomTraffic(scene: Scene, seed: number, { usesSyncMan
   expect(feed.warnings).to.deep.equal([]);
 }
 
-/** Ends a result after any of its numbers. */
+/** Truncates a result at a random point, but never between rows with the same number. */
 function cut(rows: RowText[], random: SeededRandom): RowText[] {
   const seqs = rows.map((row) => row.split(':')[0]);
   return rows.slice(0, seqs.lastIndexOf(seqs[random.below(rows.length + 1)] ?? seqs.at(-1)) + 1);

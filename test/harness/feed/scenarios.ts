@@ -314,7 +314,7 @@ const CALLERS: Scenarios = {
     const feed = await open({ concurrency: 1, timeoutMs: 500 });
     const outcomes = await Promise.all(times(6, (at) => outcomeOf(feed.sync(`${a}/${at}`, '0'))));
     const refusedCount = outcomes.filter((outcome) => outcome === 'RESOURCE_EXHAUSTED').length;
-    // The first read gives its slot to a second one at its own timeout.
+    // When the first read times out, its slot goes to a second read, so not all five other calls are refused.
     expect(refusedCount).to.be.at.least(3);
     expect(table.reads).to.have.length(6 - refusedCount);
   },
@@ -382,7 +382,7 @@ const CALLERS: Scenarios = {
     runRandomTraffic(scene, 13),
 };
 
-/** The rules of a feed, for every language. The counter of an id that begins with `large/` must start at 2^53. */
+/** These scenarios check a feed in any language. The counter of an id that begins with `large/` must start at 2^53. */
 export const FEED_SCENARIOS: Scenarios = {
   ...PAGES,
   ...EARLY_ROWS,

@@ -20,7 +20,7 @@ const DEFAULTS = {
 /** How long a scenario watches for something that must not happen. */
 export const QUIET_MS = 400;
 
-/** No scenario uses a uid from here on twice. */
+/** The next uid that unusedUids() returns. It only increases, so no two scenarios get the same uid. */
 let nextUid = 100;
 
 /** With `mapsIds`, the feed has a counter function that follows counterNameOf(). */
@@ -38,7 +38,7 @@ export interface ManyPages {
 
 export interface SyncTerms {
   readonly waitMs?: number;
-  /** Goes into the caller's context, where `read` must find it. */
+  /** The caller's name. It is stored in the caller's context, where the `read` callback must find it. */
   readonly caller?: string;
   readonly isInTransaction?: boolean;
 }
@@ -48,9 +48,9 @@ export interface SyncTerms {
  * `database` if it came from a callback.
  */
 export interface TestedFeed {
-  /** The ids whose failures it has reported. */
+  /** The ids for which the feed has reported a failure. */
   readonly reported: readonly string[];
-  /** What its library has logged since it was opened. */
+  /** The warnings that the client library has logged since the feed was opened. */
   readonly warnings: readonly string[];
   sync(id: string, cursor: string, terms?: SyncTerms): Promise<Page<RowText>>;
   syncMany(cursors: Cursors, terms?: Omit<SyncTerms, 'waitMs'>): Promise<ManyPages>;
@@ -60,7 +60,7 @@ export interface TestedFeed {
 }
 
 export interface TestedFollow {
-  /** The device is busy with a page until it asks for the next. Resolves with `undefined` after hangUp(). */
+  /** Requests the next page. Until then, the device counts as busy. Resolves with `undefined` after hangUp(). */
   next(): Promise<Page<RowText> | undefined>;
   hangUp(): void;
 }
@@ -73,13 +73,13 @@ export interface Backend {
   readonly awaitsSlowReads: boolean;
   /** Counts the commands or frames with which feeds have asked for stable numbers, if the backend can see them. */
   readonly commandCount?: (() => Promise<number>) | undefined;
-  /** How many commands or frames a question about 500 counters may take. Default 1. */
+  /** How many commands or frames a request for the stable numbers of 500 counters may take. Default 1. */
   readonly commandsPerQuestion?: number;
   open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
   reserve(id: string): Promise<{ readonly seq: bigint; readonly settle: () => Promise<unknown> }>;
 }
 
-/** What a scenario works with: a table, its writers, and two unused ids. */
+/** The fixture of a scenario: a table, helpers that write to it, and two unused ids. */
 export class Scene {
   readonly a = randomUUID();
   readonly b = randomUUID();
@@ -100,12 +100,15 @@ export class Scene {
   readonly pause = (ms: number) => sleep(this.#backend.clock, ms);
   readonly reserve = (id: string) => this.#backend.reserve(id);
   readonly commandCount = async () => this.#backend.commandCount?.();
-  /** Unlike keys, these ids never share a counter. They need `mapsIds`. */
+  /** Returns new ids that, unlike keys, never share a counter. The feed must be opened with `mapsIds`. */
   readonly unusedUids = (count: number) => times(count, () => `uid:${nextUid++}`);
   readonly open = (settings: Partial<Settings> = {}) =>
     this.#backend.open(this.table, { ...DEFAULTS, ...settings }).then(withCheckedPages);
 
-  /** Begins a correct transaction that stores rows under one number. Returns its commit, which returns the number. */
+  /**
+   * Begins a correct transaction that stores rows under one number. The returned function commits and returns the
+   * number.
+   */
   readonly begin = async (id: string, ...names: string[]): Promise<() => Promise<string>> => {
     const { seq, settle } = await this.reserve(id);
     const commit = (await this.table.begin(id, seq, names)) ?? expect.fail('the mark has rejected a timely writer');
@@ -131,7 +134,10 @@ export class Scene {
   };
 }
 
-/** A device may save a page with one batched upsert, which fails if it names a row twice. */
+/**
+ * Wraps a feed to check that no page contains a row twice. A device may save a page with one batched upsert, which
+ * would fail on a duplicate.
+ */
 function withCheckedPages(feed: TestedFeed): TestedFeed {
   const check = <Result extends Page<RowText> | undefined>(page: Result): Result => {
     const names = page === undefined ? [] : namesOf(page);
@@ -159,7 +165,7 @@ function withCheckedPages(feed: TestedFeed): TestedFeed {
   };
 }
 
-/** Holds callbacks back until a scenario opens it. */
+/** Blocks the callbacks that await `opened` until a scenario calls open(). */
 export class Gate {
   open!: () => void;
   readonly opened = new Promise<void>((resolve) => (this.open = resolve));

@@ -157,13 +157,13 @@ const COSTS: Scenarios = {
       };
     };
     const expectCost = async (asked: Cursors, expected: object) => {
-      // The node also counts the PINGs of earlier follows, so the cheapest of three calls decides.
+      // The node's count also includes PINGs from earlier follows, so only the lowest count of three calls is checked.
       const costs = [await costOf(asked), await costOf(asked), await costOf(asked)];
       for (const cost of costs) expect(cost).to.include(expected);
       const counts = costs.flatMap(({ commands }) => commands ?? []);
       if (counts.length > 0) expect(Math.min(...counts)).to.be.within(1, scene.commandsPerQuestion);
     };
-    // The first call takes the sample of this minute.
+    // The first call makes one read, because a feed checks one idle counter against the table each minute.
     expect(await costOf(cursors)).to.include({ pages: 0, reads: 1 });
     await expectCost(cursors, { pages: 0, more: false, reads: 0, raises: 0 });
     for (const id of ids.slice(18, 23)) await write(id, 'new');
@@ -240,7 +240,7 @@ const LIMITS: Scenarios = {
     for (const id of ids.slice(0, 10)) await begin(id).then(() => write(id, 'early'));
     for (const id of ids.slice(10)) await write(id, 'stable').then(() => begin(id));
     const seq = await write(b, 'row');
-    // A waiting raise would only delay the test.
+    // Answer a waiting raise at once, because waiting would only delay the test.
     table.onRaise = ({ waitMs }) => (waitMs === undefined ? undefined : '0');
     const feed = await scene.open({ pageSize: 1 });
     const page = { id: b, rows: [`${seq}:row:`], cursor: seq, more: false };
@@ -251,7 +251,7 @@ const LIMITS: Scenarios = {
 
   async 'syncMany stops asking and raising once 100 cursors can move'({ a, b, table, open, write }) {
     await write(a);
-    // The error of a wrong cursor shows that its id was asked about.
+    // Every second id has a cursor that is too high, so the errors show how many ids the feed has asked about.
     const cursors = Object.fromEntries<string>(
       times(3 * BATCH_ITEMS_MAX, (at) => (at % 2 === 0 ? [`${a}#${at}`, '0'] : [`${b}#${at}`, FAR_AHEAD])),
     );
@@ -288,7 +288,7 @@ const LIMITS: Scenarios = {
   },
 };
 
-/** A device in many conversations. */
+/** These scenarios check syncMany, with which one device syncs many conversations. */
 export const SYNC_MANY_SCENARIOS: Scenarios = { ...RESULTS, ...COSTS, ...LIMITS };
 
 export function atStart(ids: readonly string[]): Cursors {

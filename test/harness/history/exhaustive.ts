@@ -1,8 +1,8 @@
 import type { RecordedOperation } from '../../../src/verify/history.js';
 
 /**
- * The definition, tried out: is there any order of these operations of one uid that real time allows and that the
- * sequence service of check-history.ts can give? Exponential; for histories of a handful.
+ * Checks a history of one uid by brute force. Returns whether some order of the operations respects real time and is
+ * legal for the sequence service of check-history.ts. It takes exponential time, so use it only for tiny histories.
  */
 export function isExplainable(operations: readonly RecordedOperation[]): boolean {
   const taking = operations.filter(
@@ -15,9 +15,9 @@ export function isExplainable(operations: readonly RecordedOperation[]): boolean
 
 interface State {
   readonly left: readonly RecordedOperation[];
-  /** How many of `left` have an answer: the others may never have happened. */
+  /** The number of operations in `left` that have an answer. The others may never have happened. */
   readonly answered: number;
-  /** Where an unknown range can end and be noticed. */
+  /** The values that calls have observed. A range with an unknown outcome matters only if it ends at one of them. */
   readonly ends: readonly bigint[];
   readonly current: bigint;
   readonly handedOut: bigint;
@@ -26,7 +26,7 @@ interface State {
 function search(state: State): boolean {
   if (state.answered === 0) return true;
   return state.left.some((operation) => {
-    // It may come next unless another one that is left had returned before it began.
+    // An operation may come next unless another remaining operation returned before it began.
     const isNext = state.left.every(
       ({ outcome, returnedNs }) => outcome.type === 'unknown' || returnedNs >= operation.invokedNs,
     );

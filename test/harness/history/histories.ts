@@ -1,10 +1,10 @@
 import type { KeyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.js';
 import type { SeededRandom } from '../seeded-random.js';
 
-/** `at`: invoked and returned. */
+/** The times at which a call was invoked and returned. */
 export type At = readonly [number, number];
 
-/** Anything goes: small times and numbers, so that they collide. */
+/** Returns an arbitrary history, which may be illegal. Times and numbers are small, so that they often collide. */
 export function randomHistory(random: SeededRandom): RecordedOperation[] {
   return Array.from({ length: 1 + random.below(6) }, () => {
     const from = random.below(12);
@@ -22,8 +22,8 @@ export function randomHistory(random: SeededRandom): RecordedOperation[] {
 }
 
 /**
- * A true service, played at random points within each call; in half of the histories one answer is then changed a
- * little.
+ * Returns the history of a correct service, in which each call takes effect at a random point of its duration. In half
+ * of the histories, one answer is then changed slightly.
  */
 export function playedHistory(random: SeededRandom): RecordedOperation[] {
   let last = 0n;
@@ -70,7 +70,7 @@ export function unknown(at: At, count = 1): RecordedOperation {
   return operation(at, 'next', count, { type: 'unknown', error: 'TIMEOUT' });
 }
 
-/** Lifted to `to`, or stood at `seq` above it. */
+/** Returns an `advance` to `to` that answered `seq`. `seq` is above `to` if the counter was already higher. */
 export function advance(at: At, to: bigint, seq: bigint): RecordedOperation {
   return { ...operation(at, 'advance', 0, { type: 'value', seq, exact: false }), to };
 }
@@ -91,7 +91,7 @@ export function exact(at: At, seq: bigint): RecordedOperation {
   return operation(at, 'current', 0, { type: 'value', seq, exact: true });
 }
 
-/** The same call and outcome, for a key. */
+/** Returns a copy of the operation with a key in place of its uid. */
 export function forKey(key: string, { uid: _uid, ...call }: RecordedOperation): KeyOperation {
   return { ...call, key };
 }

@@ -9,7 +9,7 @@ export interface TimedOutCall {
   readonly numberCount: number;
 }
 
-/** The numbers of a uid in (from, to), which no call received. `from` is 0 below the uid's first number. */
+/** A skip is the numbers of a uid in (from, to), which no call received. `from` is 0 before the uid's first number. */
 export interface Skip {
   readonly uid: bigint;
   readonly from: bigint;
@@ -19,15 +19,15 @@ export interface Skip {
 }
 
 export interface Skips {
-  /** Skips that attempts which timed out account for. They are permitted. */
+  /** The skips that timed-out attempts can explain. They are permitted. */
   readonly gaps: readonly Skip[];
-  /** All other skips. A planned step must cause none. */
+  /** All other skips. A planned operation, such as a handoff, must cause none. */
   readonly jumps: readonly Skip[];
 }
 
 /**
- * Finds the skips in a history of all calls on its uids. A skip is a gap if calls on the same uid, in flight between
- * the skip's two ends, can have lost that many numbers. No lost number excuses two skips.
+ * Finds the skips in a history, which must contain all calls on its uids. A skip is a gap if calls on the same uid, in
+ * flight between the skip's two ends, can have lost that many numbers. Each lost number explains at most one skip.
  */
 export function skipsOf(operations: readonly RecordedOperation[], timedOut: readonly TimedOutCall[]): Skips {
   const unmatched = timedOut.map((call) => ({ ...call }));
@@ -82,7 +82,7 @@ function rangesByUid(operations: readonly RecordedOperation[]): Map<bigint, Rang
   return byUid;
 }
 
-/** Deducts `skippedCount` from what the calls can have lost. Returns false, and deducts nothing, if they lost less. */
+/** Deducts `skippedCount` from the numbers that the calls may have lost. If they are too few, it only returns false. */
 function tryMatch(calls: readonly { numberCount: number }[], skippedCount: number): boolean {
   if (calls.reduce((sum, { numberCount }) => sum + numberCount, 0) < skippedCount) return false;
   let leftCount = skippedCount;

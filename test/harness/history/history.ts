@@ -11,22 +11,22 @@ import {
   type RecordedHistory,
 } from '../../../src/verify/history.js';
 
-/** An operation under way. Exactly one of its methods is to be called, once. */
+/** An operation in progress. The caller must call exactly one of these methods, once. */
 export interface Pending {
   numbers(first: bigint, last: bigint): void;
   /**
-   * Say `exact` only while no call is retried: a number that a lost attempt took is current, and is no operation's
-   * answer.
+   * Pass `exact` only while no call is being retried. Otherwise a lost attempt may have taken the current number, and
+   * no recorded operation would have returned it.
    */
   value(seq: bigint, exact: boolean): void;
-  /** A SeqError says by itself if it is definite; anything else leaves the outcome unknown. */
+  /** Records a failure. Only a definite SeqError counts as a refusal; any other error leaves the outcome unknown. */
   failed(error: unknown): void;
 }
 
 type Call = Pick<RecordedOperation, 'client' | 'call' | 'count' | 'to'> &
   ({ readonly uid: bigint } | { readonly key: string });
 
-/** Records what clients do. All of them must live in this process, for two clocks cannot be compared. */
+/** Records the calls of clients. All clients must run in this process, because different clocks cannot be compared. */
 export class History {
   readonly #operations: RecordedOperation[] = [];
   readonly #keyOperations: KeyOperation[] = [];
@@ -67,7 +67,9 @@ export class History {
     return this.#begun - this.#operations.length - this.#keyOperations.length;
   }
 
-  /** As docs/history-format.md has it. `faults`: what was done to the cluster meanwhile, on `nowNs`. */
+  /**
+   * Saves the history in the format of docs/history-format.md. `faults` lists the injected faults, timed by `nowNs`.
+   */
   save(path: string, faults: readonly Fault[] = []): void {
     writeFileSync(path, [...faults, ...this.all].map((entry) => `${operationToLine(entry)}\n`).join(''));
   }

@@ -2,8 +2,8 @@ import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
 import type { AnyOperation } from '../../../src/verify/history.js';
 
 /**
- * Adds an unknown `next` for each attempt that may have timed out within a slow one. On a busy machine that happens
- * without any fault, and an exact `current` may then return the number that the lost attempt took.
+ * Adds a `next` with an unknown outcome for each attempt that may have timed out during a slow `next`. On a busy
+ * machine that happens without any fault, and an exact `current` may then return the number that the lost attempt took.
  */
 export function withLostAttempts(operations: readonly AnyOperation[]): AnyOperation[] {
   const outcome = { type: 'unknown', error: 'an attempt may have timed out' } as const;

@@ -1,21 +1,21 @@
 import { assert } from '../../../src/base/assert.js';
 
 const SLOTS_AT_FIRST = 1 << 10;
-/** Of the slots, at most this share is taken: then they are doubled. */
+/** The table doubles when more than this share of its slots would be in use. */
 const LOAD_MAX = 0.5;
 const BYTES_PER_WORD = 4;
 
 /**
- * The configurations that a search has been in: which calls were placed, as a set of bits, and the state they led to,
- * as its number. Open addressing over 32-bit words. The hash only finds the place: what is there is compared word for
- * word.
+ * The set of configurations that a search has visited. A configuration is a bit set of the calls that are placed in the
+ * order, plus the number of the resulting state. The table uses open addressing over 32-bit words. Entries are compared
+ * word for word, so a hash collision cannot cause a false match.
  */
 export class Memo {
   readonly #stride: number;
   readonly #bytesMax: number;
-  /** 0: free; else 1 + the number of the entry. */
+  /** A slot holds 0 if it is free, and otherwise its entry's index plus 1. */
   #slots = new Uint32Array(SLOTS_AT_FIRST);
-  /** Each entry: its hash, its state, the words of its set. */
+  /** Each entry consists of its hash, its state number and the words of its bit set. */
   #entries: Uint32Array;
   #count = 0;
 
@@ -33,7 +33,7 @@ export class Memo {
     return (this.#slots.length + this.#entries.length) * BYTES_PER_WORD;
   }
 
-  /** `full`: it is new, but there is no room under the cap. */
+  /** Adds a configuration. Returns 'full' if it is new but the table cannot grow within `bytesMax`. */
   add(words: Uint32Array, state: number, hash: number): 'new' | 'known' | 'full' {
     assert(words.length + 2 === this.#stride, 'every set of a search has the same number of words');
     const mask = this.#slots.length - 1;

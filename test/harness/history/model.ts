@@ -1,26 +1,25 @@
 /**
- * A state is one primitive value, so that two states are the same exactly when they are ===. Records are written as
- * text.
+ * A state is one primitive value, so that `===` compares states. A model must encode a structured state as a string.
  */
 export type State = string | number | bigint;
 
-/** A sequential object: what it answers, one call at a time. */
+/** The sequential specification of an object, which defines its answers to one call at a time. */
 export interface Model<S extends State, Input, Output> {
   readonly initial: S;
   /**
-   * The state after the call, or undefined when the object never answers `output` to it in this state. `output`
-   * undefined: nobody knows the answer; then it is the state after the call, if the call happens at all. Same
-   * arguments, same result.
+   * Returns the state after the call, or undefined if the call cannot return `output` in this state. If `output` is
+   * undefined, the answer is unknown, and the result is the state that follows if the call takes effect. The function
+   * must be deterministic.
    */
   step(state: S, input: Input, output: Output | undefined): S | undefined;
   /**
-   * Only to be quick: true for a call that, with this answer, changes no state at all. A call that happens to change
-   * nothing in one state is none.
+   * An optional optimization. Returns true if the call, with this answer, never changes any state. It is not enough
+   * that the call leaves one particular state unchanged.
    */
   isReadOnly?(input: Input, output: Output): boolean;
   /**
-   * Only to be quick: true when `due`, which is not placed yet, can never be legal again, whatever calls of `before`
-   * come first (itself is among them), each of them once or not at all. False when in doubt.
+   * An optional optimization. Returns true if the unplaced call `due` can never become legal, whichever calls of
+   * `before` are placed first, each at most once. `before` includes `due` itself. When in doubt, return false.
    */
   isDeadEnd?(state: S, due: { readonly input: Input; readonly output: Output }, before: readonly Input[]): boolean;
 }
@@ -29,11 +28,14 @@ export interface Model<S extends State, Input, Output> {
 export interface Call<Input, Output> {
   readonly input: Input;
   /**
-   * Undefined: it may have happened, at any time from its invocation to the end of the world, or not at all.
-   * `returnedAt` is not looked at then.
+   * Undefined means that the outcome is unknown: the call may have taken effect at any time after its invocation, or
+   * never. `returnedAt` is then ignored.
    */
   readonly output: Output | undefined;
-  /** On one clock, in any unit: a time, or the number of a line. Two calls that touch at one instant overlap. */
+  /**
+   * All times must come from one clock, in any unit, even line numbers. Calls that share an instant count as
+   * overlapping.
+   */
   readonly invokedAt: number;
   readonly returnedAt: number;
 }

@@ -3,36 +3,36 @@ import type { Call, Model, State } from './model.js';
 import { StateTable } from './state-table.js';
 import { callOf, END, isInvocation, Timeline } from './timeline.js';
 
-/** What a search may use. Past either limit its verdict is `unknown`: nothing was proved. */
+/** The resource limits of a search. If it exceeds either, its verdict is `unknown`, which proves nothing. */
 export interface Limits {
-  /** Of the configurations it remembers and of their states, in bytes. */
+  /** The memory limit for the visited configurations and their states, in bytes. */
   readonly bytesMax: number;
-  /** How often the model may be asked. */
+  /** The maximum number of calls to the model's `step`. */
   readonly stepsMax: number;
 }
 
 export const DEFAULT_LIMITS: Limits = { bytesMax: 512 * 2 ** 20, stepsMax: 200_000_000 };
 
-/** How many returns ahead a model is asked for a dead end. */
+/** The search calls the model's `isDeadEnd` for this many upcoming returns. */
 const LOOK_AHEAD = 16;
 
 export type Verdict =
   | { readonly type: 'ok'; readonly steps: number }
   /**
-   * `placed`: the longest order that was found, as places in the list of calls. `stuckAt`: the call that had to come
-   * next at the latest, and could not.
+   * `placed` is the longest legal order that was found, as indexes into the list of calls. `stuckAt` is the remaining
+   * call that returned first, which the search could not place.
    */
   | { readonly type: 'illegal'; readonly steps: number; readonly placed: readonly number[]; readonly stuckAt: number }
   | { readonly type: 'unknown'; readonly steps: number; readonly limit: 'steps' | 'bytes'; readonly why: string };
 
 /**
- * Is there an order of these calls that real time allows and that the model answers so? (Wing & Gong, JPDC 1993, with
- * the memo of Lowe, "Testing for linearizability", 2016.) Iterative: the depth is the number of calls. Exponential in
- * the number of calls that overlap.
+ * Checks linearizability: it searches for an order of the calls that respects real time and in which the model gives
+ * the recorded answers (Wing & Gong, JPDC 1993, with the memo of Lowe, "Testing for linearizability", 2016). The search
+ * is iterative, because its depth is the number of calls. Its time is exponential in the number of overlapping calls.
  *
- * Two rules cut branches. A call that is legal now and never changes anything is placed at once and nothing else is
- * tried in its stead: whatever order completes the rest, this call can be moved to its front. And one of unknown
- * outcome that changes nothing is not placed: it need not have happened. A model may cut more (`isDeadEnd`).
+ * Two rules prune the search. First, a read-only call that is legal now is placed at once, without trying alternatives,
+ * because it could be moved to the front of any order of the remaining calls. Second, a call with an unknown outcome is
+ * not placed if it would change nothing, because it need not have happened. A model can prune more with `isDeadEnd`.
  */
 export function search<S extends State, Input, Output>(
   model: Model<S, Input, Output>,
@@ -50,13 +50,15 @@ class Search<S extends State, Input, Output> {
   readonly #readOnly: Uint8Array;
   readonly #states = new StateTable<S>();
   readonly #memo: Memo;
-  /** Which calls are placed, and the XOR of their hashes. */
+  /** `#words` is the bit set of the placed calls, and `#hash` is the XOR of their hashes. */
   readonly #words: Uint32Array;
   #hash = 0;
   #state: number;
-  /** The order so far: the call, the state before it, and whether another could have been placed instead. */
+  /** The order so far. Each item has the call, the state before it, and whether it was placed without alternatives. */
   readonly #order: { readonly call: number; readonly before: number; readonly isForced: boolean }[] = [];
-  /** Calls with an answer that are not placed. When there is none, the rest never happened. */
+  /**
+   * The number of answered calls that are not placed yet. At 0, the remaining calls are assumed never to have happened.
+   */
   #left: number;
   #steps = 0;
   #best: { readonly placed: readonly number[]; readonly stuckAt: number } | undefined;
@@ -92,20 +94,20 @@ class Search<S extends State, Input, Output> {
     return { type: 'ok', steps: this.#steps };
   }
 
-  /** Places whatever is legal now and never changes anything. Gives the entry to look from. */
+  /** Places every read-only call that is legal now. Returns the timeline entry at which the search continues. */
   #settle(): number {
     for (let entry = this.#timeline.first; entry !== END && isInvocation(entry); ) {
       const call = callOf(entry);
       entry = this.#timeline.after(entry);
       if (this.#readOnly[call] !== 1 || this.#step(call) !== this.#state) continue;
       this.#place(call, this.#state, true);
-      // Its return may have been the next entry, and more calls may be due now.
+      // Start over, because `entry` may be the return that was just removed, and more calls may be eligible now.
       entry = this.#timeline.first;
     }
     return this.#timeline.first;
   }
 
-  /** Does the model see that one of the next returns can no more be had? */
+  /** Returns whether the model finds that one of the next calls to return can no longer get its recorded answer. */
   #isDeadEnd(): boolean {
     if (this.#model.isDeadEnd === undefined) return false;
     const state = this.#states.stateOf(this.#state);
@@ -122,7 +124,7 @@ class Search<S extends State, Input, Output> {
     return false;
   }
 
-  /** Places the first call from there that leads to where the search has not been. */
+  /** Places the first call, starting at entry `from`, that leads to a configuration that the search has not visited. */
   #choose(from: number): 'placed' | 'none' | 'full' {
     for (let entry = from; entry !== END && isInvocation(entry); entry = this.#timeline.after(entry)) {
       const call = callOf(entry);
@@ -161,7 +163,9 @@ class Search<S extends State, Input, Output> {
     if (this.#calls[call]?.output !== undefined) this.#left -= 1;
   }
 
-  /** Undoes up to the last call that was a choice, and gives it; undefined when there is none. */
+  /**
+   * Backtracks through the last call that was placed by choice, and returns that call, or undefined if there is none.
+   */
   #goBack(): number | undefined {
     if (this.#best === undefined || this.#order.length > this.#best.placed.length) {
       this.#best = { placed: this.#order.map(({ call }) => call), stuckAt: this.#firstToReturn() };

@@ -1,13 +1,13 @@
 import type { State } from './model.js';
 
 /**
- * States by number, so that a configuration has a fixed size. A Map compares whole values: equal numbers are equal
- * states.
+ * Gives each distinct state a number, so that a configuration has a fixed size. The Map compares whole values, so equal
+ * numbers always mean equal states.
  */
 export class StateTable<S extends State> {
   readonly #numbers = new Map<S, number>();
   readonly #states: S[] = [];
-  /** Roughly: two bytes a character. */
+  /** The estimated memory use, assuming two bytes per character. */
   sizeBytes = 0;
 
   numberOf(state: S): number {

@@ -1,12 +1,12 @@
 import type { Call } from './model.js';
 
-/** No entry: the end of the list. */
+/** Marks the end of the list. */
 export const END = -1;
 
 /**
- * Invocations and returns in the order of time, as a list from which calls are taken out and put back in O(1) (Wing &
- * Gong; Lowe 4.2). At one instant invocations come before returns, and a call of unknown outcome has no return. Entry
- * 2c is the invocation of call c, 2c + 1 its return.
+ * A linked list of invocations and returns in time order, which removes and restores a call in O(1) (Wing & Gong; Lowe
+ * 4.2). At equal times, invocations come before returns. A call with an unknown outcome has no return. Entry 2c is the
+ * invocation of call c, and entry 2c + 1 is its return.
  */
 export class Timeline {
   readonly #next: Int32Array;
@@ -45,7 +45,9 @@ export class Timeline {
     if (this.#hasReturn[call] === 1) this.#unlink(call * 2 + 1);
   }
 
-  /** Undoes the last `take`, which was of this call: the entries still know their places. */
+  /**
+   * Undoes the last `take`, which must have been for this call. Removed entries keep their links to their neighbours.
+   */
   putBack(call: number): void {
     if (this.#hasReturn[call] === 1) this.#link(call * 2 + 1);
     this.#link(call * 2);

@@ -4,14 +4,15 @@ export type VersionedInput =
   | { readonly type: 'read' }
   | { readonly type: 'set'; readonly basedOn: number; readonly value: string };
 
-/** `set`: isDone false when the version was another; then nothing changed. */
+/** For a `set`, `isDone` is false if the version did not match. Nothing was changed in that case. */
 export type VersionedOutput =
   | { readonly type: 'read'; readonly version: number; readonly value: string }
   | { readonly type: 'set'; readonly isDone: boolean };
 
 /**
- * A value that is set only on top of the version that the caller knows, and is then one version on: the set map of a
- * StoreSvr (SetSets and GetSets), or anything of that kind. Use one for each key. The state is `version value`.
+ * Models a compare-and-set register, such as a StoreSvr's set map (SetSets and GetSets). A `set` succeeds only if it
+ * names the current version, and then increments the version. Use one register for each key. The state is the string
+ * `version value`.
  */
 export function versionedRegister(initial: {
   readonly version: number;

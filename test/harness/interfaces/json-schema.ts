@@ -3,8 +3,8 @@ import type { JsonSchema } from '../../../src/gateway/http/fields.js';
 type Named = Readonly<Record<string, JsonSchema>>;
 
 /**
- * What is wrong with `value` by the part of JSON Schema that the gateway uses; an empty list: nothing. Throws for a
- * keyword that it does not know.
+ * Validates `value` with the subset of JSON Schema that the gateway uses, and returns the errors, if any. Throws for an
+ * unknown keyword.
  */
 export function faultsOf(value: unknown, schema: JsonSchema, named: Named, at = '$'): string[] {
   return Object.entries(schema).flatMap(([keyword, rule]) => faultsBy(keyword, rule, { value, schema, named, at }));

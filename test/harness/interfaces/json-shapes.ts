@@ -1,12 +1,11 @@
 /**
- * The shape of a value in the JSON of the tools. A word is a plain value: 'text', 'number' (exact in a double),
- * 'boolean', 'uint64' (a decimal string, up to 2^64 - 1), 'time' (ISO 8601, UTC) or 'any'; with a '?' it may be absent.
- * A list has items of its one shape. An object with the key '*' has keys of any name; a key that ends with '?' may be
- * absent.
+ * Describes a value in the JSON output of the command-line tools. A string names a scalar type: 'text', 'number' (exact
+ * in a double), 'boolean', 'uint64' (a decimal string, up to 2^64 - 1), 'time' (ISO 8601, UTC) or 'any'. An array holds
+ * the shape of a list's items. In an object, the key '*' matches any key. A type or key that ends with '?' is optional.
  */
 export type Shape = string | readonly [Shape] | { readonly [key: string]: Shape };
 
-/** Exactly one of the two is present. */
+/** Exactly one of `uid` and `key` is present. */
 const COUNTER = { uid: 'uint64?', key: 'text?' };
 const VERSION = { generation: 'uint64', value: 'uint64' };
 const GEOMETRY = { firstUid: 'uint64', lastUid: 'uint64', uidsPerSection: 'number' };
@@ -189,8 +188,8 @@ const BENCH = {
 } as const;
 
 /**
- * What `-o json` and `-o yaml` print, besides apiVersion and kind, by kind. A field may join one of them; none changes
- * its meaning or leaves.
+ * The fields that `-o json` and `-o yaml` print for each kind, besides apiVersion and kind. New fields may be added,
+ * but an existing field is never removed and never changes its meaning.
  */
 export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   Sequence: { ...COUNTER, seq: 'uint64', first: 'uint64?', last: 'uint64?' },

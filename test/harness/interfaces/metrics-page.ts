@@ -1,11 +1,11 @@
 /** One metric of a page in Prometheus' text format. */
 export interface Shown {
   readonly type: string;
-  /** 'name' or 'name{label="value"}' -> value. */
+  /** Maps each sample, written as 'name' or 'name{label="value"}', to its value. */
   readonly samples: ReadonlyMap<string, number>;
 }
 
-/** Every metric of a page, by name. Throws on a line that is none of the format's. */
+/** Parses a metrics page, and returns its metrics by name. Throws for a line that is not in the format. */
 export function readPage(page: string): ReadonlyMap<string, Shown> {
   const shown = new Map<string, { type: string; samples: Map<string, number> }>();
   for (const line of page.split('\n')) {

@@ -33,7 +33,7 @@ const dashboard = z.object({
 
 export type Alert = z.infer<typeof alert>;
 
-/** `root`: the folder of a version; absent, of this one. */
+/** Reads the alert rules. `root` is the checkout of another version, and defaults to this project. */
 export const alerts = (root?: string): Alert[] =>
   group(alert)
     .parse(readYaml('deploy/prometheus/alerts.yml', root))
@@ -51,7 +51,7 @@ export function runbooks(): ReadonlyMap<string, string> {
   return new Map(sections?.map((text) => [text.slice(0, text.indexOf('\n')).toLowerCase(), text]));
 }
 
-/** What alerts.test.yml expects of each alert: whether some test has it fire, and some has it quiet. */
+/** Returns for each alert whether alerts.test.yml has a test in which it fires, and one in which it stays quiet. */
 export function expectations(): ReadonlyMap<string, ReadonlySet<'fires' | 'quiet'>> {
   const expected = new Map<string, Set<'fires' | 'quiet'>>();
   for (const { alert_rule_test: rows } of ruleTest.parse(readYaml('deploy/prometheus/alerts.test.yml')).tests) {
@@ -78,15 +78,15 @@ export function panelExpressions(root = projectRoot): { readonly title: string; 
 }
 
 /**
- * The pages of a StoreSvr and an AllocSvr, as their registries render them before the node runs, and what else the
- * program writes for Prometheus.
+ * Returns the metrics that the registries of a StoreSvr and an AllocSvr render before the node starts, plus the other
+ * metrics that the program writes for Prometheus.
  */
 export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
   const pages = [
     storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' }).metrics,
     allocTelemetry({ name: 'a1', version: 'x', clock: systemClock }).metrics,
   ].map((metrics) => metrics.render());
-  // What a backup's schedule writes for a node exporter has no registry.
+  // Scheduled backups write their metrics for a node exporter without a registry, so read them from the source.
   const schedule = readFileSync(join(projectRoot, 'src/cli/snapshot/schedule.ts'), 'utf8');
   const written = [...schedule.matchAll(/# TYPE (\w+) (\w+)/g)].map(([, name = '', type = '']): [string, Shown] => [
     name,
@@ -101,7 +101,7 @@ export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
   return new Map([...(await Promise.all(pages)).flatMap((page) => [...readPage(page)]), ...written, ...gauges]);
 }
 
-/** Names of metrics in an expression: what stands in no string, is no label, no function and no word of PromQL. */
+/** Returns the metric names in a PromQL expression. It ignores strings, labels, functions and keywords. */
 export function metricsIn(expr: string): string[] {
   const bare = expr
     .replaceAll(/"[^"]*"/g, '""')

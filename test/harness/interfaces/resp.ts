@@ -47,11 +47,13 @@ export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefi
   ];
 }
 
-/** A small client that pipelines. An error reply is a value, and so is the end of the connection. */
+/**
+ * A small Redis client that supports pipelining. It returns error replies and a closed connection as ReplyError values.
+ */
 export class RespClient {
   readonly socket: Socket;
   readonly closed: Promise<void>;
-  /** What has arrived while no reply was awaited, such as messages. */
+  /** The values that arrived while no reply was awaited, such as pub/sub messages. */
   readonly unasked: Value[] = [];
   readonly #waiting: ((value: Value) => void)[] = [];
   #received = Buffer.alloc(0);

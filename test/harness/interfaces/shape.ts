@@ -11,9 +11,7 @@ const IS: Readonly<Record<string, (value: unknown) => boolean>> = {
   any: () => true,
 };
 
-/**
- * What of a value is not as its shape says, each with its place: a field too many is as wrong as one that is missing.
- */
+/** Returns each mismatch between a value and its shape, with its path. Extra fields count, as well as missing ones. */
 export function mismatches(value: unknown, shape: Shape, place = '$'): string[] {
   if (typeof shape === 'string') {
     const is = IS[shape.replace(/\?$/, '')];
