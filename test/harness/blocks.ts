@@ -1,24 +1,28 @@
 /** One fenced block of a document. */
 export interface Block {
-  /** The line of its fence, from 1. */
+  /** The line number of the opening fence, counted from 1. */
   readonly line: number;
-  /** What follows the fence: sh, ts, text, ... */
+  /** The language tag after the opening fence, such as sh, ts or text. */
   readonly language: string;
   readonly text: string;
   /**
-   * Why it is not run: what the comment `<!-- not run: REASON -->` in the line before says, or
-   * `<!-- none run: REASON -->` for the whole page. Undefined: it is run.
+   * The reason why the tests do not run this block, or undefined if they run it. It comes from
+   * `<!-- not run: REASON -->` on the line before the block, or from `<!-- none run: REASON -->`, which applies to the
+   * whole page.
    */
   readonly reason: string | undefined;
 }
 
-/** A block that is copied from a file, in paragraphs. Its groups are the file's path in the project, and the code. */
+/**
+ * Matches a code block whose paragraphs are copied from a file. It captures the file's path in the project, and the
+ * code.
+ */
 export const EXCERPT = /^<!-- excerpt: (\S+) -->\n```\w+\n(.*?)\n```$/gms;
 
 const NOT_RUN = /^<!-- not run: (.+) -->$/;
 const NONE_RUN = /^<!-- none run: (.+) -->$/m;
 
-/** Every fenced block of a page. Throws for a fence that does not end. */
+/** Returns every fenced block of a page. Throws if a block has no closing fence. */
 export function blocksOf(markdown: string): Block[] {
   const blocks: Block[] = [];
   let fence:

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { isMainThread, parentPort, Worker } from 'node:worker_threads';
 
-/** The limits of the tests assume two cores, so a machine with less counts as slower. */
+/** The time limits of the tests assume two cores, so a machine with fewer counts as slower. */
 const THREAD_COUNT = 2;
 const WARM_UP_TRIPS = 3_000;
 const MEASURED_TRIPS = 8_000;

@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { violation } from './violation.js';
 
 /**
- * Expects a counter, or each of a list, to continue with exactly the given number. A lower number means that the
- * counter went back, and is marked as a violation. A gap or an error is an ordinary failure.
+ * Expects a counter, or each counter of a list, to continue with exactly the given number. A lower number means that
+ * the counter went back, and is marked as a violation. A gap or an error is an ordinary failure.
  */
 export function expectSeq(actual: unknown, expected: bigint | string | readonly bigint[]): void {
   const seqs = [actual].flat().map(String);

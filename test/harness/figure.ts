@@ -1,11 +1,11 @@
-/** Where the reporter of `npm run compat` finds the figures of a test. */
+/** A test stores its measurements in this property, and the reporter of `npm run compat` reads them from it. */
 interface Measured {
   figures?: string[];
 }
 
 /**
- * Adds a figure to the row that the running test has in the table of `npm run compat`: figure(this, '0 of 81,204 calls
- * failed').
+ * Adds a measurement to the running test's row in the table that `npm run compat` prints. For example:
+ * `figure(this, '0 of 81,204 calls failed')`.
  */
 export function figure(context: Mocha.Context, text: string): void {
   const test: (Mocha.Runnable & Measured) | undefined = context.test;

@@ -2,12 +2,14 @@ import { expect } from 'chai';
 import type { UnderWay } from '../../src/base/under-way.js';
 import { nextTurn } from './until.js';
 
-/** What says by itself what it has under way: a client, an AllocSvr, a StoreSvr, a gateway, and the parts of them. */
+/**
+ * A component that counts its own unfinished work: a client, an AllocSvr, a StoreSvr, a gateway or one of their parts.
+ */
 interface Worker {
   readonly underWay: UnderWay;
 }
 
-/** VirtualClock and SkippingClock. */
+/** A clock that a test can advance, such as VirtualClock or SkippingClock. */
 interface TestClock {
   readonly timerCount: number;
   elapse(byMs: number): Promise<void>;
@@ -16,19 +18,23 @@ interface TestClock {
 type Part = Worker | TestClock | StandingTimers | (() => unknown);
 
 /**
- * Turns of the event loop in which everything must end that needs no time: both ends of every socket are in this
- * process.
+ * All work that does not wait for a timer must finish within this many turns of the event loop. Counting turns is
+ * enough, because both ends of every socket are in this process.
  */
 const TURNS_MAX = 100_000;
-/** With a clock that a test moves: turns until it moves on, by how much, and how far. */
+/**
+ * With a test clock, a wait runs TURNS_PER_STEP turns and then advances the clock by STEP_MS. It gives up after
+ * STEPS_MAX steps.
+ */
 const TURNS_PER_STEP = 200;
 const STEP_MS = 250;
 const STEPS_MAX = 120;
 
 /**
- * The end of a test of errors. Makes the good calls that are among `parts`, in their order, waits until what was begun
- * has ended, and fails with the name of each count that is not back at 0. Time passes by the clocks among `parts`
- * alone, whose timers must be gone, too; without any clock only turns pass.
+ * Checks at the end of a test that its errors have left no unfinished work behind. It first calls the functions among
+ * `parts` in order, and they must succeed. It then waits for all work to finish, and fails with the name of each count
+ * that has not returned to 0. Only the clocks among `parts` advance time, and they must have no timers left either.
+ * Without a clock, it only lets the event loop run.
  *
  *   await expectIdle(() => client.next(1), client, server, clock);
  */
@@ -41,8 +47,8 @@ export async function expectIdle(...parts: readonly Part[]): Promise<void> {
 }
 
 /**
- * A clock for expectIdle() on which something lives that has timers for as long as it does: time passes by it, and its
- * timers are not counted.
+ * Wraps a clock so that expectIdle() advances it but does not count its timers. Use it if a component on that clock
+ * keeps timers for as long as it is open.
  */
 export function standing(clock: TestClock): StandingTimers {
   return new StandingTimers(clock);
@@ -56,11 +62,11 @@ class StandingTimers {
   }
 }
 
-/** A flag that an error has left set shows here. */
+/** Makes a call that must succeed. It fails or hangs if an earlier error has left a flag set. */
 async function goodCall(call: () => unknown, clocks: readonly TestClock[]): Promise<void> {
   let isOver = false;
   const answer = Promise.resolve(call()).finally(() => (isOver = true));
-  // Without a clock of its own a test ends at its own time limit: disks and elections take as long as they like.
+  // Without a test clock, only the test's timeout limits the wait, because disks and elections can take any time.
   if (clocks.length > 0) {
     answer.catch(() => undefined);
     await passUntil(() => isOver, clocks);
@@ -74,7 +80,7 @@ async function passUntil(isSo: () => boolean, clocks: readonly TestClock[]): Pro
   for (let step = 0; step <= STEPS_MAX; step += 1) {
     for (let turn = 0; turn < turnsMax; turn += 1) {
       if (isSo()) return;
-      // What was deferred on a virtual clock has its turn, too.
+      // This also runs the calls that were deferred on a virtual clock.
       for (const clock of clocks) await clock.elapse(0);
       await nextTurn();
     }

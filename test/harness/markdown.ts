@@ -1,4 +1,4 @@
-/** Returns a table as the manual's pages have it. */
+/** Returns a Markdown table in the format that the manual uses. */
 export function markdownTable(columns: readonly string[], rows: readonly (readonly string[])[]): string {
   const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
   return [line(columns), `${'|---'.repeat(columns.length)}|`, ...rows.map(line)].join('\n');
@@ -11,7 +11,7 @@ export function showFixed(value: number, digits: number): string {
     : '-';
 }
 
-/** Rounds to three significant digits, which is more than two runs agree on. */
+/** Rounds to three significant digits, because measurements vary between runs by more than that. */
 export function showRounded(value: number): string {
   return Number.isFinite(value) ? value.toLocaleString('en', { maximumSignificantDigits: 3 }) : '-';
 }

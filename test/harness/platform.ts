@@ -1,4 +1,4 @@
-// What the tests need to know about Windows and macOS.
+// These helpers handle the differences of Windows and macOS for the tests.
 import { once } from 'node:events';
 import { lstatSync, readdirSync, statSync, symlinkSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -15,7 +15,7 @@ export function pathsBelow(folder: string): string[] {
   return readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => name.replaceAll(sep, '/'));
 }
 
-/** Windows has only the owner's bits, and repeats them for the group and for others. */
+/** Checks a file's mode. On Windows it checks only the owner's bits, because the other bits merely repeat them. */
 export function expectMode(path: string, mode: number): void {
   const mask = IS_WINDOWS ? 0o600 : 0o777;
   expect(statSync(path).mode & mask, `the mode of ${path}`).to.equal(mode & mask);

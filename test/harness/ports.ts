@@ -11,14 +11,17 @@ const PORTS_TO = 32_000;
 /** The ports from PORTS_TO on serve as locks. */
 const LOCK_PORT_COUNT = 700;
 const BLOCK_SIZE = 500;
-/** The end of a block is left for the neighbours of a base port. */
+/** No base port is chosen among this many ports at the end of a block, so that its offsets stay inside the block. */
 const OFFSET_MAX = 130;
 /** A dev cluster with up to ten AllocSvrs uses this many ports above its main one. */
 const DEV_PORT_COUNT = 50;
-/** After this many draws of used ports, a block counts as full. */
+/** A block counts as full once this many random picks have hit ports that are in use. */
 const DRAWS_MAX = 100;
 
-/** What this process has allocated. The caller may not listen yet, or may have stopped its node for a while. */
+/**
+ * The ports that this process has allocated. A port may look free although it is taken, because its caller does not
+ * listen yet or has stopped its node for a while.
+ */
 const given = new Set<number>();
 let block: Promise<number> | undefined;
 
@@ -57,7 +60,7 @@ export function freeDevPort(): Promise<number> {
   return freeBasePort(Array.from({ length: DEV_PORT_COUNT }, (_, at) => at + 1));
 }
 
-/** The port that stands for a resource in all test processes. */
+/** Returns the port that all test processes use as the lock for the named resource. */
 export function lockPortOf(name: string): number {
   return PORTS_TO + (crc32(name) % LOCK_PORT_COUNT);
 }
@@ -74,7 +77,7 @@ async function claimBlock(): Promise<number> {
   throw new Error(`no block of ${BLOCK_SIZE} ports is free in [${PORTS_FROM}, ${PORTS_TO})`);
 }
 
-/** Undefined when the port is taken. */
+/** Listens on the port. Resolves with undefined if the port is in use. */
 function listen(port: number): Promise<Server | undefined> {
   return new Promise((resolve) => {
     const server = createServer();

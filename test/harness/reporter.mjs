@@ -1,10 +1,11 @@
-// The spec reporter, ended by one plain line that a script can read: `N passed, N failed`, and `, N skipped` if any.
+// This reporter extends Mocha's spec reporter with a last line that scripts can parse: `N passed, N failed`, followed
+// by `, N skipped` if any test was skipped.
 import { writeFileSync } from 'node:fs';
 import { relative } from 'node:path';
 import { inspect } from 'node:util';
 import Mocha from 'mocha';
 
-/** How long something may keep the process alive after the last test, in ms, before that is called a leak. */
+/** If the process is still alive this many ms after the last test, the reporter treats that as a leak. */
 const LINGER_LIMIT_MS = 15_000;
 /** How many characters of an error are printed as soon as its test fails. */
 const EARLY_ERROR_LENGTH = 2_000;
@@ -21,7 +22,7 @@ export default class Reporter extends Mocha.reporters.Spec {
     });
     runner.once(Mocha.Runner.constants.EVENT_RUN_END, () => {
       const lines = this.closingLines();
-      // The reporters' own copy: a test that timed out may still hold console.log.
+      // Use Mocha's saved copy of console.log, because a test that timed out may not have restored the real one.
       for (const line of lines) Mocha.reporters.Base.consoleLog(line);
       const timesFile = process.env['SEQSVR_TEST_TIMES'];
       if (timesFile !== undefined) writeFileSync(timesFile, JSON.stringify(times));
@@ -29,7 +30,7 @@ export default class Reporter extends Mocha.reporters.Spec {
     });
   }
 
-  /** What is printed at the very end. The last line is the one for scripts. */
+  /** Returns the lines to print at the end of the run. Scripts parse the last one. */
   closingLines() {
     const { passes, failures, pending } = this.stats;
     return [`${passes} passed, ${failures} failed${pending > 0 ? `, ${pending} skipped` : ''}`];
@@ -51,13 +52,15 @@ function timeFiles(runner) {
   return times;
 }
 
-/** A test that leaves a socket or a timer behind would hang a build for ever: say what it is and fail instead. */
+/**
+ * Fails the run and lists the open resources if a test has leaked a socket or a timer. Otherwise the build would hang.
+ */
 function endLingering() {
   const timer = setTimeout(() => {
     console.error(
       `the tests ended, but something keeps the process alive: ${process.getActiveResourcesInfo().join(', ')}`,
     );
-    // mocha sets the code to its count of failures while the process exits; the later listener wins.
+    // Mocha's exit listener sets the exit code to its failure count. This listener runs later and overrides it.
     process.on('exit', () => {
       process.exitCode = 1;
     });

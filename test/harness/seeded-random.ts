@@ -1,6 +1,6 @@
 import type { Random } from '../../src/base/random.js';
 
-/** Chance that a seed replays: the same seed gives the same draws on every machine (mulberry32). */
+/** A seeded random generator (mulberry32). The same seed gives the same values on every machine. */
 export class SeededRandom implements Random {
   #state: number;
 
@@ -9,7 +9,7 @@ export class SeededRandom implements Random {
   }
 
   below(below: number): number {
-    // Two draws make 53 bits, so that a bound above 2^32 is reached too.
+    // Combine two draws into 53 bits, so that bounds above 2^32 work too.
     const high = this.#bits32() >>> 5;
     const low = this.#bits32() >>> 6;
     return Math.floor(((high * 2 ** 26 + low) / 2 ** 53) * below);

@@ -7,8 +7,7 @@ interface Timer {
 }
 
 /**
- * The clock of this machine, for tests with real sockets; a test can skip time that nobody wants to wait for, and count
- * the timers.
+ * A real-time clock for tests with real sockets. A test can skip ahead instead of waiting, and can count the timers.
  */
 export class SkippingClock implements Clock {
   #skippedMs = 0;
@@ -23,7 +22,7 @@ export class SkippingClock implements Clock {
     return { monoMs: monoMs + this.#skippedMs, wallMs: wallMs + this.#skippedMs, uptimeMs: uptimeMs + this.#skippedMs };
   }
 
-  /** Skips nothing: gRPC compares deadlines with the date of this machine. */
+  /** Returns the real time without any skips, because gRPC compares deadlines with the system clock. */
   wallMs(): number {
     return systemClock.wallMs();
   }
@@ -47,7 +46,7 @@ export class SkippingClock implements Clock {
     return this.#timers.size;
   }
 
-  /** As if so much time had passed: what is due by then fires in its order, each in a turn of its own. */
+  /** Skips ahead by `byMs`. The timers that become due fire in order, each in its own turn of the event loop. */
   async elapse(byMs: number): Promise<void> {
     const untilMs = this.nowMs() + byMs;
     for (;;) {

@@ -4,27 +4,35 @@ import { projectRoot } from './project-root.js';
 
 /** How much slower this machine is than the one for which the tests state their limits. Factors are at least 1. */
 export interface Slowdown {
-  /** Of elapsed time. It includes a CPU quota, and the load of other programs. */
+  /** The factor for elapsed time. It includes the effects of a CPU quota and of load from other programs. */
   readonly wall: number;
-  /** Of CPU time, which depends only on the processor. */
+  /** The factor for CPU time, which depends only on the processor. */
   readonly cpu: number;
-  /** How long a CPU quota stops all processes at a time, which delays even the cheapest call. Without one it is 0. */
+  /**
+   * How long a CPU quota suspends all processes at a time, which delays even the cheapest call. It is 0 without a
+   * quota.
+   */
   readonly pauseMs: number;
 }
 
-/** A job's child processes take its measurement from here. */
+/** This environment variable passes the measured slowdown to child processes. */
 const VARIABLE = 'SEQSVR_TEST_SLOWDOWN';
 /** A machine whose round trips take at most this long gets the limits as stated. A 2 GHz Xeon takes about 50. */
 const REFERENCE_TRIP_US = 30;
-/** Beyond this, a limit of a second would no longer notice a reader that waits for the write timeout. */
+/**
+ * With a higher factor, a scaled limit of one second would no longer catch a reader that waits for the write timeout.
+ */
 const SLOWDOWN_MAX = 8;
-/** A shorter pause is a garbage collection or a turn of the scheduler. A longer one exceeds a quota's usual period. */
+/**
+ * Pauses below `min` are ignored, because garbage collection or scheduling causes them. Pauses are capped at `max`,
+ * which is the usual period of a CPU quota.
+ */
 const PAUSE_MS = { min: 25, max: 100 };
 const CALIBRATION_LIMIT_MS = 60_000;
 
 /**
- * The first import measures it, which takes about a second. That is BEFORE a test starts any node, so a node that
- * wastes CPU time cannot raise its own limits.
+ * The first import measures the slowdown, which takes about a second. That happens BEFORE a test starts any node, so a
+ * node that wastes CPU time cannot raise its own limits.
  */
 export const SLOWDOWN: Slowdown = JSON.parse((process.env[VARIABLE] ??= JSON.stringify(calibrate())));
 

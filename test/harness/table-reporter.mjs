@@ -1,4 +1,5 @@
-// The project's reporter, with a table of the cases before its last line: case, result, seconds, figures.
+// This reporter extends the project's reporter. Before the summary line, it prints a table with the title, result,
+// duration and measurements of each case.
 import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import Mocha from 'mocha';
 import Reporter from './reporter.mjs';
@@ -15,11 +16,11 @@ export default class CompatReporter extends Reporter {
     for (const [event, result] of Object.entries(RESULTS)) {
       runner.on(event, (test) => {
         const seconds = ((test.duration ?? 0) / 1000).toFixed(1);
-        // What figure() left there.
+        // figure() stores a test's measurements in `test.figures`.
         this.#rows.push([test.fullTitle(), result, seconds, (test.figures ?? []).join('; ')]);
       });
     }
-    // A suite that can continue after an interruption names a file for the titles of its passed cases.
+    // A suite that can resume after an interruption sets this variable to a file that lists its passed cases.
     const progress = process.env['SEQSVR_TEST_PROGRESS'];
     if (!progress) return;
     const earlier = existsSync(progress) ? readFileSync(progress, 'utf8').split('\n').slice(0, -1) : [];

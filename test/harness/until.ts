@@ -1,14 +1,16 @@
 import { messageOf } from '../../src/base/errors.js';
 
 const POLL_EVERY_MS = 25;
-/** Generous, because a test's own time limit should be the one that reports a slow machine. */
+/** This limit is generous, so that on a slow machine the test's own timeout expires first. */
 const DEFAULT_LIMIT_MS = 60_000;
-/** A condition is checked in each of this many turns. After that the pauses keep a long wait from occupying a core. */
+/**
+ * untilTrue() checks its condition in each of the first this many turns. It then sleeps between checks, to save CPU.
+ */
 const EAGER_TURNS = 200;
 
 /**
- * Asks again and again until `probe` answers something. Throws with the last thing known when that takes longer than
- * `limitMs`.
+ * Polls `probe` until it returns a value other than undefined. After `limitMs`, it throws an error that includes the
+ * probe's last error.
  */
 export async function until<Value>(
   what: string,
@@ -35,7 +37,7 @@ export async function eventually<Value>(what: string, attempt: () => Value | Pro
   return value;
 }
 
-/** Waits for a cheap condition on the state of this process. An error of `condition` ends the wait. */
+/** Waits for a cheap condition on the state of this process. Rejects at once if `condition` throws. */
 export async function untilTrue(condition: () => boolean): Promise<void> {
   const endMs = performance.now() + DEFAULT_LIMIT_MS;
   for (let turn = 0; !condition(); turn++) {

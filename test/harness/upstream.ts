@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { projectRoot } from './project-root.js';
 
-/** CONTRIBUTING.md has the commands that fill the first folder. The second serves several clones side by side. */
+/** The commands in CONTRIBUTING.md fill the first folder. Clones in the same parent folder can share the second. */
 const PARENT_FOLDERS = ['node_modules/.cache/upstream', '../shared/conformance'];
 
 /** A project whose test cases we run, but do not keep in this repository. */

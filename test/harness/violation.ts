@@ -1,12 +1,12 @@
 import { showViolations, type Violation } from '../../src/verify/history.js';
 
-/** The runner of the stages looks for this marker in the output of every job. */
+/** The CI stage runner looks for this marker in the output of every job. */
 export const VIOLATION_MARKER = 'GUARANTEE VIOLATED';
 
 /**
- * Marks the report of a repeated number, a broken order, a missed record or a lost write. If a job prints it, the
- * runner writes a file that fails every run until the fix deletes it. Use it as the message of an assertion, or in a
- * line that only a failure prints.
+ * Marks the report of a repeated number, a broken order, a missed record or a lost write. If a job prints the marker,
+ * the stage runner writes a file that fails every run until the commit with the fix deletes it. Use the result as the
+ * message of an assertion, or in a line that only a failure prints.
  */
 export function violation(text: string): string {
   return `${VIOLATION_MARKER}: ${text}`;
@@ -29,7 +29,7 @@ export function reportRepeat({ earlier, later }: Record<'earlier' | 'later', Big
   if (at >= 0) console.log(violation(`a counter got ${later[at]} after ${earlier[at]}`));
 }
 
-/** Runs a check on a planted fault. Unlike `expect().to.throw`, it cannot leak the marker into a job's log. */
+/** Runs a check against a deliberate fault. Unlike `expect().to.throw`, it cannot leak the marker into a job's log. */
 export function outcomeOfCheck(check: () => void): 'passed' | 'failed' | 'violated' {
   try {
     check();

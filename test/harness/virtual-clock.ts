@@ -3,12 +3,12 @@ import { nextTurn } from './until.js';
 
 type Timer = { readonly atMs: number; readonly fire: () => void };
 
-/** More deferred calls than this in one flush is a loop that defers itself for ever. */
+/** If one flush runs more deferred calls than this, a call is assumed to be deferring itself endlessly. */
 const FLUSH_MAX = 100_000;
 
 /**
- * Time that moves only when a test says so. All three clocks of a machine run together unless a test pulls them apart;
- * timers run on the monotonic one. Timers due together fire in the order they were set.
+ * A clock that advances only when a test tells it to. Its monotonic, wall and uptime readings advance together unless
+ * the test shifts them separately. Timers use the monotonic time, and simultaneous ones fire in creation order.
  */
 export class VirtualClock implements Clock {
   #monoMs = 1_000;
@@ -39,18 +39,23 @@ export class VirtualClock implements Clock {
     this.#deferred.push(fire);
   }
 
-  /** Someone sets the date: forward or, with a negative number, back. No timer fires. */
+  /** Moves the wall clock forward, or back if `byMs` is negative, as when the date is set. No timer fires. */
   jumpWall(byMs: number): void {
     this.#wallMs += byMs;
   }
 
-  /** The machine sleeps and wakes: wall clock and uptime go on, the monotonic clock and its timers stood still. */
+  /**
+   * Simulates a suspended machine: the wall clock and uptime advance, but the monotonic clock and its timers do not.
+   */
   suspend(forMs: number): void {
     this.#wallMs += forMs;
     this.#uptimeMs += forMs;
   }
 
-  /** Time passes and no timer fires: a process that was paused and reads its sockets before it gets to its timers. */
+  /**
+   * Advances time without firing timers, like a paused process that resumes and reads its sockets before its timers
+   * run.
+   */
   stall(forMs: number): void {
     this.#moveTo(this.#monoMs + forMs);
   }
@@ -63,7 +68,7 @@ export class VirtualClock implements Clock {
     }
   }
 
-  /** Runs what was deferred and every timer that comes due within `byMs`, each at its own moment. */
+  /** Runs the deferred calls, and fires every timer that becomes due within `byMs` at its due time. */
   advance(byMs: number): void {
     const untilMs = this.#monoMs + byMs;
     this.flushDeferred();
@@ -73,7 +78,9 @@ export class VirtualClock implements Clock {
     this.#moveTo(Math.max(untilMs, this.#monoMs));
   }
 
-  /** As advance(), for code that awaits: promises settle before, between and after the timers. */
+  /**
+   * Works like advance(), but lets promises settle before, between and after the timers. Use it for code that awaits.
+   */
   async elapse(byMs: number): Promise<void> {
     const untilMs = this.#monoMs + byMs;
     await this.settle();
@@ -84,7 +91,7 @@ export class VirtualClock implements Clock {
     this.#moveTo(Math.max(untilMs, this.#monoMs));
   }
 
-  /** Lets every promise and deferred call that can run now run. Time stands still. */
+  /** Runs all promise callbacks and deferred calls that are ready, without advancing time. */
   async settle(): Promise<void> {
     do {
       this.flushDeferred();
@@ -92,7 +99,7 @@ export class VirtualClock implements Clock {
     } while (this.#deferred.length > 0);
   }
 
-  /** Runs deferred calls in order, those that they defer included. */
+  /** Runs the deferred calls in order, including any that they defer in turn. */
   flushDeferred(): void {
     let count = 0;
     for (let fire = this.#deferred.shift(); fire !== undefined; fire = this.#deferred.shift()) {
@@ -101,7 +108,7 @@ export class VirtualClock implements Clock {
     }
   }
 
-  /** How many timers are set: 0 shows that a closed thing left none behind. */
+  /** The number of pending timers. Tests expect 0 to check that a closed component has cancelled all of its timers. */
   get timerCount(): number {
     return this.#timers.length;
   }
