@@ -18,7 +18,7 @@ import { messageOf } from '../../src/base/errors.js';
 import type { Random } from '../../src/base/random.js';
 import { projectRoot } from '../harness/project-root.js';
 
-/** struct control of the C source: where each field is, and how long all of it is. */
+/** The byte offset of each field of `struct control` in shim/faulty-disk.c. CONTROL_BYTES is the struct's size. */
 const AT = {
   mode: 0,
   after: 4,
@@ -35,7 +35,7 @@ const AT = {
 const CONTROL_BYTES = 72;
 const MODE = { honest: 0, fails: 1, lies: 2, hangs: 3 } as const;
 
-/** What the disk of a node did, counted since it was made. */
+/** Counts a disk's syncs and injected faults since the disk was created. `refused` counts writes, the rest syncs. */
 export interface DiskCounts {
   readonly syncs: number;
   readonly failed: number;
@@ -44,7 +44,7 @@ export interface DiskCounts {
   readonly refused: number;
 }
 
-/** Why no shim can be built here; undefined when it can. */
+/** Returns the reason why the preloaded C libraries (shims) cannot be built here, or undefined if they can. */
 export function whyNoShim(): string | undefined {
   if (process.platform !== 'linux') return 'disks can be made faulty on Linux only';
   try {
@@ -55,7 +55,7 @@ export function whyNoShim(): string | undefined {
   }
 }
 
-/** Builds a shim into a folder. Returns the path of the library. */
+/** Compiles a C file of shim/ into a library for LD_PRELOAD in `folder`, and returns the library's path. */
 export function buildShim(folder: string, name = 'faulty-disk'): string {
   const library = join(folder, `${name}.so`);
   const source = join(projectRoot, 'test', 'jepsen', 'shim', `${name}.c`);
@@ -65,7 +65,7 @@ export function buildShim(folder: string, name = 'faulty-disk'): string {
   return library;
 }
 
-/** The disk of one node: its data directory behind the shim, over all runs of its process. */
+/** Injects disk faults into one node's data directory through a preloaded library. It outlives node restarts. */
 export class FaultyDisk {
   readonly #dataDir: string;
   readonly #ledger: string;
@@ -73,7 +73,7 @@ export class FaultyDisk {
   readonly #control: number;
   readonly #library: string;
 
-  /** `folder`: for its notes; made here. */
+  /** Creates `folder`, which holds the shim's control file and its record of the synced bytes. */
   constructor(options: { readonly library: string; readonly folder: string; readonly dataDir: string }) {
     this.#library = options.library;
     this.#dataDir = options.dataDir;
@@ -84,14 +84,14 @@ export class FaultyDisk {
     ftruncateSync(this.#control, CONTROL_BYTES);
   }
 
-  /** For the process of the node. */
+  /** The environment variables that make the node's process use this disk. */
   get env(): Readonly<Record<string, string>> {
     return {
       LD_PRELOAD: this.#library,
       FAULTY_DISK_ROOT: this.#dataDir,
       FAULTY_DISK_CONTROL: this.#controlPath,
       FAULTY_DISK_LEDGER: this.#ledger,
-      // Whatever went past libc would go past the shim.
+      // I/O through io_uring would bypass libc, and therefore the shim.
       UV_USE_IO_URING: '0',
     };
   }
@@ -106,25 +106,25 @@ export class FaultyDisk {
     };
   }
 
-  /** The sync after `after` honest ones fails with EIO; with `once` only that one. */
+  /** Lets `after` more syncs succeed, then fails syncs with EIO. With `once`, only one sync fails. */
   failSync({ after, once }: { readonly after: number; readonly once: boolean }): void {
     this.#set(AT.after, after);
     this.#set(AT.once, once ? 1 : 0);
     this.#set(AT.mode, MODE.fails);
   }
 
-  /** From now on syncs do nothing and call it a success. */
+  /** Makes every later sync report success without syncing anything. */
   lie(): void {
     this.#set(AT.mode, MODE.lies);
   }
 
-  /** From now on each sync takes so long, in ms; those under way end when the disk is healed. */
+  /** Delays every later sync by `ms`. heal() also releases the syncs that are already waiting. */
   hang(ms: number): void {
     this.#set(AT.hangMs, ms);
     this.#set(AT.mode, MODE.hangs);
   }
 
-  /** From now on the disk takes so many bytes and no more. */
+  /** Lets the disk accept only `bytes` more bytes. Further writes fail with ENOSPC. */
   fill(bytes: number): void {
     const value = Buffer.alloc(8);
     value.writeBigInt64LE(BigInt(bytes));
@@ -138,9 +138,9 @@ export class FaultyDisk {
   }
 
   /**
-   * The process is gone, and so is what it wrote and did not sync: each file is cut back to what was synced, and what
-   * was overwritten since is back. By chance a part of the unsynced end stays, as a real disk may have got it. Returns
-   * how many bytes are gone.
+   * Simulates a power loss, after the node's process has been killed. It truncates each file to its synced length and
+   * undoes unsynced overwrites. A random part of the unsynced tail may survive, as it could on a real disk. Returns the
+   * number of bytes lost.
    */
   losePower(random: Random): number {
     let lostBytes = 0;
@@ -158,9 +158,9 @@ export class FaultyDisk {
     return lostBytes;
   }
 
-  /** What is in the directory now counts as on disk: it was put there by whoever tests. */
+  /** Marks the directory's current contents as synced. Call it after the test itself has put files there. */
   noteAllSynced(): void {
-    // What was there before may have given its inodes to other files.
+    // Discard the old records, because new files may have reused the inodes of deleted ones.
     rmSync(this.#ledger, { recursive: true });
     mkdirSync(this.#ledger);
     for (const name of readdirSync(this.#dataDir, { recursive: true, encoding: 'utf8' })) {
@@ -182,7 +182,7 @@ export class FaultyDisk {
     return existsSync(path) ? Number(readFileSync(path).readBigUInt64LE(0)) : 0;
   }
 
-  /** Newest first, each overwriting is taken back. */
+  /** Undoes the file's unsynced overwrites, newest first, and returns the number of bytes restored. */
   #undo(path: string, inode: number): number {
     const note = join(this.#ledger, `${inode}.undo`);
     if (!existsSync(note)) return 0;

@@ -17,16 +17,16 @@ const REPLY_LIMIT_MS = 1_000;
 const ADMIN_OFFSETS = [101, 121];
 
 /**
- * Machines that run host bundles. Machine N has a folder in place of its disks, and the address 127.0.0.N or the place
- * `N` of a network.
+ * Simulates machines that run the install bundles of `seqctl init`. Machine N has a folder in place of its disks. Its
+ * address is 127.0.0.N or, if a Network is given, that of the network namespace named `N`.
  */
 export class Machines {
   readonly running = new Map<number, ServedNode>();
-  /** The --port of a `serve` node whose other ports are those of machine 1. */
+  /** The base port. A `serve` node started with this --port uses the same ports as machine 1. */
   readonly port: number;
   /** The file that a machine sees as /etc/hosts, if it has its own. */
   readonly hostsFiles = new Map<number, string>();
-  /** The flags of seqctl for a cluster with TLS. */
+  /** The TLS flags that seqctl needs. The string is empty if the cluster has no TLS. */
   #credentials = '';
   readonly #scratch = makeScratch('machines');
   readonly #seqctl: Seqctl;
@@ -38,7 +38,7 @@ export class Machines {
     this.#seqctl = seqctl;
   }
 
-  /** With `port`, the machines have the addresses of another cluster's machines. */
+  /** Pass another cluster's `port` to give these machines the same addresses as that cluster's machines. */
   static async prepare(network?: Network, port?: number): Promise<Machines> {
     const basePort = port ?? (await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]));
     const machines = new Machines(basePort, await Seqctl.of(projectRoot), network);
@@ -57,7 +57,7 @@ export class Machines {
     return this.#network?.hostOf(`${machine}`) ?? `127.0.0.${machine}`;
   }
 
-  /** Reads the status through `machines`, whatever the health. */
+  /** Reads the cluster status through `machines`, and returns it even if the cluster is unhealthy. */
   async status(machines: readonly number[]): Promise<ClusterReport> {
     const endpoints = machines.map((machine) => this.addressOf(machine)).join();
     return JSON.parse(
@@ -69,20 +69,20 @@ export class Machines {
     return `${this.hostOf(machine)}:${this.port + SERVE_OFFSETS.store}`;
   }
 
-  /** Runs a command that must succeed, and that takes no endpoints. */
+  /** Runs a seqctl command without adding endpoints, and asserts that it succeeds. */
   async offline(line: string): Promise<Told> {
     const told = await this.#seqctl.run(line.split(' '));
     expect(told.code, `${line}: ${told.talk}${told.out}`).to.equal(0);
     return told;
   }
 
-  /** Runs a command that must succeed, against the running machines. */
+  /** Runs a seqctl command against the running machines, and asserts that it succeeds. */
   seqctl(line: string): Promise<Told> {
     const endpoints = [...this.running.keys()].map((machine) => this.addressOf(machine));
     return this.offline(`${line} --timeout 90s --endpoints ${endpoints.join()}${this.#credentials}`);
   }
 
-  /** Runs a command with these machines as its endpoints, whatever its exit code. */
+  /** Runs a seqctl command with `machines` as its endpoints, and does not check its exit code. */
   ask(line: string, machines: readonly number[] = []): Promise<Told> {
     const endpoints = machines.map((machine) => this.addressOf(machine)).join();
     return this.#seqctl.run(`${line}${endpoints && this.#credentials}`.split(' '), endpoints || undefined);
@@ -97,7 +97,7 @@ export class Machines {
       this.#credentials = ` --ca ${admin}/ca.crt --cert ${admin}/admin.crt --key ${admin}/admin.key`;
   }
 
-  /** Follows "Add a machine", and returns the notices of `host add`. */
+  /** Follows the manual's steps under "Add a machine", and returns the notices that `host add` prints. */
   async add(machine: number, ...flags: string[]): Promise<string> {
     await this.seqctl(`host bundle ${this.addressOf(machine)} ${this.bundleFlags}`);
     this.install(machine);
@@ -105,7 +105,7 @@ export class Machines {
     return (await this.seqctl(['host add', this.addressOf(machine), ...flags].join(' '))).talk;
   }
 
-  /** Kills all machines, and starts `machines` from restored bundles. `flags` has the snapshot and the bump. */
+  /** Kills all machines, and starts `machines` from restored bundles. `flags` names the snapshot and the bump. */
   async restore(machines: readonly number[], flags: string): Promise<void> {
     for (const machine of this.running.keys()) await this.kill(machine);
     const hosts = machines.map((machine) => this.addressOf(machine)).join();
@@ -120,7 +120,7 @@ export class Machines {
     await Promise.all(machines.map((machine) => this.start(machine)));
   }
 
-  /** Installs the configs of the kept bundle, over any that the machine has. */
+  /** Installs the configs from the machine's bundle in the `nodes` folder, overwriting any existing ones. */
   install(machine: number): void {
     mkdirSync(this.path(`${machine}/data`), { recursive: true });
     cpSync(this.path(`nodes/hosts/${this.hostOf(machine)}/etc`), this.path(`${machine}`), { recursive: true });

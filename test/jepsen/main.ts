@@ -22,7 +22,7 @@ A run that fails, or proves nothing, makes the exit code 1.
   --help       this
   --out        folder for histories and reports, one folder for each run. Default: kept only of runs that fail`;
 
-/** The command itself. Returns its exit code. */
+/** Runs the command and returns its exit code. */
 async function main(args: readonly string[]): Promise<number> {
   const options = parse(args);
   if (options.isHelpWanted) {
@@ -40,7 +40,7 @@ async function main(args: readonly string[]): Promise<number> {
     return why === undefined;
   });
   if (able.length === 0) throw new Error('none of these nemeses can be played here');
-  // A run under way heals and removes what it made.
+  // On a signal, the current run still undoes its fault and cleans up before the process exits.
   const interruption = new AbortController();
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => interruption.abort());
   const reports: RunReport[] = [];
@@ -130,7 +130,7 @@ function parse(args: readonly string[]) {
   };
 }
 
-/** One line a run. */
+/** Summarises one run in one line. */
 function lineOf(report: RunReport): string {
   const {
     verdict,
@@ -160,7 +160,7 @@ function lineOf(report: RunReport): string {
   );
 }
 
-/** By nemesis: runs, operations, faults and verdicts. */
+/** Formats a table with the counts of runs, operations, faults and verdicts for each nemesis. */
 function tableOf(reports: readonly RunReport[]): string {
   const rows = new Map<string, { runs: Set<RunReport>; faults: number; proven: number }>();
   for (const report of reports) {

@@ -21,8 +21,8 @@ const UIDS_EACH = 2;
 const CLIENTS = 3;
 const MOVES = 200;
 /**
- * The goal is 50 ms at the 99th percentile, printed below; a busy machine is not a broken one, so the test only fails
- * far from it.
+ * The goal for a section's downtime during a move is 50 ms at the 99th percentile, and the test prints the measured
+ * value. The limit is far higher, so that a busy machine does not fail the test.
  */
 const UNAVAILABLE_MAX_MS = scaled(5_000);
 const QUIET_MS = 3_000;
@@ -31,8 +31,8 @@ const STRICT_ROUNDS = 4;
 const STRICT_ROUND_MS = 1_000;
 
 /**
- * Everything that is planned: moves, a clean change of the leader, a rolling restart, a clean stop. One writer a uid
- * calls all the time; none of its calls may fail, and none of its counters may skip a number.
+ * Tests planned operations: section moves, a clean leader change, a rolling restart and a clean stop. Each uid has one
+ * caller that calls continuously. No call may fail, and no counter may skip a number.
  */
 describe('planned operations on a real cluster under load', function () {
   this.timeout(180_000);
@@ -73,7 +73,7 @@ describe('planned operations on a real cluster under load', function () {
   });
 
   it(`moves sections without a failed call or a jump, ${MOVES} of them one by one`, async () => {
-    // Or it would level what the test puts out of level.
+    // Pause the arbiter, or it would rebalance the sections that the test moves.
     await pauseArbiter(true);
     const fromNs = history.nowNs();
     const [pausesMs, besideMs]: [number[], number[]] = [[], []];
@@ -83,7 +83,7 @@ describe('planned operations on a real cluster under load', function () {
       await moveTo(section, await otherThanOwner(section));
       const around = await settled(section, sentNs);
       pausesMs.push(longestMs(around.filter(isOf(section))));
-      // What this machine does to a section that stays where it is, in the very same time.
+      // As a baseline for this machine, measure a section that does not move during the same interval.
       besideMs.push(longestMs(around.filter(isOf(((section + Math.floor(SECTIONS / 2)) % SECTIONS) as SectionId))));
     }
     const [moved, beside] = [pausesOf(pausesMs), pausesOf(besideMs)];
@@ -208,8 +208,8 @@ describe('planned operations on a real cluster under load', function () {
   });
 
   /**
-   * Callers that call `next` on uids of their own, one call at a time, for a while. Returns how long each call took, in
-   * ms.
+   * Runs concurrent callers for `forMs`, and returns each call's latency in ms. Each caller sends one `next` at a time,
+   * on a uid that the background load does not use.
    */
   async function callersFor(client: SeqClient, forMs: number, strict: boolean): Promise<number[]> {
     const latencies: number[] = [];
@@ -231,7 +231,7 @@ describe('planned operations on a real cluster under load', function () {
     return since(history.operations, fromNs);
   }
 
-  /** Waits until the section has answered again after what was just done to it; all calls since `fromNs`. */
+  /** Waits until each of the section's uids has answered a new call. Returns all calls since `fromNs`. */
   async function settled(section: SectionId, fromNs: number): Promise<readonly RecordedOperation[]> {
     const doneNs = history.nowNs();
     await until(`section ${section} answers`, 20_000, () => {
@@ -241,7 +241,7 @@ describe('planned operations on a real cluster under load', function () {
     return since(history.operations, fromNs);
   }
 
-  /** Asks the leader; what it costs to find it is not what is measured, so it is remembered. */
+  /** Sends a request to the leader. The channel is cached, so that finding the leader does not affect the timings. */
   async function askLeader<Answer>(what: string, ask: (channel: Channel) => Promise<Answer>): Promise<Answer> {
     return until(what, 20_000, async () => {
       leader ??= new GrpcChannel({ address: cluster.addressOf(await cluster.leader()), clock: systemClock });
@@ -305,7 +305,7 @@ function pausesOf(pausesMs: readonly number[]): {
   return { median: at(0.5), p99: at(0.99), most: at(1) };
 }
 
-/** The longest that one of these calls took: for so long its section did not answer. */
+/** Returns the latency of the slowest call, which is taken as the time for which its section was unavailable. */
 function longestMs(calls: readonly RecordedOperation[]): number {
   return latencyMs(calls, 1);
 }

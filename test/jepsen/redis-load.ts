@@ -11,7 +11,7 @@ const PIPELINES_IN_FLIGHT = 4;
 const PIPELINE_MAX = 8;
 const RANGE_MAX = 50;
 const ADVANCE_MAX = 100;
-/** Longer than the server holds a command. A connection that is silent for so long is replaced. */
+/** A connection that is silent for this long is replaced. The server never holds a command that long. */
 const SILENCE_LIMIT_MS = 6_000;
 const CONNECT_LIMIT_MS = 1_000;
 /** The errors that a valid command may get from a server. */
@@ -27,7 +27,7 @@ export interface RedisLoadOptions {
   readonly seed: number;
 }
 
-/** One connection, and the highest number that a reply on it has given each counter. */
+/** One connection, and the highest number that each counter is known to have reached from its replies. */
 interface Connection {
   readonly name: string;
   readonly redis: Redis;
@@ -39,7 +39,7 @@ interface Connection {
  * order is checked here: on one connection, each command must see the effect of the earlier ones on its counter.
  */
 export class RedisLoad {
-  /** Replies out of order, and errors that no valid command may get. */
+  /** Descriptions of out-of-order replies, and of errors that a valid command must never get. */
   readonly violations: string[] = [];
   readonly #options: RedisLoadOptions;
   readonly #running: Promise<void>[];
@@ -60,14 +60,14 @@ export class RedisLoad {
 
   async #work(name: string, address: string, random: SeededRandom): Promise<void> {
     while (!this.#isStopping) {
-      // Without reconnects the library resends nothing, and one client is one connection.
+      // With reconnects disabled, the Redis library resends nothing, and each client uses exactly one connection.
       const redis = new Redis(`redis://${address}`, {
         retryStrategy: null,
         connectTimeout: CONNECT_LIMIT_MS,
         socketTimeout: SILENCE_LIMIT_MS,
         stringNumbers: true,
       });
-      // The commands report the same errors.
+      // Ignore connection errors here, because the affected commands fail with them too.
       redis.on('error', () => undefined);
       const connection: Connection = { name, redis, floors: new Map() };
       const inFlight: Promise<unknown>[] = [];
@@ -89,7 +89,7 @@ export class RedisLoad {
     }
   }
 
-  /** The library resolves the commands of a connection in the order in which they were sent. */
+  /** Sends and checks one command. It relies on the Redis library resolving a connection's commands in order. */
   async #send({ name, redis, floors }: Connection, counter: Counter, random: SeededRandom): Promise<void> {
     const { call, words } = commandOf(counter, floors.get(counter) ?? 0n, random);
     const pending = this.#options.history.begin({ client: name, ...call, ...counter });

@@ -15,7 +15,7 @@ import { violation } from '../harness/violation.js';
 import { withLostAttempts } from '../harness/history/lost-attempts.js';
 import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
-/** Load must flow before the first fault: so many answered operations. */
+/** This many operations must be answered before the first fault, to prove that the load is running. */
 const FLOW_COUNT_MIN = 200;
 const FLOW_LIMIT_MS = 60_000;
 const WORKERS = 6;
@@ -24,7 +24,7 @@ const VIOLATIONS_SHOWN = 5;
 const STRICT_PERCENT = 15;
 const ADVANCE_PERCENT = 3;
 const SET_MAP_WORKERS = 3;
-/** After healing, the last operation on every uid has so long. */
+/** After all faults are healed, the final call on each uid must succeed within this time. */
 const LAST_CALL_LIMIT_MS = 30_000;
 const AGREE_LIMIT_MS = 30_000;
 
@@ -37,15 +37,19 @@ export interface RunOptions {
   /** Whether store-N and alloc-N share a process. */
   readonly combined: boolean;
   readonly inNamespaces: boolean;
-  /** Where the history and the report go. Undefined: nowhere, unless the run fails; then to a folder that it names. */
+  /**
+   * The folder for the history and the report. If it is undefined, they are saved only when the run fails, in a folder
+   * that the report names.
+   */
   readonly out: string | undefined;
-  /** Ends the run after the strike that goes on; it is invalid then. */
+  /** Aborting ends the run after the current fault, and makes the run invalid. */
   readonly signal?: AbortSignal;
 }
 
 /**
- * valid: load flowed, faults happened, everything worked again. violation: a guarantee was broken. invalid: it proves
- * nothing.
+ * valid: the load ran, faults took effect, and the cluster recovered.
+ * violation: a guarantee was broken.
+ * invalid: the run proves nothing, for example because no fault took effect.
  */
 export type Verdict = 'valid' | 'violation' | 'invalid';
 
@@ -60,20 +64,20 @@ export interface RunReport {
   readonly operations: number;
   readonly answered: number;
   readonly unknown: number;
-  /** Of the answered operations: those in Redis' protocol, and those through the gateway in any protocol. */
+  /** How many of the answered operations used the Redis protocol, and how many used the gateway in any protocol. */
   readonly redisAnswered: number;
   readonly gatewayAnswered: number;
-  /** Compare-and-set calls on the stores, and how many of them were done. */
+  /** The number of compare-and-set calls on the stores, and how many of them succeeded. */
   readonly setMapCalls: number;
   readonly setMapDone: number;
   readonly strikes: readonly (Strike & { readonly nemesis: string; readonly fromMs: number; readonly toMs: number })[];
   readonly endings: readonly Ending[];
-  /** What is wrong; empty when the verdict is valid. */
+  /** The problems that were found. The list is empty when the verdict is valid. */
   readonly problems: readonly string[];
   readonly out: string | undefined;
 }
 
-/** One run: a cluster of its own, load, faults for so many seconds, healing, and every check there is. */
+/** Starts a new cluster, injects faults under load for `seconds`, heals the cluster, and runs all checks. */
 export async function runOnce(options: RunOptions): Promise<RunReport> {
   const needs = new Set(options.nemeses.flatMap((nemesis) => nemesis.needs));
   const world = await World.start({ ...options, needs });
@@ -106,7 +110,7 @@ class Run {
     this.#world = world;
   }
 
-  /** What goes wrong is noted and not thrown. */
+  /** Runs all phases. It records failures for the report instead of throwing them. */
   async play(): Promise<void> {
     try {
       await this.#begin();
@@ -203,7 +207,10 @@ class Run {
     this.#workload.expectFaults();
   }
 
-  /** One caller uses the Redis port of an AllocSvr, which owns some of the counters, and one that of each gateway. */
+  /**
+   * Returns each Redis caller's address. One caller uses an AllocSvr, which owns only some of the counters, and each
+   * gateway has one caller.
+   */
   #redisAddresses(): ReadonlyMap<string, string> {
     const { allocs, gateways, cluster } = this.#world;
     return new Map(
@@ -226,16 +233,19 @@ class Run {
     }
   }
 
-  /** Strike by strike, with the cluster whole before each: so no two faults together are more than it must bear. */
+  /**
+   * Injects one fault at a time, and lets the cluster recover in between, so that faults never add up to more than it
+   * must tolerate.
+   */
   async #strikeAll(): Promise<void> {
     const { seed, seconds, nemeses, signal } = this.#options;
     const choices = new SeededRandom(seed);
     const round: Nemesis[] = [];
     const endMs = performance.now() + seconds * 1_000;
-    // The strikes of a seed are the same, however many of them there is time for.
+    // A seed always produces the same sequence of faults, however many of them fit into the time.
     for (let number = 0; number === 0 || performance.now() < endMs; number += 1) {
       if (signal?.aborted) throw new Error('interrupted');
-      // Each of them once, in any order, before one comes again.
+      // Each nemesis runs once, in random order, before any of them runs again.
       if (round.length === 0) round.push(...nemeses);
       const [nemesis] = round.splice(choices.below(round.length), 1);
       if (nemesis === undefined) throw new Error('a run needs a nemesis');
@@ -272,8 +282,8 @@ class Run {
   }
 
   /**
-   * What the stores have committed covers what was handed out (invariant 2), and all of them have the same (invariant
-   * 6).
+   * Checks that the committed ceilings cover every allocated number (invariant 2), and that all stores have the same
+   * state (invariant 6).
    */
   async #checkStores(): Promise<void> {
     const { cluster } = this.#world;

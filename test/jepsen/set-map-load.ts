@@ -11,7 +11,7 @@ import { pause } from '../harness/until.js';
 
 const CALL_TIMEOUT_MS = 1_500;
 const PACE_MS = 150;
-/** The other set lies far from the uids that are called on; nobody asks for it. */
+/** The map includes a fictitious second set. Its uids are far from those of the load, so no call goes to it. */
 const FAR_UID = 1_000_000_000n;
 const FAR_CLUSTER = 'f'.repeat(32);
 
@@ -19,7 +19,7 @@ type Recorded = Call<VersionedInput, VersionedOutput>;
 
 export interface SetMapLoadOptions {
   readonly clusterId: string;
-  /** Where the stores are now. */
+  /** Returns the stores' current addresses. */
   readonly endpoints: () => readonly string[];
   readonly uids: { readonly first: bigint; readonly last: bigint };
   readonly nowNs: () => number;
@@ -28,8 +28,9 @@ export interface SetMapLoadOptions {
 }
 
 /**
- * Compare-and-set on StoreSvrs: workers read the set map and set it on top of the version that they know, each call ONE
- * attempt at any store. The map is a versioned register, and the history of all calls must be linearizable.
+ * A compare-and-set load on the StoreSvrs. Workers read the set map, and update it based on the last version that they
+ * know. Each call is ONE attempt at a random store. The map is a versioned register, so the history of all calls must
+ * be linearizable.
  */
 export class SetMapLoad {
   readonly #options: SetMapLoadOptions;
@@ -62,7 +63,7 @@ export class SetMapLoad {
 
   async #work(random: SeededRandom, worker: number): Promise<void> {
     let known = 0;
-    // A value that nobody else sets: it is a port, so that the map stays one.
+    // Each worker writes its own values. A value is stored as a seed's port, so that the set map stays valid.
     let value = 1 + worker * 10_000;
     while (!this.#isStopping) {
       const endpoint = random.pick(this.#options.endpoints());
@@ -72,7 +73,7 @@ export class SetMapLoad {
     }
   }
 
-  /** The version that was read. */
+  /** Reads the set map and returns its version, or undefined if the call failed. */
   async #read(endpoint: string): Promise<number | undefined> {
     const invokedAt = this.#options.nowNs();
     try {
@@ -82,13 +83,13 @@ export class SetMapLoad {
       this.#record({ type: 'read' }, { type: 'read', version, value: far?.seeds[0]?.split(':')[1] ?? '' }, invokedAt);
       return version;
     } catch (error) {
-      // Whatever it was, a read changes nothing.
+      // A failed read need not be recorded, because a read changes nothing whatever its outcome.
       if (!SeqError.is(error)) throw error;
       return undefined;
     }
   }
 
-  /** Whether it was done, as far as the caller knows. */
+  /** Attempts a compare-and-set, and returns true only if the store confirmed it. */
   async #set(endpoint: string, basedOn: number, port: number): Promise<boolean> {
     const { clusterId, uids, nowNs } = this.#options;
     const own = { name: 'own', firstUid: uids.first, lastUid: uids.last, seeds: [endpoint], clusterId };

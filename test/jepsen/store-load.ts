@@ -8,33 +8,33 @@ import { pause, until } from '../harness/until.js';
 
 const CALL_TIMEOUT_MS = 10_000;
 const ASSIGNED_LIMIT_MS = 30_000;
-/** A renewal at least this often, or the arbiter gives the sections away. */
+/** The load must renew its lease regularly, or the arbiter reassigns its sections. */
 const RENEW_EVERY_MS = 500;
 const RAISE_STEP_MAX = 1_000;
 
 interface Owned {
   readonly section: SectionId;
   readonly epoch: Epoch;
-  /** The end of its first window. */
+  /** The section's ceiling at the time when the load acquired it. */
   readonly base: Seq;
 }
 
 /**
- * Load on the StoreSvrs alone, in place of an AllocSvr: it owns every section of the set and raises them at random.
- * What was acknowledged must be there for ever.
+ * Acts as an AllocSvr to put load on the StoreSvrs alone. It owns every section of the set, and raises their ceilings
+ * at random. An acknowledged raise must never be lost.
  */
 export class StoreLoad {
   readonly #client: StoreClient;
   readonly #caller: Caller;
   readonly #random: SeededRandom;
-  /** By section: the highest maxSeq that a StoreSvr said is committed. */
+  /** The highest maxSeq of each section that a StoreSvr has acknowledged as committed. */
   readonly acknowledged = new Map<SectionId, Seq>();
   readonly #owned: Owned[] = [];
   #isStopped = false;
   #workers: readonly Promise<void>[] = [];
-  /** Raises that were acknowledged. */
+  /** The number of acknowledged raises. */
   count = 0;
-  /** Raises that failed although their budget of 10 s allows for an election. */
+  /** The errors of raises that failed, although their timeout of 10 s leaves time for an election. */
   readonly failures: string[] = [];
 
   private constructor(endpoints: readonly string[], seed: number) {
@@ -43,7 +43,7 @@ export class StoreLoad {
     this.#caller = { allocId: 'load' as AllocId, incarnation: systemRandom.id128() as Incarnation };
   }
 
-  /** Resolves once all sections are its own and `workers` raise them. */
+  /** Resolves once the load owns all sections and has started `workers` loops that raise their ceilings. */
   static async start(options: {
     readonly endpoints: readonly string[];
     readonly seed: number;
@@ -72,7 +72,7 @@ export class StoreLoad {
 
   /** Sections whose committed maxSeq is below what was acknowledged, as `section: acknowledged > committed`. */
   async lost(): Promise<readonly string[]> {
-    // A client reads a window again only if its grant has changed, so the raises show only to a new one.
+    // Use a new client. A client rereads a window only if its grant has changed, so the old one would miss the raises.
     const endpoints = (await this.#load()).table.stores.map(({ address }) => address);
     const reader = new StoreClient({ endpoints, clock: systemClock, random: systemRandom });
     const { windows } = await reader.load(this.#caller, { timeoutMs: CALL_TIMEOUT_MS }).finally(() => reader.close());
@@ -85,7 +85,10 @@ export class StoreLoad {
     });
   }
 
-  /** Sections whose numbers begin at or below what another load was promised, as `section: base <= promised`. */
+  /**
+   * Returns the sections whose numbers would begin at or below a ceiling that was acknowledged to another load, each as
+   * `section: base <= promised`.
+   */
   async notAbove(promised: ReadonlyMap<SectionId, Seq>): Promise<readonly string[]> {
     const { windows } = await this.#load();
     const baseOf = new Map<SectionId, Seq>();
@@ -121,7 +124,9 @@ export class StoreLoad {
     }
   }
 
-  /** It may fail while there is no leader: the next one counts leases from its own beginning. */
+  /**
+   * Ignores a failed renewal. That is safe while there is no leader, because a new leader restarts all lease timers.
+   */
   async #renewOnce(): Promise<void> {
     await this.#client
       .renewOnce({ ...this.#caller, routingVersion: undefined }, { timeoutMs: 1_000, moveOnAfterMs: 200 })

@@ -7,7 +7,7 @@ import { Machines } from './machines.js';
 
 export const THREE = [1, 2, 3];
 
-/** Gives each test of a suite a fresh cluster with default settings, in a network that also has a fourth place. */
+/** Gives each test of a suite a new three-machine cluster with default settings. The network has room for a fourth. */
 export class ThreeMachines {
   network!: Network;
   machines!: Machines;
@@ -41,7 +41,7 @@ export class ThreeMachines {
     }
   }
 
-  /** Waits until a standby leads, as it does in a settled cluster. */
+  /** Waits until the Raft leader is not on the active machine, as in a settled cluster, and returns both machines. */
   roles(): Promise<{ active: number; leader: number }> {
     return eventually('a standby leads', async () => {
       const { nodes } = await this.machines.status(THREE);

@@ -1,5 +1,5 @@
-// An application in a process of its own, so that its date can be faked. It prints a line for each call, and
-// reconnects with its current files on SIGHUP. Arguments: FOLDER ENDPOINTS.
+// This application runs in its own process, so that a test can fake its date. It prints a line for each call. On
+// SIGHUP, it rereads its certificate files and reconnects. Arguments: FOLDER ENDPOINTS.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { SeqClient } from '../../src/client/client.js';

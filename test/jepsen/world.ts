@@ -8,28 +8,28 @@ import { buildShim, FaultyDisk } from './faulty-disk.js';
 import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.js';
 import { pause, until } from '../harness/until.js';
 
-/** Shorter than what users get, so that leases end in little time; the arithmetic between the figures is the same. */
+/** The lease is shorter than the default, so that it expires quickly. The other timings keep their relation to it. */
 export const LEASE_MS = 2_000;
 const TIMES = { lease: `${LEASE_MS}ms`, election: '400ms', heartbeat: '80ms', keepLogEntries: 200 };
 const RENEW_EVERY = '400ms';
 export const SECTIONS = 12;
 export const UIDS_PER_SECTION = 100;
-/** Four sections of keys. */
+/** This many key slots make four sections of keys. */
 const KEY_SLOTS = 64;
 const WHOLE_LIMIT_MS = 60_000;
 const LOOK_EVERY_MS = 200;
 const LINES_LOOKED_AT = 20;
 const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
 
-/** What nemeses may ask of the machine. */
+/** A capability that a nemesis may require of the test machine. */
 export type Need = 'namespaces' | 'proxy' | 'shim' | 'faketime' | 'cgroup' | 'schedstat' | 'prlimit';
 
-/** A process that ended although nobody ended it. */
+/** A process exit that the test did not cause. */
 export interface Ending {
   readonly name: string;
   readonly end: string;
   readonly lastLine: string;
-  /** It broke an invariant, or threw what no code expects. */
+  /** Whether the process's log shows a broken invariant or an unexpected exception. */
   readonly isBug: boolean;
 }
 
@@ -42,8 +42,8 @@ export interface WorldOptions {
 }
 
 /**
- * A real cluster and all that can go wrong with it. Nodes that end by themselves are started again, as a service
- * manager would, and noted.
+ * A real cluster, together with the means to inject network, disk and clock faults. Like a service manager, it restarts
+ * nodes that exit unexpectedly, and it records each such exit.
  */
 export class World {
   readonly cluster: TestCluster;
@@ -51,7 +51,7 @@ export class World {
   readonly #folder: string;
   readonly #disks: ReadonlyMap<string, FaultyDisk>;
   readonly endings: Ending[] = [];
-  /** Nodes that a nemesis has stopped, or is about to. */
+  /** The nodes that a nemesis has stopped or is about to stop. They are not restarted automatically. */
   readonly #held = new Set<string>();
   readonly #guard: Promise<void>;
   #isEnding = false;
@@ -127,7 +127,7 @@ export class World {
     return this.cluster.gatewayNames;
   }
 
-  /** One name for each process. */
+  /** The names of the nodes, with only one name for each process if several nodes share it. */
   get nodes(): readonly string[] {
     return this.processesOf([...this.stores, ...this.allocs, ...this.gateways]);
   }
@@ -136,7 +136,7 @@ export class World {
     return [...new Set(names.map((name) => this.cluster.processOf(name)))];
   }
 
-  /** The places that the wires connect. */
+  /** The names of the nodes' machines, which are the endpoints of network faults. */
   get machines(): readonly string[] {
     return this.nodes.map((name) => this.cluster.machineOf(name));
   }
@@ -152,13 +152,13 @@ export class World {
     return this.#disks.has(store);
   }
 
-  /** The name of a store that is none yet. */
+  /** Returns an unused name for a new store. */
   newStoreName(): string {
     this.#joiners += 1;
     return `store-${this.#joiners}`;
   }
 
-  /** A random store: by chance the leader, else a follower. */
+  /** Returns the leader in half of the calls, and otherwise a random follower. */
   async anyStore(random: SeededRandom): Promise<string> {
     const wantsLeader = random.chance(0.5);
     const leader = await this.cluster.leader();
@@ -167,7 +167,7 @@ export class World {
     return wantsLeader ? leader : follower;
   }
 
-  /** A random AllocSvr among those that own sections. */
+  /** Returns a random AllocSvr that owns sections. */
   async anyOwner(random: SeededRandom): Promise<string> {
     const owners = await until('an AllocSvr owns sections', WHOLE_LIMIT_MS, async () => {
       const statuses = await Promise.all(this.allocs.map((name) => this.cluster.allocStatus(name)));
@@ -177,7 +177,7 @@ export class World {
     return random.pick(owners);
   }
 
-  /** While `act` runs, these nodes are the nemesis's own to stop and to start. */
+  /** Suspends the automatic restart of these nodes while `act` runs, so that a nemesis can stop and start them. */
   async holding<Result>(names: readonly string[], act: () => Promise<Result>): Promise<Result> {
     for (const name of names) this.#held.add(name);
     try {
@@ -187,12 +187,14 @@ export class World {
     }
   }
 
-  /** The wall clock of a node is off by so many seconds from now on. */
+  /** Offsets a node's wall clock from the real time by `seconds`. */
   setClock(name: string, seconds: number): void {
     writeFileSync(join(this.#folder, `clock-${this.cluster.machineOf(name)}`), offset(seconds));
   }
 
-  /** Starts a node that may not want to: its first start can end with a storage error or a note of damage. */
+  /**
+   * Starts a node with retries, because its first start after a fault may exit with a storage error or report damage.
+   */
   async revive(name: string, tries = 5): Promise<void> {
     for (let attempt = 1; !this.cluster.isRunning(name); attempt += 1) {
       try {
@@ -208,8 +210,8 @@ export class World {
   }
 
   /**
-   * A store that came up after its disk was in trouble: when it is quarantined, the operator's command makes it a new
-   * member. True when that was needed.
+   * If a store is quarantined after a disk fault, re-adds it as a new member with `seqctl member replace`. Returns
+   * whether that was necessary.
    */
   async mend(store: string): Promise<boolean> {
     if (!(await this.isQuarantined(store))) return false;
@@ -223,7 +225,7 @@ export class World {
     return status.quarantine !== undefined;
   }
 
-  /** A command of an operator that must work. It may meet an election, so it is given three times. */
+  /** Runs a seqctl command that must succeed. It makes up to three attempts, because an election may be under way. */
   async seqctl(...args: readonly string[]): Promise<string> {
     for (let attempt = 1; ; attempt += 1) {
       const { code, stdout, stderr } = await this.cluster.run(
@@ -240,8 +242,8 @@ export class World {
   }
 
   /**
-   * Resolves once nothing is wrong: every node runs, every store is a voter that counts, every AllocSvr serves. Stores
-   * that are quarantined are replaced.
+   * Resolves once the cluster is healthy: every node runs, every store is a voter, and every AllocSvr serves. It
+   * replaces any quarantined store.
    */
   async untilWhole(): Promise<void> {
     let last = '';
@@ -261,7 +263,7 @@ export class World {
     rmSync(this.#folder, { recursive: true });
   }
 
-  /** Nothing more is started again, so that what ends now is at its end. */
+  /** Whether dispose() has begun. From then on, nodes that exit are not restarted. */
   get isEnding(): boolean {
     return this.#isEnding;
   }
@@ -283,7 +285,7 @@ export class World {
     return '';
   }
 
-  /** The service manager: starts again what ended by itself. */
+  /** Restarts nodes that have exited unexpectedly, as a service manager would. */
   async #watchOver(): Promise<void> {
     while (!this.#isEnding) {
       for (const name of this.nodes)
@@ -302,7 +304,7 @@ export class World {
   }
 }
 
-/** Why the machine cannot give what is needed; undefined when it can. */
+/** Returns the reason why a process's clock cannot be faked on this machine, or undefined if it can. */
 export function whyNotFaketime(): string | undefined {
   return existsSync(FAKETIME) ? undefined : 'the clock of a process cannot be faked here (package faketime)';
 }
@@ -315,7 +317,7 @@ export function clockEnv(folder: string, name: string): Record<string, string> {
   return { LD_PRELOAD: FAKETIME, FAKETIME_TIMESTAMP_FILE: file, FAKETIME_NO_CACHE: '1', ...steady };
 }
 
-/** Several libraries to load before, one after the other. */
+/** Merges sets of environment variables, and joins their LD_PRELOAD values so that all libraries are loaded. */
 function merge(parts: readonly Readonly<Record<string, string>>[]): Record<string, string> {
   const preloads = parts.flatMap(({ LD_PRELOAD }) => LD_PRELOAD ?? []);
   return { ...Object.assign({}, ...parts), ...(preloads.length > 0 && { LD_PRELOAD: preloads.join(':') }) } as Record<

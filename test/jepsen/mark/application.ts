@@ -1,5 +1,6 @@
-// One of several processes that share a workload's sends. Each also follows every inbox for a device of its own.
-// Its argument is ApplicationSettings as JSON. It sends 'ready', receives the start time, and sends an ApplicationLog.
+// This program is one of several processes that share the sends of a workload. Each process also follows every inbox,
+// as a device would. Its argument is ApplicationSettings as JSON.
+// It sends 'ready' to its parent, receives the start time, and finally sends an ApplicationLog.
 import { once } from 'node:events';
 import { messageOf } from '../../../src/base/errors.js';
 import { type SqlAddress, SqlPool } from '../../harness/processes/sql-pool.js';
@@ -9,7 +10,7 @@ import { connect, machineMs } from '../readers/service.js';
 import type { BusyWorkload } from './busy-workloads.js';
 import { openFeed, send } from './table-feed.js';
 
-/** The default of most drivers. Writers and the feed share it. */
+/** Most database drivers default to this pool size. The writers and the feed share one pool. */
 const POOL_SIZE = 10;
 const ATTEMPTS_MAX = 20;
 

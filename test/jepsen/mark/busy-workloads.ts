@@ -4,11 +4,11 @@ export interface BusyWorkload {
   readonly sendCount: number;
   /** The time between the starts of two sends. */
   readonly everyMs: number;
-  /** How long a transaction works after its insert. The sends take these in turn. */
+  /** How long a transaction stays open after its insert. The sends cycle through these values. */
   readonly workMs: readonly number[];
 }
 
-/** Correct writers that keep the locks of the mark busy. */
+/** Workloads whose writers are correct, but hold the mark's locks for much of the time. */
 export const BUSY_WORKLOADS: Readonly<Record<string, BusyWorkload>> = {
   'ten transactions of 400 ms a second': { inboxCount: 1, groupSize: 1, sendCount: 100, everyMs: 100, workMs: [400] },
   '30 group messages a second': { inboxCount: 40, groupSize: 20, sendCount: 300, everyMs: 1_000 / 30, workMs: [30] },

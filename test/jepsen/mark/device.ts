@@ -4,12 +4,12 @@ import type { SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause } from '../../harness/until.js';
 import type { Message } from './table-feed.js';
 
-/** The outcomes of a raise that the manual says to retry. MySQL reports a deadlock as 40001. */
+/** The error codes after which the manual says to retry raising a mark. MySQL reports a deadlock as 40001. */
 export const WRITER_IS_OPEN = ['55P03', '1205', '40001'];
 const RETRY_AFTER_MS = 1_000;
 const LONG_POLL_MS = 20_000;
 
-/** The copy of one inbox, and its cursor. */
+/** A sync client that keeps a copy of one inbox and a cursor. */
 export class Device {
   readonly inbox: string;
   /** The body of each message, by id. */
@@ -22,7 +22,9 @@ export class Device {
     this.inbox = inbox;
   }
 
-  /** Reads with a loop of its own and the raise of one counter, until the signal aborts. */
+  /**
+   * Follows the counter without a feed until the signal aborts. With `hasMark`, it raises the mark before each read.
+   */
   async follow(
     counter: Counter,
     { hasMark, signal, alsoRetries = [] }: { hasMark: boolean; signal: AbortSignal; alsoRetries?: readonly string[] },
@@ -48,7 +50,7 @@ export class Device {
     }
   }
 
-  /** Syncs until there is nothing more. */
+  /** Syncs until the feed reports that it has no more pages. */
   async catchUp(feed: Feed<Message>): Promise<void> {
     for (let more = true; more; ) {
       const page = await feed.sync(this.inbox, this.cursor);

@@ -11,15 +11,15 @@ const COPY = 'INSERT INTO copy SELECT * FROM messages';
 
 interface Change {
   readonly title: string;
-  /** The table's name afterwards. */
+  /** The table's name after the change. */
   readonly table?: string;
-  /** A former table that must stay protected. */
+  /** The name that the old table has after the change. That table must stay protected. */
   readonly former?: string;
   readonly postgres?: Steps;
   readonly mysql?: Steps;
 }
 
-/** An SQL script, or a function that may return another database to go on with. */
+/** An SQL script or a function. If the function returns a database, the test continues with that database. */
 type Steps = string | ((database: Database) => Promise<Database | void>);
 
 const onBoth = (steps: Steps) => ({ postgres: steps, mysql: steps });
@@ -96,7 +96,7 @@ const CHANGES: readonly Change[] = [
   },
 ];
 
-/** Takes a protected table through ordinary maintenance, and repeats the installation. */
+/** Tests that a table can be protected again after ordinary maintenance, such as a rename, a swap or a restore. */
 export function describeMaintenance(product: Product, current: () => Database): void {
   describe('after maintenance', () => {
     let server: MemorySeqServer;

@@ -15,7 +15,7 @@ import type { Product, SqlPool } from '../../harness/processes/sql-pool.js';
 
 const LONGEST_FEED = 'f'.repeat(40);
 
-/** Tests what a team meets while it lives with the mark: drivers, rejections, warnings and resets. */
+/** Tests everyday use of the mark: installation through a driver, error messages, warnings and resets. */
 export function describeMigrations(product: Product, current: () => Database): void {
   const isPostgres = product === 'PostgreSQL';
   const marksOf = (feed: string) => (isPostgres ? `seqsvr_mark.marks_${feed}` : `seqsvr_marks_${feed}`);

@@ -17,7 +17,7 @@ const WRITER_COUNT = 2;
 const READ_CONNECTION_COUNT = 24;
 const FEED_CONNECTION_COUNT = 10;
 const PAGE_SIZE = 5;
-/** A crash holds readers back, which hides mistakes, so most of a run must lie between crashes. */
+/** A crash delays readers, which hides the writers' mistakes, so crashes must be far enough apart. */
 const ROUND_MS = 7_000;
 const ROUNDS_PER_FAILOVER = 3;
 const WRITE_LIMIT_MS = 480_000;
@@ -29,7 +29,7 @@ interface RowCounts {
   readonly missed: number;
 }
 
-/** Runs the same wrong writers and crashes with and without the trigger. */
+/** Runs the same incorrect writers through the same crashes, once with the trigger and once without it. */
 export function describeMistakes(current: () => Database): void {
   describe('eight mistakes, while writers and the AllocSvr are killed', function () {
     this.timeout(WRITE_LIMIT_MS + 120_000);
@@ -54,7 +54,7 @@ async function countRows(database: Database, { hasMark }: { hasMark: boolean }):
   await database.createTable();
   if (hasMark) await database.install().then(() => database.protect());
   const pool = database.connect({ size: READ_CONNECTION_COUNT });
-  // Some inboxes lack one kind of reader, whose raises would otherwise hide a fault of the others.
+  // Some inboxes lack one kind of reader, because the marks that it raises would hide a bug in the other kinds.
   const devicesOf = (names: RegExp) =>
     MISTAKES.flatMap(inboxesOf)
       .filter((inbox) => names.test(inbox))
@@ -118,7 +118,7 @@ async function catchUp(client: SeqClient, devices: readonly Device[]): Promise<v
   await untilTrue(() => devices.every(({ cursor }, at) => cursor >= lasts[at]!));
 }
 
-/** Counts the stored rows that one of their devices lacks, or holds with another body. */
+/** Counts, for each mistake, the stored rows that a device of their inbox lacks or holds with a different body. */
 async function compare(database: Database, devices: readonly Device[]): Promise<RowCounts[]> {
   const counts: RowCounts[] = [];
   for (const mistake of MISTAKES) {

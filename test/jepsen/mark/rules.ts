@@ -3,10 +3,10 @@ import { type Database, insert, outcomeOf, raise } from '../../harness/processes
 import { type Product, SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause, until } from '../../harness/until.js';
 
-/** Longer than both products' timeouts of a raise. */
+/** This limit exceeds the lock timeout for raising a mark on both PostgreSQL and MySQL. */
 const RAISE_LIMIT_MS = 4_000;
 const REPLAY_LIMIT_MS = 30_000;
-/** The WAL writer can flush a single asynchronous commit by chance. */
+/** The flush check is repeated, because the WAL writer can flush a single asynchronous commit by chance. */
 export const FLUSH_CHECK_COUNT = 20;
 
 interface Scene {
@@ -25,7 +25,7 @@ interface Rule {
   readonly title: string;
   readonly postgres?: Expectation;
   readonly mysql?: Expectation;
-  /** Begins with a protected table that holds row 100, which a reader has passed. */
+  /** Runs the scenario and returns its outcome. The table starts protected, with row 100 and the mark at 100. */
   play(scene: Scene): Promise<string>;
 }
 
@@ -223,7 +223,7 @@ const RULES: readonly Rule[] = [
   },
 ];
 
-/** Plays each rule with the SQL file as shipped, and then with the rule taken out. */
+/** Tests each rule with the SQL file as shipped, and checks that the outcome changes if the rule is removed. */
 export function describeRules(product: Product, current: () => Database): void {
   describe('rules', () => {
     for (const rule of RULES) {
@@ -252,7 +252,7 @@ async function play(rule: Rule, database: Database): Promise<string> {
   return rule.play({ database, writer, reader });
 }
 
-/** Returns the outcome of a statement while row 101 is uncommitted, or 'blocked'. Then it commits the row. */
+/** Runs a statement while row 101 is uncommitted, then commits the row. Returns the outcome, or 'blocked'. */
 async function besideOpenWriter(writer: SqlPool, inbox: string, statement: () => Promise<unknown>): Promise<string> {
   await writer.query('BEGIN');
   await insert(writer, 101, { inbox });

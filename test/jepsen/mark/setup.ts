@@ -16,7 +16,10 @@ const UUID = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11';
 const UUID_BYTES = Buffer.from(UUID.replaceAll('-', ''), 'hex');
 const WIDE_COLUMN_COUNT = 100;
 
-/** A column's type, a stored value, a reader's spelling of it, another counter, and an argument that must fail. */
+/**
+ * One test case: a column type, a stored counter id, the same id as a reader may spell it, a different id, and an id
+ * that must be rejected.
+ */
 type Spellings = readonly [type: string, stored: SqlValue, same: SqlValue, other: SqlValue, invalid?: SqlValue];
 
 const COMMON_TYPES: readonly Spellings[] = [

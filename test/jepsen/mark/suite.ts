@@ -3,7 +3,7 @@ import type { Product } from '../../harness/processes/sql-pool.js';
 import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
 import { skip } from '../../harness/skip.js';
 
-/** Declares tests that share a server of one product. Each gets an empty database. */
+/** Declares tests that share one database server. Each test gets an empty database. */
 export function describeOn(product: Product, describeTests: (current: () => Database) => void, version?: string): void {
   const name = version === undefined ? product : `${product} ${version}`;
   describe(`the mark as a trigger on ${name}`, function () {

@@ -20,7 +20,7 @@ interface Options {
   readonly onError?: (error: unknown) => void;
 }
 
-/** Opens the feed of the table `messages`, with default settings. A failed callback fails the process. */
+/** Opens a feed on the table `messages`. By default, an error in one of its callbacks crashes the process. */
 export function openFeed(
   client: SeqClient,
   pool: SqlPool,
@@ -53,7 +53,7 @@ export async function readMany(pool: SqlPool, requests: readonly RowsRequest[]):
   return answers;
 }
 
-/** Stores a message for each inbox in a correct transaction, which ends with `work`. */
+/** Stores a message for each inbox in one correctly written transaction, and runs `work` before the commit. */
 export function send(
   client: SeqClient,
   pool: SqlPool,

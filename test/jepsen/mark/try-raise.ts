@@ -10,7 +10,7 @@ const ENTRY_COUNT_MAX = 1_000;
 const WAIT_MAX_MS = 60_000;
 const SEQ_MAX = 2n ** 63n - 1n;
 const CONDITION_LIMIT_MS = 30_000;
-/** Longer than the lock timeout of a call without a wait. */
+/** This delay exceeds the lock timeout that try_raise uses when the caller does not ask it to wait. */
 const SLOW_WRITER_MS = 2_200;
 
 const UNUSUAL_IDS = [
@@ -206,7 +206,8 @@ export function describeTryRaise(product: Product, current: () => Database): voi
     });
 
     it('counts a deadlock as busy', async () => {
-      // PostgreSQL aborts the session that checks first, and InnoDB the one that has written less.
+      // The raise must be the victim. PostgreSQL aborts the session that checks for a deadlock first, and InnoDB aborts
+      // the session that has written less.
       if (isPostgres) await writer.query(`SET deadlock_timeout = ${WAIT_MAX_MS}`);
       await openWriter();
       const raising = tryRaise(reader, `[["ada","200",${WAIT_MAX_MS}]]`);
@@ -214,7 +215,7 @@ export function describeTryRaise(product: Product, current: () => Database): voi
       if (isPostgres) {
         await writer.query(`LOCK ${marksTable}; ROLLBACK`);
       } else {
-        // The second writer queues behind the raise, and the first one then waits for its row.
+        // The second writer queues behind the raise. The first writer then waits for the second writer's row.
         const second = insert(database.connect(), 102);
         await untilWaiting(2);
         await Promise.all([second, writer.query("DELETE FROM messages WHERE inbox = 'ada' AND id = 'id-102'")]);
@@ -303,7 +304,10 @@ export function describeTryRaise(product: Product, current: () => Database): voi
     await insert(writer, 101);
   }
 
-  /** A wait would end in a rollback, so the new marks also show that the call did not wait. */
+  /**
+   * Checks that try_raise skips the counters of an open writer. A lock wait would end in a rollback, so the raised
+   * marks of the other counters also prove that the call did not wait.
+   */
   async function expectSkips(): Promise<void> {
     const batch = '[["abe","5"],["ada","200"],["bob","200"],["new","7"],["ada","50"],["zoe","9"]]';
     await openWriter();
@@ -337,7 +341,7 @@ export function describeTryRaise(product: Product, current: () => Database): voi
   }
 }
 
-/** Escapes JSON as Python does. */
+/** Escapes non-ASCII characters in JSON, as Python does by default. */
 function asAscii(json: string): string {
   return json.replaceAll(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }

@@ -76,7 +76,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
         if (version !== '0.7.0') await grant('seqsvr_mark_try_raise_inboxes');
 
         const [writes, reads] = [database.connect({ size: WRITER_COUNT }), database.connect({ size: 6, user })];
-        // Only MySQL lacks a procedure for a moment.
+        // Only on MySQL does the upgrade briefly drop a procedure, so that calls to it fail with 42000.
         const alsoRetries = product === 'MySQL' ? ['42000'] : [];
         const onError = (error: unknown) => void (alsoRetries.includes(sqlStateOf(error)!) || Promise.reject(error));
         const [looping, following] = [new Device(reads, 'ada'), new Device(reads, 'bob')];

@@ -1,4 +1,4 @@
-// A process that makes every mistake until it is killed. Its argument is WriterSettings as JSON.
+// This process runs all the incorrect writers until it is killed. Its argument is WriterSettings as JSON.
 import { LateCommit, SeqError } from '../../../src/client/client.js';
 import { type SqlAddress, SqlPool, sqlStateOf } from '../../harness/processes/sql-pool.js';
 import { SeededRandom } from '../../harness/seeded-random.js';

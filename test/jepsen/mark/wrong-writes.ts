@@ -18,11 +18,11 @@ export interface Send {
   readonly pool: SqlPool;
   readonly inbox: string;
   readonly otherInbox: string;
-  /** The previous attempt failed. */
+  /** Whether the previous attempt failed. */
   readonly isRetry: boolean;
 }
 
-/** Each of these can commit a change after its number has become stable. */
+/** Incorrect ways to write, by name. Each can commit a change after its number has become stable. */
 export const WRONG_WRITES: Readonly<Record<string, (send: Send) => Promise<unknown>>> = {
   'no scope': (send) => send.pool.transaction((db) => writeAndWork(db, send)),
   'second client': (send) =>
@@ -63,7 +63,7 @@ export const WRONG_WRITES: Readonly<Record<string, (send: Send) => Promise<unkno
   },
 };
 
-/** Each mistake has its own inboxes. Otherwise a late writer would hold the readers back, and hide the others. */
+/** Each mistake has its own inboxes, because a late writer would delay readers and so hide the other mistakes. */
 export function inboxesOf(mistake: string): string[] {
   return Array.from({ length: INBOXES_PER_MISTAKE }, (_, at) => `${mistake}/${at}`);
 }

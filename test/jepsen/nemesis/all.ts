@@ -14,7 +14,7 @@ import { blockedInbound, cutConnections, delay, loss, partition } from './networ
 import { drain, leaderTransfer, membership } from './operators.js';
 import { kill, pauseNodes, rollingRestart } from './processes.js';
 
-/** All kinds of trouble, in the order of a campaign. */
+/** All nemeses (fault injectors), in the order in which a campaign runs them. */
 export const NEMESES: readonly Nemesis[] = [
   kill,
   pauseNodes,
@@ -41,7 +41,7 @@ export const NEMESES: readonly Nemesis[] = [
   blockedInbound,
 ];
 
-/** Asks the machine once. By need: why it cannot be had here, undefined when it can. */
+/** Returns a function that says why this machine cannot meet a need, or undefined if it can. It caches results. */
 export function machineLimits(): (need: Need) => string | undefined {
   const known = new Map<Need, string | undefined>();
   return (need) => {
@@ -52,7 +52,7 @@ export function machineLimits(): (need: Need) => string | undefined {
 
 const LIMITS: Readonly<Record<Need, () => string | undefined>> = {
   namespaces: () => Network.whyNot(),
-  // Where there are no namespaces, whose connection it is can only be told on Linux.
+  // Without namespaces, the proxy must find out which process opened a connection, which works only on Linux.
   proxy: () => (process.platform === 'linux' ? undefined : 'connections can be told apart on Linux only'),
   shim: whyNoShim,
   faketime: whyNotFaketime,

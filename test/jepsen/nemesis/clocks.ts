@@ -3,8 +3,8 @@ import { LEASE_MS } from '../world.js';
 import type { Nemesis } from './nemesis.js';
 
 /**
- * The wall clocks of some nodes jump by a second to an hour, forward or back, and later return; that of an AllocSvr
- * always.
+ * Shifts the wall clocks of some nodes forward or back by one second to one hour, and later resets them. At least one
+ * AllocSvr is always affected.
  */
 export const clock: Nemesis = {
   name: 'clock',
@@ -18,7 +18,7 @@ export const clock: Nemesis = {
     await pause(durationMs);
     for (const name of victims) world.setClock(name, 0);
     await pause(LEASE_MS / 2);
-    // An AllocSvr says that its clocks moved apart; stores look at no wall clock.
+    // An AllocSvr logs when its wall clock jumps relative to its monotonic clock. Stores do not use the wall clock.
     const isSeen = world.cluster.logHas(alloc, 'clockJumped');
     return {
       what: `wall clocks of ${victims.join(' ')} ${seconds} s off for ${durationMs} ms`,

@@ -6,8 +6,8 @@ import { BrokenGuarantee, type Nemesis } from './nemesis.js';
 const FOUND_WITHIN_MS = 30_000;
 
 /**
- * The data directory of a store is gone. Empty, it counts for nothing; then it joins as a new member in the place of
- * the old one.
+ * Deletes a store's data directory. If the store starts empty, it must not count as a member. It then joins as a new
+ * member that replaces the old one.
  */
 export const lostDirectory: Nemesis = {
   name: 'lost-dir',
@@ -34,7 +34,7 @@ export const lostDirectory: Nemesis = {
   },
 };
 
-/** A store gets back its directory as it was some time ago. It must be found out, and is replaced. */
+/** Replaces a store's data directory with an older copy. The store must be quarantined, and is then replaced. */
 export const oldCopy: Nemesis = {
   name: 'old-copy',
   needs: [],
@@ -58,7 +58,7 @@ export const oldCopy: Nemesis = {
       wipe(world, store);
       cpSync(copy, world.cluster.dataDirOf(store), { recursive: true });
       if (world.hasDisk(store)) world.diskOf(store).noteAllSynced();
-      // It comes up as the node it was, and must find out by itself that it is not.
+      // The store starts with its old identity, and must detect without an operator that its data is stale.
       await until(`the old copy of ${store} counts for nothing`, FOUND_WITHIN_MS, async () => {
         if (!world.cluster.isRunning(store)) await world.cluster.start(store).catch(() => undefined);
         return (await world.cluster.storeStatus(store)).quarantine !== undefined || undefined;
@@ -79,7 +79,7 @@ function wipe(world: World, store: string): void {
   if (world.hasDisk(store)) world.diskOf(store).noteAllSynced();
 }
 
-/** As an operator who does not know would: it must not become the node that it was. */
+/** Starts the store on an empty directory, as an unaware operator would. It must not regain its membership. */
 async function startEmpty(world: World, store: string): Promise<void> {
   await world.cluster.start(store).catch(() => undefined);
   await pause(LEASE_MS);
@@ -91,10 +91,10 @@ async function startEmpty(world: World, store: string): Promise<void> {
   await world.cluster.kill(store);
 }
 
-/** The file of a founder, or of one that joined, as that of one that joins. */
+/** Converts the config of a founder, or of a store that joined later, into a config for joining the cluster. */
 function asJoiner(config: Record<string, unknown>, store: string, address: string): object {
   const { nodeId, ...rest } = config;
-  // Who joined has neither an id in its file nor itself among the founders.
+  // A store that joined later needs no change: its config has no node id and does not list it as a founder.
   if (nodeId === undefined) return config;
   const founders = config['members'] as readonly { readonly name: string; readonly peerAddress: string }[];
   return {

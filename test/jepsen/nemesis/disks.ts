@@ -7,7 +7,7 @@ const ENDS_WITHIN_MS = 15_000;
 /** The limit that GUARANTEES.md states for an election on slow disks. */
 const PROGRESS_WITHIN_MS = 20_000;
 
-/** The disk of a store takes some more bytes, then none. The store must end; with space again it comes back. */
+/** Fills a store's disk after a few more bytes. The store must exit, and recover once there is space again. */
 export const diskFull: Nemesis = {
   name: 'disk-full',
   needs: ['shim'],
@@ -22,7 +22,7 @@ export const diskFull: Nemesis = {
   },
 };
 
-/** A sync of a store fails, once or from then on. The store must end. */
+/** Makes a store's syncs fail, either once or until the disk is healed. The store must exit. */
 export const fsyncError: Nemesis = {
   name: 'fsync-error',
   needs: ['shim'],
@@ -38,7 +38,7 @@ export const fsyncError: Nemesis = {
   },
 };
 
-/** The disk of ONE store lies about syncs for a while; then it loses power, and all that it lied about. */
+/** Makes ONE store's disk report syncs that it did not perform, then cuts the power so that those writes are lost. */
 export const lyingFsync: Nemesis = {
   name: 'lying-fsync',
   needs: ['shim'],
@@ -54,7 +54,7 @@ export const lyingFsync: Nemesis = {
       const lost = disk.losePower(random);
       disk.heal();
       await world.revive(store);
-      // Nothing on its own disk tells: the others know what it said it had.
+      // The store cannot detect the loss from its own disk. Only its peers know which entries it had acknowledged.
       await pause(LEASE_MS);
       if (!world.cluster.isRunning(store)) await world.revive(store);
       const isReplaced = await world.mend(store);
@@ -69,7 +69,7 @@ export const lyingFsync: Nemesis = {
   },
 };
 
-/** All stores, or all nodes, lose power at once; what was not synced is gone. */
+/** Cuts the power of all stores, or of all nodes, at the same time. Unsynced data is lost. */
 export const powerLoss: Nemesis = {
   name: 'power-loss',
   needs: ['shim'],
@@ -93,7 +93,7 @@ export const powerLoss: Nemesis = {
   },
 };
 
-/** Each sync of one store takes 1 to 30 s. If the others are a quorum, they must go on meanwhile. */
+/** Makes each sync of one store take 1 to 30 s. If the other stores form a quorum, they must keep committing. */
 export const hungDisk: Nemesis = {
   name: 'hung-disk',
   needs: ['shim'],
@@ -118,7 +118,7 @@ export const hungDisk: Nemesis = {
   },
 };
 
-/** Each sync of all stores takes 0.3 to 1 s, and the leader may crash. The cluster must go on while they stay slow. */
+/** Makes every store's syncs take 0.3 to 1 s, and may kill the leader. The cluster must still make progress. */
 export const slowDisks: Nemesis = {
   name: 'slow-disks',
   needs: ['shim'],
@@ -150,12 +150,12 @@ async function requireProgress({ cluster, allocs }: World, fault: string): Promi
     const leader = await cluster.storeStatus(await cluster.leader());
     if (first?.term !== leader.term) first = leader;
     const statuses = await Promise.all(allocs.map((name) => cluster.allocStatus(name)));
-    // One entry could be the no-op of a new leader.
+    // Require two entries, because a single one could be the no-op of a new leader.
     return (leader.appliedIndex > first.appliedIndex + 1n && statuses.every(({ isServing }) => isServing)) || undefined;
   });
 }
 
-/** A store whose disk fails ends by itself, and comes back once the disk is healed. */
+/** Injects a disk fault into one store, checks that the store exits, and restarts it once the disk is healed. */
 async function failing(
   world: World,
   random: SeededRandom,
@@ -171,7 +171,7 @@ async function failing(
     const disk = world.diskOf(store);
     const refused = disk.counts.refused + disk.counts.failed;
     options.begin(store);
-    // A write may have been taken for good before the fault, so nothing happens until the next one is due.
+    // The store's last write may have completed before the fault began, so it fails only at its next write.
     const hasEnded = await until(`${store} ends by itself`, ENDS_WITHIN_MS, () =>
       world.cluster.isRunning(store) ? undefined : true,
     ).catch(() => false);

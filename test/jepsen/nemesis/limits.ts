@@ -10,7 +10,7 @@ const CPU = '/sys/fs/cgroup/cpu';
 const PERIOD_US = 100_000;
 const CONNECTIONS = 40;
 
-/** A node gets 1 to 10 % of one CPU. */
+/** Limits one node to between 1 and 10 % of a CPU. */
 export const cpuQuota: Nemesis = {
   name: 'cpu-quota',
   needs: ['cgroup'],
@@ -38,7 +38,10 @@ export const cpuQuota: Nemesis = {
   },
 };
 
-/** An owner gets 3 to 12 % of one CPU, and must work off a pause under that limit. The pause may outlast its lease. */
+/**
+ * Pauses a section owner, possibly for longer than its lease. The owner must then work through its backlog with only 3
+ * to 12 % of a CPU.
+ */
 export const cpuLimit: Nemesis = {
   name: 'cpu-limit',
   needs: ['schedstat'],
@@ -57,7 +60,7 @@ export const cpuLimit: Nemesis = {
   },
 };
 
-/** A node may open no more files than it has, while connections come; then it may again. */
+/** Lowers a node's limit of open files to about its current use, opens connections to it, and restores the limit. */
 export const fileLimit: Nemesis = {
   name: 'file-limit',
   needs: ['prlimit'],
@@ -70,7 +73,7 @@ export const fileLimit: Nemesis = {
     execFileSync('prlimit', ['--pid', String(pid), `--nofile=${limit}:`]);
     const sockets = Array.from({ length: CONNECTIONS }, () => knock(world, name));
     await pause(durationMs);
-    // Every number that it may use is in use: the next file, or connection, could not be opened.
+    // If every file descriptor below the limit is in use, the node could not open another file or connection.
     const isExhausted = world.cluster.isRunning(name) && openOf(pid).filter((file) => file < limit).length === limit;
     if (world.cluster.isRunning(name)) execFileSync('prlimit', ['--pid', String(pid), `--nofile=${before}:`]);
     for (const socket of sockets) socket.destroy();

@@ -1,23 +1,23 @@
 import type { SeededRandom } from '../../harness/seeded-random.js';
 import type { Need, World } from '../world.js';
 
-/** What one strike did. */
+/** The result of a strike, which is one injection of a fault. */
 export interface Strike {
-  /** For people: to whom, what, for how long. */
+  /** A description for the report: which fault hit which nodes, and for how long. */
   readonly what: string;
-  /** What shows that it really happened; undefined: it did not. */
+  /** Evidence that the fault took effect, or undefined if it did not. */
   readonly proof: string | undefined;
 }
 
-/** A strike showed that a guarantee does not hold. Everything else that a strike throws only makes the run invalid. */
+/** A strike throws this error when a guarantee is violated. Any other error only makes the run invalid. */
 export class BrokenGuarantee extends Error {
   override readonly name = 'BrokenGuarantee';
 }
 
-/** One kind of trouble. */
+/** A nemesis injects one kind of fault. */
 export interface Nemesis {
   readonly name: string;
   readonly needs: readonly Need[];
-  /** Once: it does harm, waits, and heals what it did. Every choice comes from `random`, so that a seed replays. */
+  /** Injects the fault once, waits, and undoes it. Every choice comes from `random`, so that a seed can be replayed. */
   strike(world: World, random: SeededRandom): Promise<Strike>;
 }

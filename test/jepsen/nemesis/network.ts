@@ -8,7 +8,7 @@ import type { Nemesis, Strike } from './nemesis.js';
 
 type Pair = readonly [one: string, other: string];
 
-/** Six shapes, each of them cut both ways or one way. */
+/** Partitions the network in one of six shapes, cutting the links in one direction or in both. */
 export const partition: Nemesis = {
   name: 'partition',
   needs: ['proxy'],
@@ -18,7 +18,7 @@ export const partition: Nemesis = {
       .pairs(world, random)
       .map(([one, other]): Pair => [world.cluster.machineOf(one), world.cluster.machineOf(other)])
       .filter(([one, other]) => one !== other);
-    // A ring of three is one only when it is cut one way: else all would be cut from all.
+    // A ring of three stores must be cut in one direction only. Cutting both would isolate every store.
     const isOneWay = shape.isOneWay?.(world) ?? random.chance(0.5);
     const isTurned = random.chance(0.5);
     const ways = pairs.flatMap(([one, other]): Way[] => {
@@ -38,7 +38,10 @@ export const partition: Nemesis = {
   },
 };
 
-/** Nobody reaches an owner, which still renews its lease. The block may end before, during or after the forced move. */
+/**
+ * Blocks inbound traffic to a section owner, which can still renew its lease. The block may end before, during or after
+ * the forced move of its sections.
+ */
 export const blockedInbound: Nemesis = {
   name: 'blocked-inbound',
   needs: ['namespaces'],
@@ -57,7 +60,7 @@ export const blockedInbound: Nemesis = {
   },
 };
 
-/** Some percent of all packets of some nodes are lost. */
+/** Drops 1 to 30 % of the packets of some nodes. */
 export const loss: Nemesis = {
   name: 'loss',
   needs: ['namespaces'],
@@ -74,7 +77,7 @@ export const loss: Nemesis = {
   },
 };
 
-/** What comes to some nodes comes late, with jitter. */
+/** Delays the traffic to some nodes, with jitter. */
 export const delay: Nemesis = {
   name: 'delay',
   needs: ['proxy'],
@@ -93,7 +96,7 @@ export const delay: Nemesis = {
   },
 };
 
-/** Connections end in the middle of a message, by an orderly end or a reset, again and again. */
+/** Repeatedly closes or resets the connections to some nodes in the middle of a message. */
 export const cutConnections: Nemesis = {
   name: 'cut',
   needs: ['proxy'],
@@ -157,7 +160,7 @@ const SHAPES: readonly Shape[] = [
   },
 ];
 
-/** Begins, waits, heals, and looks at what the wires counted meanwhile. */
+/** Starts a network fault, waits, and heals it. The proof comes from the change in the network's fault counters. */
 async function during(
   world: World,
   options: {
@@ -185,7 +188,7 @@ function lasting(random: SeededRandom): number {
   return Math.round(LEASE_MS * (0.5 + random.below(250) / 100));
 }
 
-/** At least one. */
+/** Returns a random, non-empty subset of the names. */
 function some(names: readonly string[], random: SeededRandom): readonly string[] {
   const chosen = names.filter(() => random.chance(0.5));
   return chosen.length > 0 ? chosen : [random.pick(names)];
@@ -195,7 +198,10 @@ function isLeft(random: SeededRandom): () => boolean {
   return () => random.chance(0.5);
 }
 
-/** Every pair with one end on the left and the other not. With one side empty: the first alone. */
+/**
+ * Returns every pair of a node in `left` and a node outside it. If either side would be empty, the first node alone
+ * forms the left side.
+ */
 function across(left: readonly string[], all: readonly string[]): readonly Pair[] {
   const side = left.length === 0 || left.length === all.length ? all.slice(0, 1) : left;
   return side.flatMap((one) => all.filter((other) => !side.includes(other)).map((other): Pair => [one, other]));

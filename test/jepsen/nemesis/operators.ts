@@ -5,10 +5,7 @@ import type { Nemesis } from './nemesis.js';
 
 const REMOVED_WITHIN_MS = 30_000;
 
-/**
- * A store is added, one is removed, or one is replaced by another machine. The number of stores stays between three and
- * five.
- */
+/** Adds a store, removes one, or replaces one with a new machine. The number of stores stays between three and five. */
 export const membership: Nemesis = {
   name: 'membership',
   needs: [],
@@ -27,7 +24,7 @@ export const membership: Nemesis = {
   },
 };
 
-/** Leadership goes to another store, some times in a row. */
+/** Transfers the leadership to another store, one to three times in a row. */
 export const leaderTransfer: Nemesis = {
   name: 'leader-transfer',
   needs: [],
@@ -43,7 +40,7 @@ export const leaderTransfer: Nemesis = {
   },
 };
 
-/** An AllocSvr is emptied while it runs, and may have sections again later. */
+/** Drains a running AllocSvr, and later allows it to own sections again. */
 export const drain: Nemesis = {
   name: 'drain',
   needs: [],
@@ -82,7 +79,10 @@ async function replaceOne(world: World, random: SeededRandom): Promise<string> {
   return `${victim} replaced by ${name}`;
 }
 
-/** Whoever is removed is told, and ends by itself. An AllocSvr that shared its process then runs alone. */
+/**
+ * Runs `act` to remove a store, which must then learn of its removal and exit. An AllocSvr that shared the store's
+ * process is restarted in a process of its own.
+ */
 async function leave(world: World, victim: string, act: () => Promise<string>): Promise<void> {
   const allocs = world.allocs.filter((name) => world.cluster.processOf(name) === victim);
   await world.holding([victim, ...allocs], async () => {

@@ -5,7 +5,7 @@ import { LEASE_MS, type World } from '../world.js';
 import type { Nemesis } from './nemesis.js';
 import { isAlive } from '../../harness/processes/is-alive.js';
 
-/** kill -9 of one node, of a minority of stores and some AllocSvrs, or of everything. */
+/** Sends SIGKILL to one node, to a minority of the stores and some AllocSvrs, or to all nodes, and restarts them. */
 export const kill: Nemesis = {
   name: 'kill',
   needs: [],
@@ -26,7 +26,7 @@ export const kill: Nemesis = {
   },
 };
 
-/** SIGSTOP of one or two nodes for 0.1 to 5 leases, then SIGCONT. */
+/** Pauses one or two nodes with SIGSTOP for 0.1 to 5 lease durations, then resumes them with SIGCONT. */
 export const pauseNodes: Nemesis = {
   name: 'pause',
   needs: [],
@@ -52,7 +52,10 @@ export const pauseNodes: Nemesis = {
   },
 };
 
-/** SIGTERM and start of every node, one after the other, each after the one before serves again. */
+/**
+ * Restarts either all stores, or all AllocSvrs and gateways, one at a time with SIGTERM. After each restart it waits
+ * until the cluster is healthy.
+ */
 export const rollingRestart: Nemesis = {
   name: 'rolling-restart',
   needs: [],
@@ -81,7 +84,7 @@ async function victimsOf(world: World, random: SeededRandom): Promise<readonly s
   return world.nodes;
 }
 
-/** T: stopped (Linux); elsewhere nobody says. */
+/** Returns the process state from /proc, where T means stopped. Other systems do not report it, so T is assumed. */
 function stateOf(pid: number): string | undefined {
   if (process.platform !== 'linux') return 'T';
   return /^State:\s+(\w)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1];

@@ -8,9 +8,9 @@ export const JOINS_PER_SECOND = 14;
 const USER_COUNT = 4_000;
 const GROUP_COUNT = 20;
 const GROUP_SIZE = 20;
-/** One message in so many goes to a group. */
+/** One in this many messages goes to a group. */
 const GROUP_EVERY = 20;
-/** A send that would exceed this waits, which lowers the rate. */
+/** While this many sends are in flight, further ones are skipped, which lowers the rate. */
 const SENDS_IN_FLIGHT_MAX = 256;
 const RETRY_MS = 200;
 const TICK_MS = 5;
@@ -26,19 +26,22 @@ interface Page {
 interface Device {
   readonly user: number;
   readonly received: Set<string>;
-  /** The acknowledged messages for its user. */
+  /** The ids of the acknowledged messages for this user, all of which the device must receive. */
   readonly owed: string[];
   cursor: string;
-  /** `undefined` while it is offline. */
+  /** The request that streams the device's messages, or `undefined` while the device is offline. */
   stream: ClientRequest | undefined;
   onlineSinceMs: number;
 }
 
-/** The users of examples/chat, each with one device. They send until it is acknowledged, and come and go. */
+/**
+ * Simulates the users of examples/chat, each with one device. They go online and offline, and retry each message until
+ * it is acknowledged.
+ */
 export class ChatUsers {
-  /** The times from the database's insert to a device that was online. */
+  /** The delay of each message from its database insert to its arrival at a device that was online. */
   readonly delaysMs: number[] = [];
-  /** What devices were told instead of a page. */
+  /** The errors that devices received instead of a page. */
   readonly errors: string[] = [];
   sentCount = 0;
   owedCount = 0;
@@ -65,7 +68,7 @@ export class ChatUsers {
     await this.#connectAll(this.#devices.slice(0, ONLINE_COUNT));
   }
 
-  /** Sends at a rate while users join and leave, until `isDone`. */
+  /** Sends messages at the given rate while users connect and disconnect, until `isDone` returns true. */
   async live(sendsPerSecond: number, isDone: () => boolean): Promise<void> {
     const sending = new Set<Promise<void>>();
     const startMs = performance.now();
@@ -95,7 +98,7 @@ export class ChatUsers {
     this.owedCount += devices.length;
   }
 
-  /** Brings everybody online, and returns how many acknowledged messages have not arrived after a minute. */
+  /** Connects all devices, and returns how many acknowledged messages have not arrived after a minute. */
   async countMissed(): Promise<number> {
     await this.#connectAll(this.#devices.filter(({ stream }) => stream === undefined));
     const missedCount = () =>
@@ -147,7 +150,7 @@ export class ChatUsers {
   #receive(device: Device, { messages = [], cursor = device.cursor, error }: Page): void {
     if (error !== undefined) this.errors.push(error);
     for (const { id, sentAt } of messages) {
-      // Date.parse() drops what is below a millisecond.
+      // Date.parse() drops fractions of a millisecond, so add them back.
       const sentMs = Date.parse(sentAt) + Number(`0.${/\.\d{3}(\d+)/.exec(sentAt)?.[1] ?? 0}`);
       if (!device.received.has(id) && sentMs > device.onlineSinceMs) this.delaysMs.push(wallMs() - sentMs);
       device.received.add(id);
@@ -155,7 +158,7 @@ export class ChatUsers {
     device.cursor = cursor;
   }
 
-  /** Repeats a request at any backend until one accepts it. Throws if one calls it invalid. */
+  /** Retries a request at random backends until one accepts it. Throws if a backend rejects it as invalid. */
   async #call(method: string, path: string, body?: object): Promise<void> {
     for (;;) {
       const options = { host: '127.0.0.1', port: this.#random.pick(this.#ports), method, path, agent: this.#agent };

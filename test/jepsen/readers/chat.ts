@@ -17,7 +17,7 @@ import { quantileOf } from './trail.js';
 const EXAMPLE = join(projectRoot, 'examples', 'chat');
 const RATES = [5, 500] as const;
 const DELIVERIES_MAX = 200_000;
-/** Each phase lasts this many times as long as other measurements, because 5 sends a second are few. */
+/** Each phase lasts this many times as long as other measurements, because 5 sends a second give few samples. */
 const PHASE_FACTOR = 4;
 const COUNTED_SENDS = 20;
 const OPERATIONS_PER_SEND_MAX = 5;
@@ -30,14 +30,17 @@ interface Settings {
   readonly seed: number;
 }
 
-/** Two processes of the example. */
+/** Two backend processes of examples/chat. */
 interface Backends {
   readonly ports: readonly number[];
   readonly crashOne: () => Promise<void>;
   readonly stop: () => Promise<unknown>;
 }
 
-/** Runs examples/chat on a counter row and two layouts. Returns false if a message is missed or costs too much. */
+/**
+ * Runs examples/chat with a counter row in PostgreSQL, and then on two seqsvr layouts. Returns false if a message is
+ * missed, a stream fails, or a send needs too many operations.
+ */
 export async function compareChats(settings: Settings): Promise<boolean> {
   const [postgres, haproxy, go] = ['postgres', 'haproxy', 'go'].map((name) => findProgram(name));
   if (postgres === undefined || haproxy === undefined || go === undefined) {
@@ -48,7 +51,7 @@ export async function compareChats(settings: Settings): Promise<boolean> {
   const stops: (() => Promise<unknown>)[] = [() => cluster.dispose()];
   try {
     await run([go, 'build', '-buildvcs=false', '-o', cluster.path('chat'), '.'], { cwd: EXAMPLE });
-    // Each side gets a new database server.
+    // Each variant in the comparison gets a new database server.
     const withUsers = async (args: string[], env: Record<string, string>, play: Play): Promise<boolean> => {
       const database = await startPostgresServer(postgres, cluster.path(''));
       stops.push(database.stop);
@@ -68,7 +71,7 @@ export async function compareChats(settings: Settings): Promise<boolean> {
       }
     };
     const onSeqsvr = async (layout: string, nodes: TestCluster, addresses: readonly string[]): Promise<boolean> => {
-      // The nodes' start must be over before they count as idle.
+      // Let the nodes finish starting before measuring their idle CPU use.
       await pause(PHASE_FACTOR * settings.measureMs);
       const [idleShare] = await cpuShareOf(nodes, () => pause(PHASE_FACTOR * settings.measureMs));
       console.log(`on ${layout}, in ${linesOf('seqsvr.go')} lines; idle, it uses ${percent(idleShare)} of a core:`);
@@ -169,7 +172,7 @@ async function startBackends(cluster: TestCluster, args: string[], env: Record<s
   return { ports, crashOne, stop: () => Promise.all(processes.map((backend) => backend.stop())) };
 }
 
-/** Returns the CPU time of all nodes during `work`, as a share of one core, and its result. */
+/** Returns the CPU use of all nodes during `work`, as a share of one core, and the result of `work`. */
 async function cpuShareOf<Value>(cluster: TestCluster, work: () => Promise<Value>): Promise<[number, Value]> {
   const pids = [...cluster.pids.keys()];
   const [startMs, startMicros] = [performance.now(), cpuMicrosOf(pids)];

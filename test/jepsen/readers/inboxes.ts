@@ -7,11 +7,11 @@ export interface InboxLoad {
   readonly inboxCount: number;
   readonly writesPerSecond: number;
   readonly idleReadsPerSecond: number;
-  /** Whether a wait beyond its goal fails the run. Missed records, errors and exits always do. */
+  /** Whether a missed latency goal fails the run. Missed records, errors and process exits always fail it. */
   readonly checksLatency: boolean;
 }
 
-/** Six nodes and their clients saturate two cores with this load, so its times show the wait for a core. */
+/** Six nodes and their clients saturate two cores under this load, so its latencies reflect waiting for a CPU. */
 export const FULL_LOAD: InboxLoad = {
   inboxCount: 1_000,
   writesPerSecond: 500,
@@ -27,23 +27,26 @@ export const LIGHT_LOAD: InboxLoad = {
 
 /** Spreads the inboxes of either load over the default range of uids, and so over all AllocSvrs. */
 const UID_STEP = 16_000_000;
-/** Beyond this uid the inboxes start over, one section further. */
+/** Inbox uids wrap around at this value, and then land one section further than in the previous pass. */
 const UID_SPAN = LIGHT_LOAD.inboxCount * UID_STEP - 100_000;
 const INSERT_MAX_MS = 30;
 const CATCH_UP_LIMIT_MS = 90_000;
 
-/** One committed record, and when the readers had it. */
+/** One committed record, and the times at which the readers received it. */
 export interface Delivery {
   readonly inbox: number;
   readonly seq: bigint;
   readonly committedAtMs: number;
-  /** When it was in a stable range. */
+  /** When a reader received a stable range that contains the record. */
   readAtMs?: number;
   /** When a reader with `early` could show it. */
   shownAtMs?: number;
 }
 
-/** Even inboxes are uids, and odd ones are keys. Each `family` is as many more counters in the same sections. */
+/**
+ * Returns an inbox's counter: a uid for an even index, and a key for an odd one. Each `family` is a separate set of
+ * counters, whose uids lie in the same sections.
+ */
 export function inboxAt(client: SeqClient, index: number, family = 0): Counter {
   return index % 2 === 0 ? client.uid(uidBeside(index, family)) : client.key(`inbox/${family}/${index}`);
 }
@@ -53,7 +56,7 @@ export function uidBeside(index: number, slot: number): number {
   return ((index * UID_STEP) % UID_SPAN) + slot;
 }
 
-/** Calls `act` so many times a second until `during` ends, however long the calls take. Then waits for them. */
+/** Calls `act` at a fixed rate until `during` resolves, however long the calls take. Then waits for all calls. */
 export async function atRate(
   perSecond: number,
   during: () => Promise<unknown>,
@@ -72,13 +75,13 @@ export async function atRate(
 }
 
 /**
- * The inboxes, with one client that writes, one that watches them all, and one that does so with `early`. All have
- * default options.
+ * The inboxes and their three clients: one writes, one watches all inboxes, and one watches them with `early`. All
+ * clients use default options.
  */
 export class Inboxes {
   readonly load: InboxLoad;
   readonly writing: SeqClient;
-  /** Records whose write returned, and which a reader passed without getting them. */
+  /** The number of records whose write returned, but which a reader's cursor passed without receiving them. */
   missedCount = 0;
   failedCount = 0;
   readonly #readers: readonly Follower[];
@@ -98,7 +101,7 @@ export class Inboxes {
     return delivery;
   }
 
-  /** Says that the record's write has returned, so that every reader must get it. */
+  /** Notes that the record's write has returned, so every reader must receive it. */
   expect(delivery: Delivery): void {
     this.#written.push(delivery);
   }
@@ -117,7 +120,7 @@ export class Inboxes {
     }
   }
 
-  /** Sends to random inboxes until `during` ends, and returns those records. */
+  /** Sends to random inboxes until `during` resolves, and returns the records once the readers have caught up. */
   async sendDuring(during: () => Promise<unknown>): Promise<Delivery[]> {
     const { writesPerSecond, inboxCount } = this.load;
     await atRate(writesPerSecond, during, () => this.send(Math.floor(Math.random() * inboxCount)));

@@ -8,7 +8,7 @@ import type { WriterMessage, WriterSettings } from './writer.js';
 
 export const WRITER_COUNT = 8;
 export const READER_COUNT = 50;
-/** Longer than a lease and the arbiter's wait. */
+/** This pause outlasts a lease and the arbiter's wait, so a paused AllocSvr loses its sections. */
 const PAST_LEASE_MS = 4_000;
 const RECORDS_BETWEEN_FAULTS = 5_000;
 const PROGRESS_LIMIT_MS = 90_000;
@@ -21,7 +21,7 @@ interface LoadOptions extends Omit<WriterSettings, 'endpoints'> {
 
 export interface LoadResult {
   readonly writtenCount: number;
-  /** Records that were late and were stored again. */
+  /** The number of records that missed the write timeout and were stored again. */
   readonly lateCount: number;
   readonly failedCount: number;
   /** Records that a reader never got, although their write returned or they were stored within the write timeout. */
@@ -108,7 +108,7 @@ async function suspend(pid: number, forMs: number): Promise<void> {
   process.kill(pid, 'SIGCONT');
 }
 
-/** The writer processes, and the database server that they talk to. */
+/** Runs the writer processes, and acts as the database server for their inserts. */
 class Writers {
   readonly counts = { writtenCount: 0, lateCount: 0, failedCount: 0 };
   readonly #tables: readonly Table[];
@@ -141,7 +141,7 @@ class Writers {
     child.on('message', (messages: WriterMessage[]) => {
       for (const message of messages) this.#receive(message);
       const callers = messages.flatMap((message) => (message.type === 'insert' ? [message.caller] : []));
-      // The callback takes the error of a writer that was killed meanwhile.
+      // The empty callback ignores the error that occurs if the writer has just been killed.
       if (callers.length > 0) child.send(callers, () => undefined);
     });
     this.#running.push(child);

@@ -37,7 +37,7 @@ ${FULL_LOAD.writesPerSecond}
   --write-timeout-ms N    the cluster's write timeout (default ${DEFAULT_WRITE_TIMEOUT_MS})
   --seconds N             the length of each timed measurement (default 5)
   --seed N                for the writers' choices (default 1)`;
-/** Plain numbers lose records at once, and without a fault. */
+/** The control run can be short, because readers of plain numbers miss records quickly even without a fault. */
 const CONTROL_RECORD_COUNT = 10_000;
 const RESERVATION_COUNT = 50_000;
 const RATE_UID_COUNT = 10_000;
@@ -50,7 +50,7 @@ interface Settings {
   readonly seed: number;
 }
 
-/** Prints its figures, and returns whether the readers got what they should. */
+/** One part of the benchmark. It prints its results, and returns whether its checks passed. */
 type Part = (settings: Settings) => Promise<boolean>;
 
 const PARTS: Readonly<Record<string, Part>> = {
@@ -103,7 +103,7 @@ function onCluster(run: (cluster: TestCluster, settings: Settings) => Promise<bo
   };
 }
 
-/** The suites of real clients have the toolchains of all languages, and the other stores. */
+/** Runs a suite of test/clients, which has the toolchains of all client languages and the other databases. */
 async function runClientSuite(name: string): Promise<boolean> {
   const suites = join(projectRoot, 'dist/test/clients/main.js');
   return spawnSync(process.execPath, [suites, '--suite', name], { stdio: 'inherit' }).status === 0;

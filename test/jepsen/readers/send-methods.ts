@@ -6,11 +6,11 @@ import { pause } from '../../harness/until.js';
 import { WRITER_IS_OPEN } from '../mark/device.js';
 import { type Message, openFeed, read, readMany, send } from '../mark/table-feed.js';
 
-/** Stands for the application's other work between the insert and the commit. */
+/** This delay simulates the application's other work between the insert and the commit. */
 export const WORK_MS = 2;
-/** The readers without a feed have no pages. */
+/** Readers without a feed do not paginate, so they use a limit that they never reach. */
 const NO_LIMIT = 1_000_000;
-/** The counter row batches like a feed. A notification has at most 8,000 bytes. */
+/** The counter-row variant batches its reads as a feed does. A batch must fit in a notification of 8,000 bytes. */
 const BATCH_MAX = 100;
 const BATCH_EVERY_MS = 10;
 
@@ -23,14 +23,14 @@ export interface Run {
   readonly deliver: (inbox: string, rows: readonly Message[]) => void;
 }
 
-/** A running way to send and deliver. */
+/** A started instance of one method of sending and delivering messages. */
 interface Side {
-  /** Resolves once the message is committed to all its inboxes, which are in ascending order. */
+  /** Resolves once the message is committed to all its inboxes. `inboxes` must be in ascending order. */
   send(id: string, inboxes: readonly string[]): Promise<unknown>;
   close(): Promise<unknown>;
 }
 
-/** Starts a reader for each inbox. Returns `undefined` if the database lacks what it needs. */
+/** Starts a reader for each inbox. Returns `undefined` if the database does not support the method. */
 export type Method = (run: Run) => Promise<Side | undefined>;
 
 export const SEND_METHODS: Readonly<Record<string, Method>> = {
@@ -42,7 +42,7 @@ export const SEND_METHODS: Readonly<Record<string, Method>> = {
   'row, notified afterwards': (run) => withRow(run, 'afterwards'),
 };
 
-/** Every inbox already has its mark or its counter row, as in a running service. */
+/** Creates the mark or the counter row of every inbox in advance, because a running service would have them. */
 function fill({ database, inboxes }: Run, table: string): Promise<unknown> {
   const analyze = `ANALYZE ${database.isPostgres ? '' : 'TABLE'} ${table}`;
   return database.admin.query(
@@ -71,7 +71,7 @@ function withFeed(run: Run, options: Parameters<typeof openFeed>[2]): Side {
   });
 }
 
-/** One raise and one read for each range. */
+/** Follows an inbox without a feed. For each stable range, it raises the mark and then reads the rows. */
 async function loop({ client, reads, deliver }: Run, inbox: string): Promise<void> {
   for await (const { after, upTo } of client.key(inbox).follow(0n)) {
     for (let outcome; (outcome = await outcomeOf(raise(reads, upTo, { inbox }))) !== 'ok'; )
@@ -81,8 +81,9 @@ async function loop({ client, reads, deliver }: Run, inbox: string): Promise<voi
 }
 
 /**
- * NOTIFY inside the transaction is reliable, but takes a global lock through the commit. Afterwards and in batches it
- * is faster, but a sender that dies in between announces nothing. MySQL has no NOTIFY, so it pays for none.
+ * Numbers messages with a counter row in the database instead of seqsvr. NOTIFY inside the transaction is reliable, but
+ * holds a global lock during the commit. Notifying afterwards in batches is faster, but the notification is lost if the
+ * sender dies in between. MySQL has no NOTIFY, so its results include no notification cost.
  */
 async function withRow(run: Run, notify: 'inside' | 'afterwards'): Promise<Side> {
   const { database, reads, writes, deliver } = run;
@@ -142,7 +143,7 @@ async function storeOnMySql(db: Sql, { id, inboxes }: RowMessage): Promise<unkno
   return db.query(`${INSERT_TAKEN} counters ${where}`, id, ...inboxes);
 }
 
-/** Handles one batch of inboxes at a time. Those that are added meanwhile form the next ones. */
+/** Handles one batch of inboxes at a time. Inboxes that are added meanwhile go into later batches. */
 class Batches {
   idle: Promise<void> | undefined;
   readonly #waiting = new Set<string>();

@@ -17,7 +17,7 @@ interface Workload {
   readonly name: string;
   readonly inboxCount: number;
   readonly groupSize: number;
-  /** Each has a connection of its own, and one send at a time. */
+  /** Each writer has its own connection, and sends one message at a time. */
   readonly writerCount: number;
 }
 
@@ -36,7 +36,7 @@ interface Setup {
 
 interface Result {
   readonly rate: number;
-  /** From the start of a send until its last inbox has the message. */
+  /** The 99th percentile of the time from the start of a send until its last inbox has the message. */
   readonly p99Ms: number;
 }
 
@@ -112,7 +112,7 @@ async function measure(
   const side = await method({ client, database, writes, reads, inboxes, deliver });
   if (side === undefined) return undefined;
   const stride = inboxCount / groupSize;
-  /** Returns the rate. The time runs until the last message is delivered, so a reader that falls behind lowers it. */
+  /** Returns messages per second. The time runs until the last delivery, so a slow reader lowers the rate. */
   const sendFor = async (forMs: number): Promise<number> => {
     const startMs = performance.now();
     timesMs.length = 0;

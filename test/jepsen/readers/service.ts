@@ -7,7 +7,7 @@ import { violation } from '../../harness/violation.js';
 
 export const COUNTER_COUNT = 10;
 const UIDS_PER_SECTION = 100;
-/** Outlasts a takeover on a busy machine. */
+/** This timeout outlasts a takeover on a busy machine. */
 const CALL_TIMEOUT_MS = 15_000;
 const POLL_EVERY_MS = 10;
 
@@ -46,9 +46,9 @@ export function machineMs(): number {
   return Number(process.hrtime.bigint()) / 1e6;
 }
 
-/** The application's table for one counter. A record is nothing but its number. */
+/** An in-memory stand-in for the application's table of one counter. A record consists only of its number. */
 export class Table {
-  /** In order. */
+  /** The stored numbers, in ascending order. */
   readonly #seqs: number[] = [];
   /** The records that every reader must get. */
   readonly owed = new Set<number>();
@@ -78,7 +78,7 @@ export class Table {
   }
 }
 
-/** Counts the owed records that at least one reader of their table has not read. */
+/** Counts the records in each table's `owed` set that at least one reader of that table has not read. */
 export function countMissed(readers: readonly Reader[]): number {
   const missedByTable = new Map<Table, Set<number>>();
   for (const { table, missed } of readers)
@@ -115,7 +115,7 @@ export class Reader {
     }
   }
 
-  /** The obvious way, in which the highest number read is the cursor. */
+  /** Polls the table naively, using the highest number read as the cursor. This can miss records. */
   async poll(signal: AbortSignal): Promise<void> {
     for (; !signal.aborted; await pause(POLL_EVERY_MS)) this.#readUpTo(this.table.lastSeq);
   }

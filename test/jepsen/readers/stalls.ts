@@ -8,22 +8,22 @@ import { atRate, type Delivery, inboxAt, Inboxes, type InboxLoad, uidBeside } fr
 import { writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';
 
-/** A reader that takes longer has stalled. */
+/** The latency goal. A reader that waits longer for a record counts as stalled. */
 const GOAL_MS = scaled(500);
-/** How long the writers go on after an event. */
+/** How long the writers keep writing after an event such as a drain. */
 const TAIL_MS = 1_000;
 const WAIT_LIMIT_MS = 60_000;
-/** The other counters of inboxAt(). */
+/** The `family` arguments of inboxAt() for counters that are idle, and for counters that no reader has read yet. */
 const [IDLE_FAMILY, UNREAD_FAMILY] = [1, 2];
 const EVENTS_PER_SECOND = 200;
 const PLAIN_PER_SECOND = 30_000;
 const PLAIN_PER_CALL = 300;
 const GROUP_SIZE = 200;
 const GROUP_MESSAGE_COUNT = 100;
-/** Each way. It is far longer than the work of a call. */
+/** The delay in each direction. It is far longer than a call's processing time, so round trips can be counted. */
 const NETWORK_DELAY_MS = 100;
 
-/** One cluster with its inboxes, which all rows share. */
+/** The cluster and the inboxes that all scenarios share. */
 export interface Scene {
   readonly cluster: TestCluster;
   readonly inboxes: Inboxes;
@@ -31,7 +31,7 @@ export interface Scene {
   readonly stableAfterMs: number;
 }
 
-/** Each part prints its rows of the table. */
+/** The scenarios in which readers might stall. Each prints its rows of the result table. */
 export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   async quiet({ inboxes }) {
     printTimes(inboxes, 'Nothing happens', readTimes(await inboxes.sendDuring(() => pause(3 * TAIL_MS))));
@@ -74,7 +74,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
         request.abort();
         inboxes.commit(inbox, seq);
       };
-      // Half of the signals fire while the number is on its way, and the others inside `store`.
+      // Half of the signals abort while the number is being requested, and the other half inside `store`.
       if (inbox % 4 < 2) setImmediate(() => request.abort());
       await inboxAt(inboxes.writing, inbox).write(store, { signal: request.signal }).catch(allow('ABORTED'));
     });
@@ -103,7 +103,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
   async first({ cluster, inboxes, stableAfterMs }) {
     await using plain = await SeqClient.connect({ endpoints: cluster.endpoints });
     await using reading = await SeqClient.connect({ endpoints: cluster.endpoints });
-    // The plain numbers go to random neighbours of the inboxes, so hardly any counter gets two.
+    // The plain numbers go to random uids in the inboxes' sections, so hardly any counter gets two.
     const neighbour = (): number =>
       uidBeside(Math.floor(Math.random() * inboxes.load.inboxCount), 10 + Math.floor(Math.random() * 99_000));
     const timesMs: number[] = [];
@@ -117,7 +117,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     const startMs = performance.now();
     await atRate(
       PLAIN_PER_SECOND / PLAIN_PER_CALL,
-      // The readers begin once the owners have as many plain numbers to remember as they will ever have.
+      // The readers start once the number of recent plain numbers that the owners must track has reached its peak.
       () => pause(stableAfterMs).then(() => eachInTurn(inboxes, readFirst)),
       async () => {
         const results = await plain.nextMany(Array.from({ length: PLAIN_PER_CALL }, neighbour));
@@ -132,7 +132,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
   },
 
   async dead({ inboxes, stableAfterMs }) {
-    // To its owner, a dead writer is a reservation that is never settled.
+    // The owner sees a dead writer only as a reservation that is never settled, so the test just reserves.
     await everyInbox(inboxes, (inbox) => inboxAt(inboxes.writing, inbox).reserve());
     printShown(inboxes, 'Behind a dead writer', await inboxes.sendDuring(() => pause(stableAfterMs / 2)), 0);
   },
@@ -153,7 +153,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       await until('another AllocSvr takes over', WAIT_LIMIT_MS, async () => {
         const askedAtMs = performance.now();
         if ((await cluster.allocStatus(heir)).sectionCount > sectionCount) return true;
-        // The last moment that is known to precede the takeover.
+        // Record the latest time at which the takeover is known not to have happened yet.
         takeoverAtMs = askedAtMs;
         return undefined;
       });
@@ -195,7 +195,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
   },
 };
 
-/** Prints the rows of the named parts, and returns whether the readers got every record. */
+/** Runs the named scenarios and prints their results. Returns whether the readers received every record. */
 export async function measureStalls(
   names: readonly string[],
   settings: { writeTimeoutMs: number; stableAfterMs: number; load: InboxLoad },
@@ -227,14 +227,17 @@ export async function measureStalls(
   }
 }
 
-/** Times new records, and a new device that asks for the history of an inbox without followers. */
+/**
+ * Measures two latencies during `move`: the delivery of new records, and a new device's request for the history of an
+ * inbox that has no followers.
+ */
 async function measureMove({ cluster, inboxes }: Scene, name: string, move: () => Promise<unknown>): Promise<void> {
   await using device = await SeqClient.connect({ endpoints: cluster.endpoints });
   const idleMs: number[] = [];
   const readIdle = async (count: number): Promise<void> => {
     const startMs = performance.now();
     const inbox = inboxAt(device, (count * 7) % inboxes.load.inboxCount, IDLE_FAMILY);
-    // A call that fails is repeated, and its time counts.
+    // A failed call is retried, and the measured time includes the failed attempts.
     await until('an idle inbox is read', WAIT_LIMIT_MS, () => inbox.stable({ after: 0n, waitMs: WAIT_LIMIT_MS }));
     idleMs.push(performance.now() - startMs);
   };
@@ -250,7 +253,7 @@ async function measureMove({ cluster, inboxes }: Scene, name: string, move: () =
   if (failedCount > 0) printRow(`${name}: failed writes`, `${failedCount}`, '0', false);
 }
 
-/** Times a message to a group behind a slow network, as a multiple of the time of one request. */
+/** Counts the round trips of a group message, by dividing its time on a slow network by that of one request. */
 async function measureRoundTrips(): Promise<number> {
   const proxy = new Proxy({ place: 'cluster', sourceOf: () => 'client' });
   const placeOf = (name: string) => ({
@@ -281,7 +284,7 @@ async function shortestOfThree(call: () => Promise<unknown>): Promise<number> {
   return Math.min(...timesMs);
 }
 
-/** Lets `event` happen once to each inbox, and times the message that follows it. */
+/** Runs `event` once for each inbox, and measures the delivery time of the next message to that inbox. */
 async function measureNextMessage(inboxes: Inboxes, event: (inbox: number) => Promise<unknown>): Promise<number[]> {
   await eachInTurn(inboxes, (inbox) => event(inbox).then(() => inboxes.send(inbox)));
   return readTimes(await inboxes.catchUp());
@@ -326,7 +329,7 @@ function printTimes(inboxes: Inboxes, name: string, timesMs: readonly number[]):
   printLatency(inboxes, [name, result, `${GOAL_MS} ms`, p99 <= GOAL_MS]);
 }
 
-/** A goal for latency applies only to some loads. */
+/** Prints a latency, and checks it against its goal only if the load has `checksLatency` set. */
 function printLatency({ load }: Inboxes, [name, result, goal, isMet]: Parameters<typeof printRow>): void {
   if (!load.checksLatency) console.log(`| ${name} | ${result} | none at this load | |`);
   else printRow(name, result, goal, isMet);

@@ -7,10 +7,10 @@ const CATCH_UP_LIMIT_MS = 90_000;
 const CURRENT_EVERY_MS = 100;
 
 interface TrailOptions {
-  /** Callers that write, spread over the counters, and the pause of each between two writes. */
+  /** `callerCount` writers are spread over the counters. Each waits `pauseMs` between two writes. */
   readonly callerCount: number;
   readonly pauseMs: number;
-  /** The measurement lasts as long as this does. */
+  /** The measurement ends when this function's promise resolves. */
   readonly during: () => Promise<unknown>;
 }
 
@@ -21,7 +21,7 @@ export interface Trail {
   missedCount: number;
 }
 
-/** Measures how far readers trail their writers. The readers have a client of their own. */
+/** Measures how far readers lag behind their writers. The readers use a separate client. */
 export async function measureTrail(
   cluster: TestCluster,
   { callerCount, pauseMs, during }: TrailOptions,
@@ -38,7 +38,7 @@ export async function measureTrail(
       CATCH_UP_LIMIT_MS,
       () => feeds.every(({ reader }) => reader.isCaughtUp) || undefined,
     );
-  // A first record waits out whatever happened before.
+  // Write and read one unmeasured record for each counter, so that delays from earlier activity are over.
   await Promise.all(feeds.map(({ write }) => write()));
   await catchUp();
   trail.trailsMs.length = 0;
@@ -68,7 +68,7 @@ export async function measureTrail(
   return trail;
 }
 
-/** `share` is in (0, 1]. */
+/** Returns the quantile `share`, which is in (0, 1], or NaN if there are no values. */
 export function quantileOf(values: readonly number[], share: number): number {
   return Float64Array.from(values).sort()[Math.ceil(values.length * share) - 1] ?? Number.NaN;
 }

@@ -5,12 +5,12 @@ import { SeededRandom } from '../../harness/seeded-random.js';
 import { pause } from '../../harness/until.js';
 import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.js';
 
-/** A frame or a message to the parent costs more than a record, so many callers must share each. */
+/** A network frame or a message to the parent costs more than a record, so many callers are needed to batch them. */
 const CALLER_COUNT = 256;
-/** The writers take all the CPU that they get, and must not starve the cluster on a small machine. */
+/** The writers use all available CPU. A lower priority keeps them from starving the cluster on a small machine. */
 const NICENESS = 5;
 const INSERT_MAX_MS = 30;
-/** Only these first counters have slow inserts. On the others a cursor stays close behind the writers. */
+/** Only the first counters have slow inserts, so that cursors stay close behind the writers on the others. */
 const SLOW_COUNTER_COUNT = 4;
 const SLOW_SHARE = 0.002;
 const ROLLBACK_SHARE = 0.02;
@@ -67,13 +67,13 @@ async function writeForEver(caller: number): Promise<never> {
 async function writeOne(caller: number, counters: readonly number[]): Promise<void> {
   const askedAtMs = machineMs();
   const inserted = counters.map(() => new Set<bigint>());
-  // It ignores the signal of write(), like a database that cannot be interrupted.
+  // The insert ignores the abort signal of write(), like a database that cannot be interrupted.
   const insert = async (seqs: readonly bigint[]): Promise<readonly bigint[]> => {
     const isSlow = counters[0]! < SLOW_COUNTER_COUNT && random.chance(SLOW_SHARE);
     await pause(random.below(isSlow ? 2 * writeTimeoutMs : INSERT_MAX_MS));
     if (!isPlain && random.chance(ROLLBACK_SHARE)) throw new RolledBack(rollback);
     for (const [at, seq] of seqs.entries()) {
-      // A further round repeats the numbers that were in time.
+      // When the client retries a late write, it passes the numbers that were in time again. Do not insert them twice.
       if (inserted[at]!.has(seq)) continue;
       inserted[at]!.add(seq);
       await new Promise<void>((resolve) => {

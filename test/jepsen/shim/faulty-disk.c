@@ -1,14 +1,17 @@
 /*
- * A disk that fails on command, for one process: LD_PRELOAD it. Only regular files below $FAULTY_DISK_ROOT are touched.
+ * This library injects disk faults into one process that loads it with LD_PRELOAD. It affects only regular files below
+ * $FAULTY_DISK_ROOT.
  *
- * $FAULTY_DISK_CONTROL is a file of sizeof(struct control) bytes that whoever tests maps too: commands go in, counts
- * come out, at once. $FAULTY_DISK_LEDGER is a folder where it notes, by inode, what a loss of power would leave:
- *   INODE       u64: how many bytes of the file were synced (no such file: none)
- *   INODE.undo  what was in the synced bytes that were overwritten since the last sync:
+ * $FAULTY_DISK_CONTROL is a file of sizeof(struct control) bytes that the library maps into memory. The test writes
+ * commands to it and reads counts from it, and each side sees the other's changes immediately.
+ * $FAULTY_DISK_LEDGER is a folder in which the library records, by inode, the data that would survive a power loss:
+ *   INODE       u64: how many bytes of the file were synced (none, if this record is missing)
+ *   INODE.undo  the former contents of synced bytes that were overwritten since the last sync:
  *               { u64 offset, u64 length, bytes }
- * Whoever tests kills the process, then cuts each file back to that (power-loss.ts). Names of files are not undone.
+ * To simulate a power loss, the test kills the process and restores each file to that state (FaultyDisk.losePower in
+ * faulty-disk.ts). Changes to file names are not undone.
  *
- * LevelDB writes through stdio (fwrite_unlocked, fflush_unlocked), everybody else by write and pwrite.
+ * LevelDB writes through stdio (fwrite_unlocked, fflush_unlocked). All other code uses write and pwrite.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -31,13 +34,13 @@ enum { SYNC_HONEST = 0, SYNC_FAILS = 1, SYNC_LIES = 2, SYNC_HANGS = 3 };
 
 struct control {
   uint32_t sync_mode;      /* SYNC_* */
-  uint32_t sync_after;     /* SYNC_FAILS: so many syncs are still honest */
-  uint32_t sync_once;      /* SYNC_FAILS: 1: only one fails */
-  uint32_t hang_ms;        /* SYNC_HANGS: at most so long, and no longer than the mode is on */
-  uint32_t is_full;        /* 1: `space_left` is what can still be written */
+  uint32_t sync_after;     /* SYNC_FAILS: this many syncs still succeed first */
+  uint32_t sync_once;      /* SYNC_FAILS: if 1, only one sync fails */
+  uint32_t hang_ms;        /* SYNC_HANGS: each sync waits this long, or until the mode changes */
+  uint32_t is_full;        /* If 1, only `space_left` more bytes can be written */
   uint32_t unused;
-  int64_t space_left;      /* bytes; the write that does not fit is cut there and fails */
-  uint64_t syncs;          /* counts, since the control file was made */
+  int64_t space_left;      /* In bytes. A write that does not fit is cut short there and fails */
+  uint64_t syncs;          /* This and the following fields count since the control file was created */
   uint64_t syncs_failed;
   uint64_t syncs_lied;
   uint64_t syncs_hung;
@@ -81,7 +84,7 @@ __attribute__((constructor)) static void begin(void) {
   if (page != MAP_FAILED) control = page;
 }
 
-/* Is it a regular file below the root? Sockets and pipes are told by one fstat. */
+/* Returns whether fd is a regular file below the root. One fstat is enough to rule out sockets and pipes. */
 static int is_ours(int fd, struct stat *info) {
   if (control == NULL || fstat(fd, info) != 0 || !S_ISREG(info->st_mode)) return 0;
   char link[64], path[4096];
@@ -121,7 +124,7 @@ static void note_synced(int file) {
   }
 }
 
-/* Before synced bytes are overwritten: what they were. */
+/* Saves synced bytes to the undo file before they are overwritten. */
 static void note_overwritten(int file, ino_t inode, uint64_t offset, size_t length) {
   uint64_t synced = synced_bytes(inode);
   if (offset >= synced) return;
@@ -130,7 +133,7 @@ static void note_overwritten(int file, ino_t inode, uint64_t offset, size_t leng
   if (record == NULL) return;
   memcpy(record, &offset, 8);
   memcpy(record + 8, &kept, 8);
-  /* The file may be open for writing only. */
+  /* Reopen the file to read it, because the caller may have opened it for writing only. */
   char link[64];
   snprintf(link, sizeof link, "/proc/self/fd/%d", file);
   int reader = open(link, O_RDONLY | O_CLOEXEC);
@@ -152,7 +155,7 @@ static void forget(const char *path) {
   real_unlink(note);
 }
 
-/* How many of `length` bytes the disk takes: all of them, unless it is full. */
+/* Returns how many of `length` bytes fit on the disk, which is all of them unless the disk is full. */
 static size_t fitting(size_t length) {
   if (!control->is_full) return length;
   int64_t left = __atomic_fetch_sub(&control->space_left, (int64_t)length, __ATOMIC_SEQ_CST);

@@ -1,4 +1,4 @@
-// A preloaded library that takes one feature from a process while a file of that name exists in $MISSING_FEATURES.
+// This preloaded library disables a system feature while a file with the feature's name exists in $MISSING_FEATURES.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
-// <fcntl.h> would declare the functions below with variable arguments.
+// This is F_SETLK. Including <fcntl.h> for it would declare the functions below with variable arguments.
 #define SET_LOCK 6
 
 static int lacks(const char *feature, int code) {
