@@ -57,7 +57,7 @@ for (const product of ['PostgreSQL', 'MySQL'] as const) {
       expect(await importWith(variable, '--shadow')).to.include('NO OVERLAP');
     }
 
-    /** Imports with the query that the page assigns to a shell variable. */
+    /** Runs `seqctl import` with the query that the manual assigns to the shell variable `variable`. */
     async function importWith(variable: string, ...flags: string[]): Promise<string> {
       const { text } = BLOCKS.find((block) => block.text.startsWith(`${variable}=`))!;
       const [, query] = / -[ce] (".*")'$/ms.exec(text)!;
@@ -68,7 +68,7 @@ for (const product of ['PostgreSQL', 'MySQL'] as const) {
       return run([process.execPath, join(projectRoot, 'bin', 'seqctl'), ...args], { env });
     }
 
-    /** Sends to each inbox while its device is offline, and then syncs from the old cursor. */
+    /** Sends to each inbox while its device is offline, syncs from the old cursor, and counts the missed messages. */
     async function countMissed(): Promise<number[]> {
       await using client = await SeqClient.connect({ endpoints: cluster.endpoints });
       await using db = new SqlPool(server.address);

@@ -22,19 +22,23 @@ const UIDS_PER_SECTION = 100;
 const ALLOCS = ['alloc-1', 'alloc-2', 'alloc-3'];
 const [VICTIM] = ALLOCS as [string];
 /**
- * Shorter than what users get, so that many leases end in little time; the arithmetic between the figures is the same.
+ * The lease is shorter than the default, so that many leases expire quickly. The other timings keep their relation to
+ * it.
  */
 const LEASE = { leaseMs: 1_500, driftPpm: 10_000, marginMs: 100 };
 const WORKERS = 6;
 const QUEUED = 200;
 const CLIENTS = 1_000;
-/** What a cut may cost beyond the arbiter's wait, in ms: a stream that is cut one way is noticed by its silence. */
+/**
+ * The extra time that a partition may take beyond the arbiter's wait. A stream that is cut in one direction is detected
+ * only after it has been silent for a while.
+ */
 const CUT_GRACE_MS = 12_000;
 const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
 
 /**
- * One cluster in network namespaces, and everything that can befall the owner of a section: it is paused, cut off, its
- * clock jumps, its leader dies in the middle. All calls together must be a history of a correct sequence service.
+ * Runs one cluster in network namespaces. A section's owner is paused or partitioned, its clock jumps, and the leader
+ * dies during a reassignment. The history of all calls must be that of a correct sequence service.
  */
 describe('allocation while a section owner is paused, partitioned or killed', function () {
   this.timeout(180_000);
@@ -154,7 +158,7 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
     const fromNs = history.nowNs();
     await cluster.kill(VICTIM);
     const leader = await cluster.leader();
-    // The decision is under way, or about to be.
+    // Kill the leader at about the time when it reassigns the sections.
     await pause(waitMsOf(LEASE) - 300);
     await cluster.kill(leader);
     const backMs = await untilServed(sections, fromNs);
@@ -190,7 +194,7 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
     );
     const callAll = (): Promise<readonly (bigint | SeqError)[]> =>
       Promise.all(clients.map((client, at) => recorded(client, uids[at % uids.length]!)));
-    // They connect a hundred at a time: what is looked at is the failover.
+    // Connect a hundred clients at a time, because this test measures the failover and not a burst of connections.
     for (let at = 0; at < CLIENTS; at += 100) {
       const first = await Promise.all(
         clients.slice(at, at + 100).map((client, index) => recorded(client, uids[(at + index) % uids.length]!)),
@@ -227,7 +231,7 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
     return { uid, count: 1, floor: 0n, strict: false };
   }
 
-  /** One call that goes to the paused owner itself, recorded like all others. */
+  /** Sends one call directly to the paused owner, and records it in the history like any other call. */
   async function queue(channel: Channel, section: SectionId): Promise<string> {
     const request = requestFor(section);
     const pending = history.begin({ client: 'queued', call: 'next', uid: request.uid, count: 1 });
@@ -254,7 +258,7 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
     }
   }
 
-  /** Milliseconds since `fromNs` until every one of the sections answered. */
+  /** Waits until every section answers a call, and returns the milliseconds since `fromNs`. */
   async function untilServed(sections: readonly SectionId[], fromNs: number): Promise<number> {
     const answers = await Promise.all(
       sections.map((section) => workload.next(BigInt(section * UIDS_PER_SECTION + 50), 40_000)),

@@ -12,7 +12,7 @@ import { expectSeq } from '../harness/expect-seq.js';
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
 
-/** Backups of real clusters by the commands that operators have, under load. */
+/** Backs up real clusters under load with the commands that an operator would use. */
 describe('seqctl snapshot against a real cluster under load', function () {
   this.timeout(120_000);
   this.bail(true);
@@ -153,7 +153,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
   }
 });
 
-/** One history from before the snapshot to after the restore: whatever is handed out twice, or out of order, shows. */
+/** One history spans the snapshot and the restore, so the check finds any repeated or out-of-order number. */
 describe('a cluster that is backed up, destroyed and restored', function () {
   this.timeout(180_000);
   this.bail(true);
@@ -253,7 +253,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
       second.clusterId,
     ];
     const { bump } = await bringUp(second, ['snapshot', 'restore', snapshot, ...where, '--bump', 'auto']);
-    // The least bump grows by 100 for each second of the snapshot's age.
+    // The minimum bump grows by 100 for each second of the snapshot's age.
     expect(Number(bump)).to.be.within(10_000_000, 10_000_000 + (Date.now() - beforeSaveMs) / 10);
     await using client = await SeqClient.connect({ endpoints: second.endpoints });
     expectSeq(await client.next(7), 10_001n + BigInt(String(bump)));
@@ -289,7 +289,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     await workload.close();
   }
 
-  /** Until a restore without a bump would begin below what was handed out. Returns the highest number. */
+  /** Allocates numbers well past `maxSeq`, so that a restore without a bump would repeat some. Returns the highest. */
   async function takeBeyond(cluster: TestCluster, maxSeq: bigint): Promise<bigint> {
     const client = await SeqClient.connect({ endpoints: cluster.endpoints });
     try {

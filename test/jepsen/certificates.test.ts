@@ -15,7 +15,7 @@ const THREE = [1, 2, 3];
 const RENEW = 'Renew the certificates';
 const STATUS = 'seqctl cluster status --timeout 20s';
 
-/** The commands of the first block below a heading. */
+/** Returns the commands in the first code block below a heading of the manual. */
 function commandsOf(page: string, heading: string): string[] {
   const text = readFileSync(join(projectRoot, 'docs/operations', `${page}.md`), 'utf8');
   return blocksOf(text.split(`# ${heading}\n`)[1]!)[0]!
@@ -77,9 +77,9 @@ describe('certificates through simulated years', function () {
     return awaitNumber();
   }
 
-  /** Lives through one year, and renews on its day 340. */
+  /** Simulates one year, and renews the certificates on its day 340. */
   async function liveYear(year: number, holders: readonly string[], renew: () => Promise<unknown>): Promise<void> {
-    // The former certificates expire here, and their connections end.
+    // The previous year's certificates have expired by this date, so the connections that used them are closed.
     setDay(340 * year - 10);
     await eventually('nothing is announced', () => sh(`${STATUS} --fail-on-expiry`));
     const warningCount = countOf(1, /certificateEndsSoon/g);

@@ -19,10 +19,10 @@ import { scaled } from '../harness/slowdown.js';
 import { pause, until } from '../harness/until.js';
 
 const EXAMPLE = join(projectRoot, 'examples', 'chat');
-/** Outlasts a restart, and the write timeout after it. */
+/** This timeout outlasts a restart and the write timeout that follows it. */
 const PATIENT_MS = scaled(60_000, { timerMs: 25_000 });
 const USERS = [1, 2, 3];
-/** Only the first three get messages. */
+/** Only the first three channels get messages. */
 const CHANNELS = times(500, (at) => `room-${at}`);
 const SENDER_COUNT = 6;
 const STEPS_PER_PHASE = 40;
@@ -58,7 +58,7 @@ type Call = <Answer>(method: string, path: string, body?: object) => Promise<Ans
 class Device {
   readonly user: number;
   readonly #rows = new Map<string, Message>();
-  /** The last page of each channel, and under '' that of the inbox. */
+  /** The last page received for each channel. The inbox's last page has the key ''. */
   readonly #pages = new Map<string, Page>();
 
   constructor(user: number) {
@@ -104,7 +104,7 @@ class Device {
       .map((it) => [it.channel ? `channels/${it.channel}` : it.group ? `groups/${it.group}` : `users/${it.from}`, it]);
   }
 
-  /** Returns what the user sees in a conversation, unless the device is catching up. */
+  /** Returns the messages that the user sees in a conversation, or undefined if it is empty or still syncing. */
   show(conversation: string): { ids: string[]; position: NonNullable<Message['read']> } | undefined {
     const shown = this.received().flatMap(([each, message]) => (each === conversation ? [message] : []));
     const page = this.#pages.get(shown[0]?.channel ?? '');
@@ -138,7 +138,7 @@ describe('the channels and badges of the chat example', function () {
   /** Sends a request again until it succeeds, as a device does. */
   const call: Call = async (method, path, body) => {
     const { status, text } = await until(`${method} ${path} is answered`, PATIENT_MS, async () => {
-      // The README's commands send the default type of curl.
+      // The README's commands use curl's default content type, so the test sends the same one.
       const headers = { 'content-type': 'application/x-www-form-urlencoded' };
       const response = await fetch(url + path, { method, headers, body: body ? JSON.stringify(body) : null });
       return response.status === 503 ? undefined : { status: response.status, text: await response.text() };

@@ -12,9 +12,9 @@ import { eventually, pause } from '../harness/until.js';
 import { markViolations, violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
 
-/** Spread over the whole range, so that every AllocSvr owns some. */
+/** These uids are spread over the whole range, so that every AllocSvr owns some. */
 const BUSY_UIDS = Array.from({ length: 6 }, (_, at) => BigInt(at) * 800_000_000n);
-/** These stay far below their busy neighbours, so they jump whenever exact counters are lost. */
+/** These counters stay far below the busy ones in their sections, so they jump visibly if exact values are lost. */
 const QUIET_UIDS = BUSY_UIDS.map((uid) => uid + 1n);
 
 describe('three processes that each run a store and an AllocSvr', function () {
@@ -174,7 +174,9 @@ describe('three processes that each run a store and an AllocSvr', function () {
     }
   });
 
-  /** Starts store-4 with an earlier --config, which is missing if `text` is `undefined`. */
+  /**
+   * Starts store-4 with an extra --config before its own. That file contains `text`, or is missing if it is undefined.
+   */
   function startAfter(text: string | undefined, ...flags: string[]): ServedNode {
     const file = cluster.path(text === undefined ? 'missing.yaml' : 'earlier.yaml');
     if (text !== undefined) writeFileSync(file, text);

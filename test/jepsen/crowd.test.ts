@@ -3,12 +3,12 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { runCrowd } from '../harness/load/crowd.js';
 
 const CLIENTS = 1_000;
-/** The machine may be busy. `npm run scale -- --clients 1000` checks the goal of 5 s. */
+/** The limit is generous because the machine may be busy. `npm run scale -- --clients 1000` checks the goal of 5 s. */
 const PATIENCE_MS = 30_000;
 
 /**
- * A load balancer, a NAT or one machine with many workers: a server sees one address, and a thousand clients that mean
- * well.
+ * Behind a load balancer or a NAT, or on one machine with many workers, a thousand legitimate clients reach the server
+ * from a single address.
  */
 describe('a real cluster with many clients behind one address', function () {
   this.timeout(240_000);

@@ -22,7 +22,7 @@ describe('a gateway that follows 50,000 counters of one of two sets', function (
   let follower: RespClient;
   let caller: RespClient;
 
-  /** Waits until every channel has had a further message of the given kind. */
+  /** Waits until every channel has received another message of the given kind. */
   async function untilAllTold(kind: 'state' | 'error'): Promise<void> {
     const told = new Set<string>();
     await until(`every channel has its ${kind}`, 60_000, () => {
@@ -41,7 +41,7 @@ describe('a gateway that follows 50,000 counters of one of two sets', function (
       await pause(SAMPLE_MS);
       samples.push((cpuMs() - beforeMs) / (performance.now() - beganMs));
     }
-    // The median leaves out the garbage collections after the subscriptions have moved.
+    // The median ignores the garbage collections that follow the move of the subscriptions.
     const median = [...samples].sort((one, other) => one - other)[SAMPLE_COUNT >> 1];
     expect(median, samples.join(', ')).to.be.below(CPU_MAX);
   }

@@ -17,20 +17,20 @@ import { markViolations, violation } from '../harness/violation.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
-/** Small, so that windows are raised many times under this load; the rest of the configuration is what users get. */
+/** The step is small, so that this load raises the ceilings many times. The other settings are the defaults. */
 const RAISE_BY = 2_000;
 const WORKERS = 8;
-/** The load before the first fault must be one. */
+/** At least this many calls must complete before the first fault, to prove that the load is running. */
 const QUIET_COUNT_MIN = 500;
 const BACK_WITHIN_MS = waitMsOf(DEFAULT_LEASE_TERMS) + scaled(300);
 
 /**
- * Six real processes under load, and one story from start to end: each test goes on where the one before stopped.
- * Every call is recorded, and all of them together must be a history of a correct sequence service.
+ * Runs six real processes under load. Each test continues from the state that the previous one left. Every call is
+ * recorded, and the whole history must be that of a correct sequence service.
  */
 describe('a real cluster of three StoreSvr and three AllocSvr', function () {
   this.timeout(120_000);
-  // Later chapters mean nothing after one that failed.
+  // The tests depend on each other, so stop at the first failure.
   this.bail(true);
   const uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
     BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)),
@@ -96,7 +96,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await cluster.kill(leader);
     const next = await cluster.leader();
     const electedMs = Math.round((history.nowNs() - fromNs) / 1e6);
-    // Long enough for leases and windows that the old leader left to run out, were there no new one.
+    // Wait long enough that the old leader's leases and windows would run out if no new leader extended them.
     await pause(DEFAULT_LEASE_TERMS.leaseMs + 2_000);
     const calls = nextsSince(fromNs);
     const failed = failedOf(calls);
@@ -151,7 +151,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
 
   it('returned unique, ordered numbers throughout', async () => {
     await workload.stop();
-    // Run validity: the last call on every uid succeeds once all faults are healed.
+    // The run is valid only if a final call on every uid succeeds after all faults are healed.
     const last = await Promise.all(uids.map((uid) => workload.next(uid, 10_000)));
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
     expect(history.openCount).to.equal(0);
@@ -172,7 +172,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     return Number(uid / BigInt(UIDS_PER_SECTION)) as SectionId;
   }
 
-  /** Milliseconds from `fromNs` until a call on a uid of the section came back. */
+  /** Calls a uid of the section, and returns the milliseconds from `fromNs` until the answer. */
   async function timeUntilServed(section: SectionId, fromNs: number): Promise<number> {
     const seq = await workload.next(BigInt(section * UIDS_PER_SECTION + 50), 15_000);
     expect(seq, `section ${section}`).to.be.a('bigint');
@@ -198,9 +198,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     }
   }
 
-  /**
-   * Invariant 6: replicas that applied the same index hold the same state. Polls until all three are at the same index.
-   */
+  /** Waits until all three stores have applied the same index, and checks that their states match (invariant 6). */
   async function untilAgreed(): Promise<void> {
     const hashes = await until('all StoreSvrs are at the same index', 30_000, async () => {
       const statuses = await Promise.all(cluster.storeNames.map((name) => cluster.storeStatus(name)));

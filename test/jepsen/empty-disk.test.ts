@@ -7,7 +7,7 @@ import { pause } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { Machines } from './machines.js';
 
-/** Longer than a sole founder needs to bootstrap and serve. */
+/** This is longer than a single founder would need to bootstrap a new cluster and serve from it. */
 const WATCH_MS = 5_000;
 const SERVE_LIMIT_MS = 90_000;
 
@@ -28,7 +28,7 @@ describe('a machine whose disk is emptied or recovered', function () {
     'an adopted node grown to three': [adopt, () => grow(2, 3)],
     'a sole founder grown to three': [() => create(1), growAndCorrect],
     'three machines grown to five': [() => create(1, 2, 3), () => grow(4, 5)],
-    // The second restore is given the config that the first one corrected.
+    // The second restore uses the config that was updated for the first restore.
     'a restored cluster': [() => create(1), () => restore('a'.repeat(32)), () => restore('b'.repeat(32))],
     'three restored machines': [() => create(1, 2, 3), () => restore('a'.repeat(32))],
     'a cluster after a forced recovery': [() => create(1), recover],

@@ -8,10 +8,10 @@ import { SeededRandom } from '../harness/seeded-random.js';
 import { skip } from '../harness/skip.js';
 import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 
-/** The chance that keeps nothing of what was not synced. */
+/** With this random source, a power loss keeps none of the unsynced data. */
 const KEEPS_NOTHING = Object.assign(new SeededRandom(1), { below: () => 0 });
 
-/** A tool that does not do what it says would make every run with it worthless. */
+/** Tests the fault injector itself, because runs that use it prove nothing if its faults do not happen. */
 describe('FaultyDisk', function () {
   this.timeout(60_000);
   let folder: string;
@@ -111,7 +111,7 @@ describe('FaultyDisk', function () {
     expect(disk.counts.refused).to.be.above(0);
   });
 
-  /** One script with `fd` open for writing. */
+  /** Runs `body` in a child process on the faulty disk, with `fd` open for writing. */
   function run(body: string) {
     return script(`import fs from 'node:fs'; const fd = fs.openSync(${JSON.stringify(path())}, 'w+'); ${body}`);
   }

@@ -26,12 +26,12 @@ interface Database {
   readonly file: string;
   readonly shareLock: string;
   readonly weakLocks: readonly string[];
-  /** The steps that release 0.2.0 had in another form. */
+  /** The steps whose SQL was different in release 0.2.0. */
   readonly released: Partial<Form>;
-  /** Settings of a session under which a clash of numbers must fail. */
+  /** The session settings under which inserting a duplicate number must fail. */
   readonly modes: readonly string[];
   readonly clashError: RegExp;
-  /** Returns the statements that lock and that insert for number 101 of each counter, in one transaction. */
+  /** Returns the lock and insert statements that store number 101 for each counter in one transaction. */
   many(
     form: Readonly<Record<string, string>>,
     counters: readonly string[],
@@ -294,7 +294,7 @@ for (const database of DATABASES) {
       ).to.equal('missed');
     });
 
-    /** The writer checks the mark, the reader goes as far as it can, and the writer commits. */
+    /** The writer checks the mark, the reader runs until it finishes or blocks, and then the writer commits. */
     async function readerInBetween(form: Form): Promise<string> {
       const locked = await writer.run(bind(form['create-mark'] + form.lock));
       const reading = reader.run(bind(form.raise + form.read));
@@ -314,7 +314,9 @@ for (const database of DATABASES) {
       return (await observer.run(bind(right.read))).length > 0;
     }
 
-    /** A reader waits for a first writer. Returns what a second writer does meanwhile. */
+    /**
+     * While a reader waits for one writer, starts a second writer. Returns whether it queued or overtook the reader.
+     */
     async function laterWriter(form: Form): Promise<string> {
       const second = open();
       await writer.run(bind(form['create-mark'] + form.lock));
@@ -329,14 +331,16 @@ for (const database of DATABASES) {
       return state === 'blocked' ? 'queued' : 'overtook';
     }
 
-    /** Returns the names of the new counters as SQL literals. */
+    /** Creates the marks of `count` new counters, and returns the counters' names as SQL literals. */
     async function createMarks(count: number): Promise<string[]> {
       const counters = Array.from({ length: count }, (_, at) => `'inbox/${counterCount}/${at}'`);
       for (const counter of counters) await writer.run(bind(right['create-mark'], { counter }));
       return counters;
     }
 
-    /** The statement counts as blocked once `sessionCount` sessions wait for a lock. */
+    /**
+     * Waits until the statement finishes or blocks. It counts as blocked once `sessionCount` sessions wait for a lock.
+     */
     function untilDoneOrBlocked(running: Promise<unknown>, sessionCount = 1): Promise<'done' | 'blocked'> {
       return until('the statement ends or waits for a lock', BLOCK_LIMIT_MS, async () => {
         const [waitCount] = await observer.run(database.countLockWaits);
@@ -391,7 +395,7 @@ interface Session {
   readonly close: () => Promise<unknown>;
 }
 
-/** One connection through the database's own command-line client, which exits at the first error. */
+/** Opens a session through the database's own command-line client, which exits at the first error. */
 function connect(client: string, args: readonly string[]): Session {
   const child = spawn(client, args, { stdio: 'pipe' });
   const errors = text(child.stderr);

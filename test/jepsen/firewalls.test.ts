@@ -9,14 +9,14 @@ import { THREE, ThreeMachines } from './three-machines.js';
 const PAGE = readFileSync(join(projectRoot, 'docs/operations/three-machines.md'), 'utf8');
 const ROWS = [...PAGE.matchAll(/^\| (7\d{3}(?:, 7\d{3})*) \|/gm)].map(([, ports]) => ports!);
 const GRPC = '7071, 7091';
-/** Until then, a lease from before the change could still be serving. */
+/** For this long after a port is closed, a node could still be serving under a lease that it got earlier. */
 const SETTLE_MS = 4_000;
 
 describe("a firewall that closes one row of the manual's port table", function () {
   const cluster = new ThreeMachines(this);
   before(() => void expect(ROWS).to.have.length(5).and.include(GRPC));
 
-  /** Returns the other two machines. */
+  /** Blocks the ports of one table row on `machine`, and returns the other two machines. */
   function close(machine: number, row: string): number[] {
     const ports = row.split(', ').map((port) => Number(port) - DEFAULT_PORT + cluster.machines.port);
     cluster.network.blockPorts(`${machine}`, ports);

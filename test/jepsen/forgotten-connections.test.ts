@@ -15,7 +15,7 @@ const firewall = (): Proxy => new Proxy({ place: 'node', sourceOf: () => 'caller
 
 describe('a real cluster behind firewalls that silently drop established connections', function () {
   this.timeout(60_000);
-  // A stalled client deliberately waits longer, so a busy machine can spoil one measurement.
+  // A client whose process has stalled deliberately waits longer, so a busy machine can spoil one measurement.
   this.retries(2);
   const [atStore, atAlloc] = [firewall(), firewall()];
   const { lookup, resolveTxt } = dns;
@@ -39,7 +39,7 @@ describe('a real cluster behind firewalls that silently drop established connect
     endpoint = `localhost:${splitAddress(cluster.addressOf('alloc-1')).port}`;
     cluster.editConfig('alloc-1', (config) => ({ ...config, advertise: endpoint }));
     await cluster.startAll();
-    // The test stands in for the name server of this process.
+    // Stub DNS in this process, so that the test controls the address to which the name resolves.
     Object.assign(dns, { lookup: async () => [{ address: resolvedHost, family: 4 }], resolveTxt: async () => [] });
   });
 

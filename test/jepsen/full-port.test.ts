@@ -6,7 +6,7 @@ import { readPage } from '../harness/interfaces/metrics-page.js';
 import { encode, RespClient } from '../harness/interfaces/resp.js';
 import { until, untilTrue } from '../harness/until.js';
 
-/** The limits that the manual states for one anonymous connection and for one AllocSvr. */
+/** The manual's limits on followed counters, for one anonymous connection and for one AllocSvr. */
 const PORT_MAX = 100_000;
 const ALLOC_MAX = 200_000;
 const EXCESS_COUNT = 1_000;
@@ -15,7 +15,7 @@ const LIMIT_MS = 120_000;
 
 const namesOf = (prefix: string, length: number): string[] => Array.from({ length }, (_, at) => `${prefix}${at}`);
 
-/** The second test continues with the followers of the first. */
+/** The second test reuses the subscribers of the first. */
 describe("the manual's remedies for followers that wait for room", function () {
   this.timeout(2 * LIMIT_MS);
   const connections: RespClient[] = [];

@@ -33,7 +33,7 @@ for (const { check, hasRedisCheck, freedWithinMs } of [
     });
 
     async function restartAll(): Promise<void> {
-      // The first stop begins just after the callers without retries have replaced their connections.
+      // Wait until the callers without retries have just replaced their connections, and then begin the first stop.
       await pause(CONNECTION_AGE_MS + 1_000);
       for (const name of cluster.gatewayNames) {
         expect(await cluster.stop(name)).to.equal(0);

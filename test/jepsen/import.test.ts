@@ -23,14 +23,14 @@ import { violation } from '../harness/violation.js';
 import { skip } from '../harness/skip.js';
 import { expectSeq } from '../harness/expect-seq.js';
 
-/** A million take minutes: asked for by name. */
+/** Importing a million keys takes minutes, so that size must be requested through SEQSVR_IMPORT_KEYS. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
 const SEGMENTS = 5_000;
 const CLUSTER_KEYS = 2_000;
-/** As Leaf has it, but for what nobody reads. */
+/** The table of the Leaf id service, without the columns that the import does not read. */
 const LEAF_TABLE =
   'CREATE TABLE leaf_alloc (biz_tag varchar(128) PRIMARY KEY, max_id bigint NOT NULL, step int NOT NULL)';
-/** As TinyID has them, but for what nobody reads. */
+/** The columns of the TinyID service's table, without the details that the import does not read. */
 const TINYID_COLUMNS = `id bigint PRIMARY KEY, biz_type varchar(63), begin_id bigint, max_id bigint,
   step int, delta int, remainder int,
   create_time timestamp, update_time timestamp, version bigint`;
@@ -41,7 +41,7 @@ const SAMPLES = 500;
 const IMPORT_LIMIT_MS = 900_000;
 const MARGIN = 1_000_000n;
 
-/** From systems that others use, while they serve; each is skipped, and says so, where it is not installed. */
+/** Imports from real third-party systems while they serve. A test is skipped if its system is not installed. */
 describe('seqctl import into a real cluster', function () {
   this.timeout(IMPORT_LIMIT_MS);
   let cluster: TestCluster;
@@ -118,7 +118,8 @@ describe('seqctl import into a real cluster', function () {
       const behind = await seqctl(...args, '--shadow', '-o', 'json');
       expect([behind.code, JSON.parse(behind.stdout).behind[0].uid]).to.deep.equal([1, '77']);
 
-      // 180 MB of cached pages beside one counter, for the manual's user and for one that may not run GETRANGE.
+      // Store 180 MB of cached pages beside one counter. Then import as a user with the manual's permissions, and as a
+      // user that may not run GETRANGE.
       await other.select(3);
       await other.eval(
         `redis.call('SET', 'app:order', 5) for n = 1, ` +
@@ -180,7 +181,7 @@ describe('seqctl import into a real cluster', function () {
   it('imports all masters of a Redis Cluster over TLS, and exits with 3 if one is down', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const tls = await certificates();
-    // As few rights as the import needs: docs/migration.md names them.
+    // The user has only the permissions that docs/migration.md lists for an import.
     const acl = ['importer', 'on', '>geheim', '~user:*', ...manualAcl()];
     const redis = await startRedisCluster(program, folder('redis-cluster'), { tls, acl });
     try {
@@ -217,7 +218,7 @@ describe('seqctl import into a real cluster', function () {
 
   it('imports a PostgreSQL segment table through --command and through a pipe', async function () {
     const [postgres, psql] = programs(this, 'postgresql', 'postgres', 'psql');
-    // Not in the cluster's folder, which is ours alone: PostgreSQL runs as somebody else.
+    // PostgreSQL runs as another user, so it cannot use the cluster's private folder.
     const home = mkdtempSync(join(tmpdir(), 'seqsvr-import-'));
     const server = await startPostgresServer(postgres, home);
     try {
@@ -369,7 +370,7 @@ describe('seqctl import into a real cluster', function () {
       expect((await client.key(prefix + name).next()) > seq, violation(prefix + name)).to.equal(true);
   }
 
-  /** One root, and a certificate under it for both ends. */
+  /** Creates a CA, and one certificate signed by it that both the server and the client use. */
   async function certificates() {
     const out = folder('redis-tls');
     const root = { ca: join(out, 'ca.crt'), key: join(out, 'ca.key') };
@@ -390,7 +391,9 @@ describe('seqctl import into a real cluster', function () {
     return { ca: root.ca, cert: join(out, 'redis.crt'), key: join(out, 'redis.key') };
   }
 
-  /** `base`: where the segment of uid 0 ends; that of uid N ends N thousand later. */
+  /**
+   * Imports the segments, and checks that the counters were advanced. The segment of uid N ends at `base` + 1,000 N.
+   */
   async function allLifted(from: string, command: string, base: number): Promise<void> {
     const shadow = await seqctl('--from', from, '--command', command, '--shadow');
     expect(shadow.code, 'nothing was lifted yet').to.equal(1);
@@ -400,7 +403,7 @@ describe('seqctl import into a real cluster', function () {
     expectSeq(await client.next(last), BigInt(base + last * 1_000 + 1));
   }
 
-  /** The paths of all of them; where one is absent the test is skipped, and says so. */
+  /** Returns the paths of the programs. If one is not installed, it skips the test with a message. */
   function programs<const Names extends readonly string[]>(
     context: Context,
     what: string,
@@ -430,7 +433,7 @@ describe('seqctl import into a real cluster', function () {
     return runAfter('', args);
   }
 
-  /** Not `cluster.run`, whose time is too short for a million. */
+  /** Runs `seqctl import` in a shell after `before`. The timeout of `cluster.run` is too short for a million keys. */
   function runAfter(before: string, args: readonly string[]): Promise<Ran> {
     return runShell(before + commandOf(['import', ...args]));
   }
@@ -453,7 +456,7 @@ describe('seqctl import into a real cluster', function () {
   }
 });
 
-/** Callers that still take their numbers from Redis. */
+/** Simulates callers that keep taking their numbers from Redis during the import. */
 class RedisLoad {
   count = 0;
   #isStopping = false;
@@ -480,7 +483,7 @@ class RedisLoad {
 interface ManualDatabase {
   /** The path of the database client. */
   readonly program: string;
-  /** A home directory whose option files would damage the result. */
+  /** A home directory with client option files that would corrupt the output unless the command overrides them. */
   readonly home: string;
   /** The flags that replace `-h db`. */
   readonly host: string;

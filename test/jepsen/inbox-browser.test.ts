@@ -38,7 +38,7 @@ for (const store of ['PostgreSQL', 'a folder']) {
     let pageErrors: Error[];
     /** Each test has its own inbox. */
     let uid = 0;
-    /** The highest number that was acknowledged for it. */
+    /** The highest number that was acknowledged for the current test's inbox. */
     let lastSeq: bigint;
 
     before(async function () {
@@ -110,7 +110,7 @@ for (const store of ['PostgreSQL', 'a folder']) {
       await tab.goto('about:blank');
       await change('PATCH', 'a', 'edited');
       await change('DELETE', 'b');
-      // Neither a resend nor an edit of a tombstone may undo those changes.
+      // Neither resending a message nor editing a deleted one may undo the edit and the deletion above.
       for (const id of ['a', 'b']) await change('PUT', id, id);
       await change('PATCH', 'b', 'revived');
       const [request] = await Promise.all([tab.waitForRequest(/events/), tab.goto(`${origin}/?uid=${uid}`)]);
@@ -219,7 +219,7 @@ for (const store of ['PostgreSQL', 'a folder']) {
       return texts;
     }
 
-    /** Resolves when the example has restarted the server. */
+    /** Kills one of the example's servers, and resolves when the example has restarted it. */
     async function killServer(number: number): Promise<void> {
       const pattern = new RegExp(`(?<=to crash server ${number}: kill -9 )\\d+`, 'g');
       const pids = () => readFileSync(logFile, 'utf8').match(pattern)!;
@@ -233,7 +233,7 @@ function textsOf(tab: Page): Promise<string[]> {
   return tab.locator('li span').allTextContents();
 }
 
-/** Returns the database's URL. */
+/** Creates the table of release 0.5.0, and returns the database's URL. */
 async function createReleasedTable({ user, port }: PostgresServer): Promise<string> {
   const connectionString = `postgresql://${user}@127.0.0.1:${port}/postgres`;
   const pool = new pg.Pool({ connectionString });

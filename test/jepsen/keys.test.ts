@@ -8,7 +8,7 @@ import { violation } from '../harness/violation.js';
 const KEY_COUNT = 100_000;
 const BATCH_SIZE = 500;
 const CALLER_COUNT = 4;
-/** Outlasts a takeover on a busy machine, so that no call may fail. */
+/** This timeout outlasts a takeover on a busy machine, so the test can require that no call fails. */
 const CALL_TIMEOUT_MS = 30_000;
 const GEOMETRY = { firstUid: 0, lastUid: 599, uidsPerSection: 100 };
 
@@ -70,7 +70,7 @@ for (const { name, config, onesRange } of ROWS) {
       await takeBeyondWindows();
       await takeForAll();
       await cluster.killAll();
-      // The new config says nothing of key slots: the snapshot has them.
+      // The new config omits the key slots, because the restore takes them from the snapshot.
       cluster = await TestCluster.prepare({ stores: 1, allocs: 1, storeConfig: { geometry: GEOMETRY } });
       clusters.push(cluster);
       const target = [
@@ -97,7 +97,10 @@ for (const { name, config, onesRange } of ROWS) {
       await takeForAll();
     }
 
-    /** Uses a new client, so that no floor that it remembers can hide a counter that went back. */
+    /**
+     * Takes a number for every key. It uses a new client, because an old client's floors could hide a counter that went
+     * backwards.
+     */
     async function takeForAll(onBatch?: () => void): Promise<void> {
       await using client = await connect();
       let from = 0;
@@ -143,7 +146,10 @@ for (const { name, config, onesRange } of ROWS) {
   });
 }
 
-/** UUIDs, snowflakes, any code points, one text in all four normal forms, prefixes of each other, and 512 bytes. */
+/**
+ * Returns varied keys: UUIDs, Snowflake ids, arbitrary code points, one text in all four Unicode normal forms, keys
+ * that are prefixes of each other, and keys of 512 bytes.
+ */
 function randomKeys(random: SeededRandom): string[] {
   const codePoint = (): number =>
     random.pick([random.below(0x80), random.below(0x800), random.below(0xd800), 0xe000 + random.below(0x10_2000)]);

@@ -5,7 +5,7 @@ import { runOnce } from './run.js';
 
 const SECONDS = 4;
 
-/** What is here is a smoke: `npm run jepsen` plays all of it, for as long as you like. */
+/** These are only smoke tests. `npm run jepsen` runs every nemesis, for any length of time. */
 describe('live runs', function () {
   this.timeout(180_000);
   const whyNot = machineLimits();

@@ -90,7 +90,7 @@ function expectAllRead({ messages }: Device, count: number): void {
   expect([messages.size, readCount], violation('the device differs from the table')).to.deep.equal([count, count]);
 }
 
-/** For MySQL, it adds the cast that the page asks for. */
+/** Compiles the manual's `updateAll` recipe. For MySQL and MariaDB, it adds the cast that the manual asks for. */
 async function recipeOn(client: SeqClient, pool: SqlPool): Promise<UpdateAll> {
   const recipe = BLOCKS.find((text) => text.includes('function updateAll'))!.replace('export ', '');
   const query = async (sql: string, values: SqlValue[]) => {

@@ -36,7 +36,7 @@ describe('a feed beside busy writers', () => {
             expect(arrivals.length, violation('rows were missed')).to.equal(
               sends.size * workload.groupSize * processCount,
             );
-            // InnoDB has deadlocks and coarse timeouts, so its figures are only printed.
+            // InnoDB has deadlocks and coarse lock timeouts, so its results are printed but not checked.
             if (product !== 'PostgreSQL') return;
             expect(failures).to.deep.equal([]);
             expect(Math.max(...rowsMs), 'the slowest row').to.be.below(ROW_LIMIT_MS);

@@ -9,18 +9,18 @@ import { pause, until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 
 const SECTIONS = 3_000;
-/** So small that a member that was away for a moment needs a snapshot. */
+/** The log is kept so short that a member needs a snapshot after even a brief absence. */
 const KEEP_LOG_ENTRIES = 50;
 const WORKERS = 4;
 const SETTLE_LIMIT_MS = 30_000;
 const KILLS_DURING_INSTALL = 5;
-/** How LevelDB's log is laid out: blocks, and in them records with a header each. */
+/** LevelDB's log consists of blocks, and each record in a block begins with a header. */
 const LEVEL_BLOCK_BYTES = 32_768;
 const LEVEL_HEADER_BYTES = 7;
 
 /**
- * Real StoreSvr processes under load while their group changes, one story from start to end. Every acknowledged raise
- * must be there at the end, and all replicas must be the same.
+ * Changes the membership of real StoreSvr processes under load. Each test continues from the previous one. At the end,
+ * every acknowledged raise must still exist, and all replicas must have the same state.
  */
 describe('a real group of StoreSvr whose members change under load', function () {
   this.timeout(120_000);
@@ -153,7 +153,8 @@ describe('a real group of StoreSvr whose members change under load', function ()
   it('quarantines a corrupt store until member replace re-adds it', async () => {
     const [victim = ''] = await followers();
     const before = (await member(victim)).nodeUuid;
-    // A start opens a new log. It must hold several writes, since the marker may lag behind by one of any size.
+    // A restart opens a new LevelDB log. That log must hold several writes for the damage to be detected, because the
+    // marker that records the store's progress may lag by one write of any size.
     await cluster.kill(victim);
     await cluster.start(victim);
     for (let write = 0; write < 3; write += 1) {
@@ -187,7 +188,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await cluster.kill(victim);
     rmSync(cluster.dataDirOf(victim), { recursive: true });
     cpSync(copy, cluster.dataDirOf(victim), { recursive: true });
-    // It comes up as the node it was, and must find out by itself that it is not.
+    // The store starts with its old identity, and must detect without an operator that its data is stale.
     await cluster.start(victim).catch(() => undefined);
     await until('the old copy counts for nothing', SETTLE_LIMIT_MS, async () => {
       if (!cluster.isRunning(victim)) await cluster.start(victim).catch(() => undefined);
@@ -231,7 +232,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     expect(await voters()).to.deep.equal([survivor]);
   });
 
-  /** Runs a command that must work, and says what it said when it does not. */
+  /** Runs a seqctl command that must succeed, and includes its output in the failure message. */
   async function seqctl(...args: readonly string[]): Promise<void> {
     const { code, stdout, stderr } = await cluster.run(...args, '--endpoints', cluster.storeEndpoints);
     expect(code, `seqctl ${args.join(' ')}\n${stdout}${stderr}`).to.equal(0);
@@ -267,7 +268,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     );
   }
 
-  /** All members hold the same at the same place. Under load the places differ most of the time. */
+  /** Waits until all voters have the same applied index, which is rare under load, and compares their state hashes. */
   async function untilAgreed(): Promise<void> {
     await until('all members agree', SETTLE_LIMIT_MS, async () => {
       const names = await voters();
@@ -283,7 +284,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
 
 describe('seqctl member update', function () {
   this.timeout(60_000);
-  /** The leader compares the member table with the announcements once a second. */
+  /** Once a second, the leader compares the member table with the addresses that the stores announce. */
   const TWO_CHECKS_MS = 2_500;
   let cluster: TestCluster;
 

@@ -16,7 +16,7 @@ import { until } from '../harness/until.js';
 import { compileRecipes } from './compile-recipes.js';
 
 const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs', 'messenger.md'), 'utf8'));
-/** Outlasts a restart, and the write timeout after it. */
+/** This timeout outlasts a restart and the write timeout that follows it. */
 const PATIENT_MS = scaled(40_000, { timerMs: 25_000 });
 
 interface Position {
@@ -33,7 +33,7 @@ interface Device {
   position(conversation: string): Position | undefined;
 }
 
-/** What the page's blocks export. */
+/** The exports of the code blocks in docs/messenger.md. */
 interface Recipes {
   readonly db: Pool;
   readonly client: SeqClient;
@@ -128,7 +128,7 @@ describe('the recipes of docs/messenger.md', function () {
     };
   }
 
-  /** Takes a number now. The returned function commits a message with it. */
+  /** Reserves a number now, and returns a function that later commits a message with that number. */
   async function beginSlowSend(counter: string, conversation: string): Promise<() => Promise<unknown>> {
     const reservation = await recipes.client.key(counter).reserve();
     return async () => {

@@ -12,7 +12,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { until } from '../harness/until.js';
 
 const PRELOAD = join(projectRoot, 'dist/test/harness/network/fake-dns.js');
-/** What a lookup takes while the first of two name servers is down. */
+/** How long a DNS lookup takes while the first of two name servers is down. */
 const SLOW_LOOKUP_MS = 5_000;
 
 describe('a cluster whose nodes address each other by host name', function () {

@@ -14,7 +14,7 @@ import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 import { Machines } from './machines.js';
 
 const NIGHT_MS = 12 * 3_600_000;
-/** What the default rate adds for NIGHT_MS. */
+/** The amount by which counters jump after NIGHT_MS of downtime, at the default jump rate. */
 const JUMP = 432_000;
 
 describe('a single node that starts from an old copy of its running disk', function () {
@@ -37,7 +37,7 @@ describe('a single node that starts from an old copy of its running disk', funct
     cpSync(data, machines.path('copy'), { recursive: true });
     process.kill(node.pid, 'SIGCONT');
     await client.key('orders').advance(300_000n);
-    // The client also sees an epoch that the copy lacks.
+    // Restart the node, so that the client also sees an epoch that the copy lacks.
     await node.stop();
     await launch().logged('processReady');
     lost = await next();

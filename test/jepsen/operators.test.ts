@@ -9,17 +9,20 @@ import { markViolations, violation } from '../harness/violation.js';
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
 const LAST_UID = SECTIONS * UIDS_PER_SECTION - 1;
-/** Longer than a takeover after a lease takes. */
+/** This is longer than a takeover needs, including the wait for the lease to expire. */
 const TAKEOVER_MS = 5_000;
 
-/** The first uids are for seqctl bench alone: what it takes is in no history, and a checked `current` would see it. */
+/**
+ * The first uids are reserved for seqctl bench. Its numbers are not in the history, so a recorded `current` call that
+ * saw them would fail the check.
+ */
 const BENCH_UIDS = 50;
-/** A program has begun its load by then. */
+/** By this time, a seqctl command has started its load and can be interrupted. */
 const INTERRUPT_AFTER_MS = 4_000;
 
 /**
- * What operators do, by the commands that they have: one story on real processes under load, and a second set beside
- * it.
+ * Runs operators' commands in sequence against real processes under load, with a second set beside the first. Each test
+ * continues from the previous one.
  */
 describe('seqctl against real clusters under load', function () {
   this.timeout(120_000);
@@ -38,8 +41,8 @@ describe('seqctl against real clusters under load', function () {
       TestCluster.start({ stores: 1, storeConfig: { geometry, keySlots: 0 } }),
       TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry: second, keySlots: 0 } }),
     ]);
-    // So few that no section is called 50 times a second: then all weigh the same, and a third of them is a third of
-    // the load.
+    // One client keeps every section below 50 calls a second. All sections then have the same weight, so a third of the
+    // sections is a third of the load.
     workload = await CallLoad.start({
       pattern: CONTENDED,
       endpoints: cluster.endpoints,
@@ -242,7 +245,7 @@ describe('seqctl against real clusters under load', function () {
         'west',
       ]);
     }
-    // From the other set, too: its map names the home set.
+    // The command also works through the other set's stores, because their set map names the home set.
     const again = await cluster.run(
       'set',
       'add',
@@ -273,7 +276,7 @@ describe('seqctl against real clusters under load', function () {
     return cluster.run(...args, '-o', 'json', '--endpoints', cluster.storeEndpoints);
   }
 
-  /** What a command that must succeed printed. */
+  /** Runs a command that must succeed, and returns its parsed JSON output. */
   async function ok(...args: readonly string[]): Promise<Record<string, unknown>> {
     const { code, stdout, stderr } = await seqctl(...args);
     expect(code, `${args.join(' ')}: ${stderr}`).to.equal(0);

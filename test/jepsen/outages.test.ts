@@ -17,7 +17,7 @@ const CALLS_PER_SECOND = 500;
 const WARM_UP_MS = 8_000;
 const REPLY_LIMIT_MS = scaled(5_000, { timerMs: 3_000 });
 const FAILOVER_LIMIT_MS = scaled(20_000, { timerMs: 18_000 });
-/** Three rounds of probes. An owner counts as unreachable only after its peers have reached it once. */
+/** This allows three rounds of probes. An owner counts as unreachable only after its peers have reached it once. */
 const PROBED_AFTER_MS = 6_000;
 
 describe('outages that must end', function () {
@@ -40,7 +40,7 @@ describe('outages that must end', function () {
     const disordered: string[] = [];
     let sentCount = 0;
 
-    /** Resolves to whether a number came in time. Each key keeps to one connection, so its replies are in order. */
+    /** Resolves to whether a number arrived in time. A key always uses one connection, so its replies are in order. */
     async function call(): Promise<boolean> {
       const [key, sentMs] = [`user:${sentCount % 2_000}`, performance.now()];
       const seq = await callers[sentCount++ % callers.length]!.say(`INCR ${key}`);
@@ -50,7 +50,7 @@ describe('outages that must end', function () {
       return performance.now() - sentMs <= REPLY_LIMIT_MS;
     }
 
-    /** Keeps its rate however slowly the replies come. */
+    /** Limits the node's CPU, and sends calls at a fixed rate however slowly the replies arrive. */
     async function callUnder(limit: Parameters<typeof limitCpu>[1]): Promise<Promise<boolean>[]> {
       const calls: Promise<boolean>[] = [];
       const beganMs = performance.now();
@@ -61,7 +61,7 @@ describe('outages that must end', function () {
       return calls;
     }
 
-    // Until every key is in use and the code is compiled, the load needs more than the limit.
+    // Warm up first. Until every key is in use and the code is JIT-compiled, the load needs more CPU than the limit.
     for (let round = 0; round < 60; round++) await Promise.all(Array.from({ length: 100 }, call));
     for (const endMs = performance.now() + WARM_UP_MS; performance.now() < endMs; ) await call();
     const phases = {
@@ -100,7 +100,7 @@ describe('outages that must end', function () {
       standby = cluster.allocNames.find((name) => name !== owner)!;
       await eventually('the standby leads', async () => {
         const store = cluster.processOf(standby);
-        // The command fails if the leader has just moved there by itself.
+        // Retry, because the transfer fails if the leadership has just moved to that store anyway.
         await eventually(`${store} leads`, async () => {
           if ((await cluster.leader()) !== store) await seqctl('leader', 'transfer', store);
         });

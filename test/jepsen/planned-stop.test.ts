@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
 import { scaled, SLOWDOWN } from '../harness/slowdown.js';
 
-/** `npm run scale -- --stop` measures a stop on a quiet machine. These tests fail only far from its figure. */
+/** `npm run scale -- --stop` measures a stop on a quiet machine. This limit is far above that measurement. */
 const LIMIT_MS = scaled(12_000);
 const TURN_LIMIT_MS = 1_000 * SLOWDOWN.cpu;
 const ALL_IN_USE = { sectionCount: DEFAULT_SECTIONS, usedCount: DEFAULT_SECTIONS, uidsPerUsed: 1 };

@@ -76,7 +76,10 @@ describe('the small cluster behind HAProxy', function () {
       expect(rows.filter(({ isActive }) => isActive).map(({ name }) => name)).to.have.members(names);
   }
 
-  /** Runs `change` under a Redis caller, a subscriber and an HTTP caller, until all use the new active node. */
+  /**
+   * Runs `change` while a Redis caller, a subscriber and an HTTP caller are active, and waits until all of them use the
+   * new active node. Returns their errors.
+   */
   async function followThrough(change: (active: string) => Promise<unknown>): Promise<string[]> {
     const [redis, subscriber] = [new Redis(balancer.redis), new Redis(balancer.redis)];
     for (const client of [redis, subscriber]) client.on('error', () => undefined);
@@ -121,7 +124,10 @@ describe('the small cluster behind HAProxy', function () {
     return errors;
   }
 
-  /** Writers and readers in all protocols. The Node client routes by itself, so it needs no balancer. */
+  /**
+   * Runs writers and readers in all protocols during `work`, and expects no failure. The Node client does its own
+   * routing, so it bypasses the balancer.
+   */
   async function expectNoFailureDuring(prefix: string, work: () => Promise<unknown>): Promise<void> {
     const addresses = { ...balancer, grpc: cluster.addressOf(await cluster.active()) };
     const { errors, disorders, skips, misses } = await callDuring(addresses, prefix, work);
@@ -131,7 +137,8 @@ describe('the small cluster behind HAProxy', function () {
   it('reports one active node everywhere, even if a standby owns a section', async () => {
     const active = await cluster.active();
     const standby = othersThan(active)[0]!;
-    // The leadership leaves the active machine at some point, and the new leader would return an unpinned section.
+    // Pin the section. The leadership eventually leaves the active machine, and the new leader would move an unpinned
+    // section back.
     await whilePaused(`section move 7 --to ${standby} --yes`, 'section pin 7');
     try {
       await eventually('the leader changes', () => seqctl('leader transfer'));
@@ -152,7 +159,7 @@ describe('the small cluster behind HAProxy', function () {
       await seqctl(`alloc resume ${former}`);
       await pause(NOTICED_MS);
     });
-    // With the first node drained again, the sections go to the third, and `withoutRetries` stays at a standby.
+    // Drain the first node again, so that the sections go to the third and `withoutRetries` stays on a standby.
     await seqctl(`alloc drain ${former}`);
     const errors = await followThrough(async (active) => {
       await seqctl(`alloc drain ${active}`);
@@ -185,8 +192,8 @@ describe('the small cluster behind HAProxy', function () {
   for (const fault of ['crash', 'freeze']) {
     it(`moves callers to the successor after a ${fault}, and fails only the HTTP request in flight`, async () => {
       const former = await cluster.active();
-      // An election on top of the takeover may outlast the time for which a command is held.
-      // The command fails if the leader has just left by itself.
+      // Move the leader away first: an election on top of the takeover could take longer than the server holds a
+      // command. Retry, because the transfer fails if the leadership has just moved anyway.
       await eventually('the leader is on another machine', async () => {
         if ((await cluster.leader()) === cluster.machineOf(former))
           await seqctl(`leader transfer ${cluster.machineOf(othersThan(former)[0]!)}`);

@@ -23,13 +23,13 @@ const BLOCKS = ['readers.md', 'reader-protocol.md', 'client-reference.md', 'endp
   blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),
 );
 const OWN_BLOCKS = BLOCKS.filter(({ reason }) => reason?.includes('reader-recipes.test.ts'));
-/** No reservation expires during a test, so only a recipe can release readers. */
+/** The timeout is so long that no reservation expires during a test, so only a recipe can unblock the readers. */
 const WRITE_TIMEOUT_MS = 3_600_000;
 
 type Database = Pick<Pool, 'query'>;
 type Write = (db: Database, inbox: string, id: string, body: string | null) => Promise<bigint>;
 
-/** What the page's blocks export. */
+/** The exports of the manual's code blocks. */
 interface Recipes {
   readonly client: SeqClient;
   readonly primary: Pool;
@@ -120,7 +120,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     cursors.push(BigInt(cursor));
   }
 
-  /** With `db`, it reads there, and without the mark. */
+  /** Syncs the device until it has caught up. If `db` is given, it reads from that database and raises no mark. */
   async function read(db?: Database): Promise<void> {
     const select = async (...values: unknown[]) => (await db!.query<object>(recipes.SELECT, values)).rows;
     const feed = db === undefined ? recipes.inboxes : recipes.client.feed({ read: select });
@@ -263,7 +263,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     try {
       await asAdmin(primary, `SET session_replication_role = replica; UPDATE messages SET tenant = id`);
       const pages = ['acme', 'zenith'].flatMap((tenant) => {
-        // The pages are read outside the tenant's context, as by a server's own loop.
+        // The pages are read outside the tenant's context, as a server's own loop would read them.
         const follow = tenants.run(tenant, () => tenantInboxes.follow(inbox));
         const first = follow.next().finally(() => void follow.return?.());
         return [

@@ -52,7 +52,7 @@ describe('snapshot restore', function () {
     }
   }
 
-  /** Returns the arguments that name and confirm the snapshot. */
+  /** Saves a snapshot, and returns the arguments that name and confirm it in a restore. */
   async function save(name: string): Promise<string> {
     const file = machines.path(name);
     await machines.seqctl(`snapshot save ${file}`);
@@ -407,7 +407,7 @@ describe('snapshot restore', function () {
     await machines.seqctl('cluster can-stop store-4 alloc-4 --wait');
     await machines.seqctl('cluster status');
     expect((await machines.seqctl('policy show')).out).to.match(/"standbys\W+alloc-1\W+alloc-2\W+alloc-4"\s*]/);
-    // Its former name now belongs to machine 5.
+    // Machine 1 joins again, although its former node name now belongs to machine 5.
     rmSync(machines.path('1'), { recursive: true });
     await machines.add(1);
     await expectHigherNumbers();

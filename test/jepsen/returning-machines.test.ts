@@ -6,7 +6,7 @@ import { THREE, ThreeMachines } from './three-machines.js';
 describe('machines that return or are cloned', function () {
   const cluster = new ThreeMachines(this);
 
-  /** Calls `others` until `machine` has exited. */
+  /** Checks that `machine` exits with `reason`, and that `others` keep serving in the meantime. */
   async function expectRefusal(machine: number, others: readonly number[], reason: string): Promise<void> {
     const [node, before] = [cluster.machines.running.get(machine)!, cluster.highest];
     const ended = node.ended();
@@ -69,7 +69,7 @@ describe('machines that return or are cloned', function () {
       editAlloc(own, /^advertise: [\d.]+/m, `advertise: seq${own}`);
     });
     await cluster.expectNumbers(THREE, 60_000);
-    // One of them leads, and one is active.
+    // Clone each machine in turn, to cover both the leader and the active node.
     for (const original of THREE) {
       machines.hostsFiles.set(4, machines.path(`hosts-${original}`));
       await startCloneOf(original);

@@ -27,7 +27,7 @@ import { expectSeq } from '../harness/expect-seq.js';
 import { scaled } from '../harness/slowdown.js';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
-/** What `docker stop` allows by default. */
+/** How long `docker stop` waits by default before it kills a container. */
 const CONTAINER_STOP_MS = 10_000;
 const STOP_LIMIT_MS = scaled(CONTAINER_STOP_MS / 2, { atMostMs: CONTAINER_STOP_MS });
 
@@ -280,7 +280,7 @@ describe('seqsvr serve', function () {
     expect(doctor.stdout).to.match(/warn.*nghttp2 1\.61\.0/i);
   });
 
-  // No container engine runs here. Namespaces stand for containers, and proxies for their published ports.
+  // No container engine is available, so namespaces simulate containers and proxies simulate their published ports.
   it('serves every protocol through forwarded ports, also from a new address', async function () {
     const whyNot = Network.whyNot();
     if (whyNot !== undefined) skip(this, whyNot);

@@ -28,7 +28,7 @@ describe('the life cycle of two sets', function () {
   let home: TestCluster;
   let west: TestCluster;
   let steady: CallLoad;
-  /** Snapshots from before the sets knew each other. */
+  /** Snapshots that were saved before the two sets were linked. */
   let early: { readonly home: string; readonly west: string };
   let hasFailed = false;
 
@@ -59,7 +59,7 @@ describe('the life cycle of two sets', function () {
       await post(west, `uids/${SET_SIZE + 3}:next`);
       const { stderr } = await ok(home, `set add west --seeds ${west.storeEndpoints} --yes`);
       expect(stderr).to.include('save a new snapshot');
-      // These two still have a table in which the new set serves keys.
+      // The new set's client and HTTP port still have a routing table in which that set serves keys.
       expect(await ofWest.nextManyKeys([KEY])).to.deep.equal([1n]);
       expectSeq(await post(west, 'keys:next', { key: KEY }), 2n);
       expectSeq(await client.next(SET_SIZE + 3), 2n);
@@ -134,7 +134,7 @@ describe('the life cycle of two sets', function () {
 
   it('links a home set again whose forced recovery has lost the map', async () => {
     await home.killAll();
-    // The directory as it was before the last link stands for a survivor that was behind.
+    // Use the directory from before the last link, to simulate a surviving store that was behind.
     rmSync(home.dataDirOf('store-1'), { recursive: true });
     renameSync(`${home.path('restored')}/store-1`, home.dataDirOf('store-1'));
     const recovered = await home.run(
@@ -161,7 +161,9 @@ describe('the life cycle of two sets', function () {
     expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
-  /** `allocAddress` lets a restored set take over a seed of its predecessor. */
+  /**
+   * Prepares a set's cluster. With `allocAddress`, a restored set reuses a seed address of the set that it replaces.
+   */
   async function prepare(set: number, allocAddress?: string): Promise<TestCluster> {
     const geometry = { firstUid: set * SET_SIZE, lastUid: (set + 1) * SET_SIZE - 1, uidsPerSection: 100 };
     const cluster = await TestCluster.prepare({ stores: 1, allocs: 1, storeConfig: { geometry } });

@@ -12,7 +12,7 @@ const UIDS_PER_SECTION = 100;
 const SET_SIZE = SECTIONS * UIDS_PER_SECTION;
 const DOWN_MS = 4_000;
 
-/** Two sets of real processes that share nothing, and one client for both, begun at the seeds of one. */
+/** Runs two independent sets of real processes. One client calls both, but is given the seeds of only one. */
 describe('two sets, of which one is lost', function () {
   this.timeout(120_000);
   this.bail(true);

@@ -13,10 +13,10 @@ import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 
 /** The limit that GUARANTEES.md states. */
 const RESUME_LIMIT_MS = scaled(20_000, { timerMs: 18_000 });
-/** Three leases. */
+/** This is about three lease durations. */
 const STEADY_MS = 8_000;
 const CALL_EVERY_MS = 100;
-/** It is in another section than uid 1. */
+/** This uid is in a different section from uid 1. */
 const RAISED_UID = 900_000;
 
 describe('a real cluster with default settings and slow disks', function () {
@@ -141,7 +141,9 @@ describe('a real cluster with default settings and slow disks', function () {
   }
 });
 
-/** Calls one counter within its window, while another needs one raise after the other. Rejects if any call fails. */
+/**
+ * Calls one counter within its window, and advances another so that each call needs a raise. Rejects if a call fails.
+ */
 async function expectService(client: SeqClient): Promise<void> {
   const untilMs = performance.now() + STEADY_MS;
   const repeat = async (call: (last: bigint) => Promise<bigint>): Promise<void> => {

@@ -84,7 +84,7 @@ describe('a node in faulty surroundings', function () {
       for (const [name, pem] of Object.entries(files)) writeFileSync(join(folder, name), pem);
       return Object.keys(files).flatMap((name) => [`--tls-${name}`, join(folder, name)]);
     };
-    // Like most load balancers' checks, these do not verify the certificate.
+    // Like the health checks of most load balancers, these probes do not verify the server's certificate.
     const tls = { ...(await leaf({ role: 'client', name: 'probe' })), host: '127.0.0.1', rejectUnauthorized: false };
     const probe = (offset: number, path: string) =>
       new Promise((resolve, reject) => {

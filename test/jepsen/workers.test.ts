@@ -15,10 +15,10 @@ const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
 const WORKERS = 2;
 const KILLS = 5;
-/** The goal is 200 ms. The test fails only far from it, but before a lease could have run out. */
+/** The goal is 200 ms. This limit is far higher, but no longer than a lease, so waiting for the lease would fail. */
 const BACK_WITHIN_MS = scaled(1_500, { atMostMs: DEFAULT_LEASE_TERMS.leaseMs });
 
-/** A supervisor that sees its child die says so, and nobody waits for the lease. */
+/** A supervisor reports the death of a worker, so the arbiter reassigns its sections without waiting for the lease. */
 describe('AllocSvrs under a supervisor', function () {
   this.timeout(120_000);
   this.bail(true);
@@ -72,7 +72,7 @@ describe('AllocSvrs under a supervisor', function () {
       );
       expect(answers.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
       backMs.push((history.nowNs() - fromNs) / 1e6);
-      // Until it was started again and has a share.
+      // Wait until the worker has been restarted and owns sections again.
       await pause(3_000);
     }
     backMs.sort((one, other) => one - other);
@@ -105,7 +105,7 @@ describe('seqsvr start --stop-timeout with workers', function () {
   let cluster: TestCluster;
 
   before(async () => {
-    // The workers would inherit an environment variable even if the supervisor passed nothing on.
+    // Use a flag, because workers would inherit an environment variable even if the supervisor passed nothing on.
     const prefix = ['sh', '-c', 'exec "$@" --stop-timeout 15s', 'sh'];
     cluster = await TestCluster.startWorkers({
       workers: WORKERS,
