@@ -2,12 +2,12 @@ import { type Bounds, SCOPES, SMALL, WHOLE } from './bounds.js';
 import { isMutant, type Mutant, MUTANTS } from './mutants.js';
 
 export interface Wanted {
-  /** By name; empty: only mutants. */
+  /** The scopes to explore, each with its name. If the list is empty, only mutants are explored. */
   readonly scopes: readonly (readonly [name: string, bounds: Bounds])[];
   readonly mutants: readonly Mutant[];
-  /** A mutant is explored in the scope that was asked for, and not in its own. */
+  /** True if the user chose the bounds. A mutant is then explored within these bounds instead of its default ones. */
   readonly isCustom: boolean;
-  /** Of so many states one is asked whether it can get well again. */
+  /** One in this many states is checked for whether the cluster can recover from it. */
   readonly recoverEvery: number;
 }
 
@@ -22,10 +22,10 @@ export const USAGE = `npm run model [-- OPTIONS]
   --recover N      ask one state in N whether it can get well again (20)`;
 
 const RECOVER_EVERY = 20;
-/** Names of one scope that is not among the others. */
+/** The name shown for custom bounds, which are not one of the predefined scopes. */
 const OWN = 'yours';
 
-/** Undefined: help was asked for. Throws a RangeError, in words, for what makes no sense. */
+/** Returns undefined for --help. Throws a RangeError with a readable message if an argument is invalid. */
 export function parseArgs(args: readonly string[]): Wanted | undefined {
   if (args.includes('--help')) return undefined;
   let base: readonly [string, Bounds] | undefined;

@@ -1,53 +1,56 @@
 import { type LeaseTerms, waitMsOf } from '../../src/model/lease.js';
 
-/** What one exploration is about. All counts are upper bounds: everything up to them happens in every order. */
+/**
+ * The limits of one exploration. Each count is an upper bound, and every order of events within the bounds is explored.
+ * A "run" is one incarnation of an AllocSvr, from the start of its process to the end.
+ */
 export interface Bounds {
-  /** AllocSvrs that have joined at the beginning: 1 or 2. The first one owns every section then. */
+  /** The number of AllocSvrs in the initial state: 1 or 2. The first one initially owns every section. */
   readonly allocs: number;
   readonly sections: number;
-  /** Uids of each section. */
+  /** The number of uids in each section. */
   readonly uids: number;
-  /**
-   * How far the leader's clock may run ahead of an AllocSvr's between any two moments that somebody measures, in ticks.
-   */
+  /** How many ticks the leader's clock may gain on an AllocSvr's clock during any interval that a node measures. */
   readonly skew: number;
-  /** A lease, in ticks. */
+  /** The length of a lease, in ticks. */
   readonly lease: number;
-  /** Renewals of one run on their way at the same time. */
+  /** How many renewals of one run may be in flight at the same time. */
   readonly renewals: number;
-  /** A renewal is confirmed and answered in two steps; false: in one. */
+  /** If true, the leader confirms and answers a renewal in two separate steps. If false, it does both in one. */
   readonly isFine: boolean;
-  /** A process may stop between the look at its clock and the number that it takes. */
+  /** If true, a process may pause after it has checked its lease and before it allocates the number. */
   readonly pauses: boolean;
-  /** The last term; the first is 1. */
+  /** The highest Raft term. The first term is 1. */
   readonly terms: number;
-  /** No section comes to an epoch above it by an assignment; it starts in epoch 1. */
+  /** The highest epoch that an assignment may give a section. Each section starts in epoch 1. */
   readonly epochs: number;
-  /** The first window of an epoch, and of a raise. */
+  /** The size of an epoch's first window, and the step of a raise. */
   readonly raiseBy: number;
-  /** No raise asks for more than that. 0: none is ever asked. */
+  /** The highest ceiling that a raise may request. 0 disables raises. */
   readonly seqMax: number;
-  /** Planned moves, those that are called off included. */
+  /** The number of planned moves, including cancelled ones. */
   readonly moves: number;
-  /** Processes that crash. */
+  /** The number of process crashes. */
   readonly crashes: number;
-  /** New runs of an AllocSvr, whose former run may be living still. */
+  /** How often an AllocSvr may start a new run. Its previous run may still be alive at that time. */
   readonly spawns: number;
-  /** AllocSvrs that stop cleanly: all sealed, saved and released. */
+  /** The number of clean shutdowns, in which an AllocSvr seals, saves and releases all its sections. */
   readonly stops: number;
-  /** A committed raise or release may be answered or not, and comes again as long as it was not. */
+  /**
+   * If true, the reply to a committed raise or release may be lost, and the request is repeated until it is answered.
+   */
   readonly repeats: boolean;
-  /** Changes of the lease by an operator, each to half or to all of `lease`. */
+  /** How often an operator may change the lease. Each change sets it to half of `lease` or back to `lease`. */
   readonly leaseChanges: number;
 }
 
-/** Milliseconds of one tick in the real arithmetic. */
+/** The length of one tick when the model passes times to the product's lease calculations. */
 export const TICK_MS = 1_000;
 
 /**
- * Real lease terms whose wait is exactly the lease and `skew` ticks: for while a clock that is slow counts one lease,
- * one that is fast counts lease x (1 + d) / (1 - d), which is lease + skew ticks for this d. Where the lease changes
- * the margin is the skew, so that it is the same for each lease.
+ * Returns lease terms for which the arbiter waits exactly `lease + skew` ticks. While a slow clock measures one lease,
+ * a fast clock measures lease x (1 + d) / (1 - d), and the drift d is chosen so that this equals `lease + skew`. If the
+ * lease can change, the skew becomes the margin instead, so that it is the same for every lease length.
  */
 export function leaseTermsOf({
   lease,
@@ -58,12 +61,12 @@ export function leaseTermsOf({
   return { leaseMs: lease * TICK_MS, driftPpm: Math.floor((1e6 * skew) / (2 * lease + skew)), marginMs: 0 };
 }
 
-/** The arbiter's wait in ticks, by the real arithmetic. */
+/** Returns the arbiter's lease wait in ticks, as the product calculates it. */
 export function waitTicksOf(terms: LeaseTerms): number {
   return Math.ceil(waitMsOf(terms) / TICK_MS);
 }
 
-/** The smallest that show something: one section, one tick of skew, no fault but delay and loss. */
+/** The smallest useful bounds: one section, one tick of skew, and no faults except delayed and lost messages. */
 export const SMALL: Bounds = {
   allocs: 2,
   sections: 1,
@@ -85,30 +88,36 @@ export const SMALL: Bounds = {
   leaseChanges: 0,
 };
 
-/** Skew and lease of the issue: 3 ticks, with a lease of 2. */
+/** Bounds with more clock skew: 3 ticks, with a lease of 2 ticks. */
 const WIDE: Bounds = { ...SMALL, skew: 3, lease: 2 };
 
-/** What is explored by `npm run model`: each is small where another is large, for all of it together has no end. */
+/**
+ * The scopes that `npm run model` explores. Each raises only a few bounds, because an exploration with all of them
+ * raised would not finish.
+ */
 export const SCOPES = {
-  /** Takeovers of two sections that share leases and versions. */
+  /** Covers takeovers of two sections that share leases and routing versions. */
   takeovers: { ...WIDE, sections: 2, terms: 2, epochs: 2, crashes: 1 },
-  /** Of two sections one moves by plan, while the other, or the same, is taken over. */
+  /** Covers a planned move of one of two sections, concurrent with a takeover of either section. */
   moves: { ...WIDE, sections: 2, epochs: 2, moves: 1 },
-  /** Every stage of a renewal, three leaders, and processes that stop between the look at the clock and the number. */
+  /** Covers every stage of a renewal, three leaders, and pauses between the lease check and the allocation. */
   leases: { ...WIDE, isFine: true, pauses: true, terms: 3, epochs: 2 },
-  /** Counters that change hands, two uids with different ones, while processes crash. */
+  /** Covers the handoff of two uids with different counter values while processes crash. */
   handoffs: { ...SMALL, uids: 2, raiseBy: 2, moves: 1, crashes: 1 },
-  /** A -> B -> A. */
+  /** Covers a section that moves from AllocSvr A to B and back to A. */
   returns: { ...SMALL, moves: 2, epochs: 4 },
-  /** Raises and releases that are late, lost and repeated. */
+  /** Covers raises and releases that are delayed, lost or repeated. */
   raises: { ...SMALL, seqMax: 3, repeats: true, moves: 1, epochs: 2 },
-  /** New runs beside their former ones, deaths that are reported. */
+  /** Covers a new run that starts while the previous one is still alive, and reports of dead processes. */
   runs: { ...SMALL, spawns: 1, crashes: 1, epochs: 2 },
-  /** Clean stops: counters in a file, and a new run that has it. */
+  /** Covers a clean shutdown that saves the counters to a file, and a new run that loads the file. */
   stops: { ...SMALL, spawns: 1, stops: 1, epochs: 2 },
-  /** Leases that are lowered, raised and lowered again. */
+  /** Covers an operator who lowers the lease and then raises it again. */
   settings: { ...WIDE, leaseChanges: 2, epochs: 2 },
 } satisfies Readonly<Record<string, Bounds>>;
 
-/** All faults at once, at the bounds of the issue: by name only, for nobody has waited for its end. */
+/**
+ * Combines takeovers, leader changes, moves and crashes. It is explored only with `--scope whole`, because it takes so
+ * long that it has never been run to completion.
+ */
 export const WHOLE: Bounds = { ...WIDE, sections: 2, terms: 2, epochs: 2, moves: 1, crashes: 1 };

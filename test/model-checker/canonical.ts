@@ -5,7 +5,9 @@ import type { HandoffValue, WindowValue } from './store-values.js';
 import { tidy } from './tidy.js';
 import type { World } from './world.js';
 
-/** AllocSvrs and sections that change places; what stays is where it was. */
+/**
+ * A permutation of AllocSvrs and sections. Each function maps an old index to the new one, or to itself if unchanged.
+ */
 interface Swap {
   readonly number: number;
   readonly name: (name: number) => number;
@@ -14,9 +16,9 @@ interface Swap {
 }
 
 /**
- * The one state that stands for all that are the same but for which AllocSvr and which section is which. Sound, for no
- * step and no check prefers one to another: what the planner would pick by its name is tried with every choice
- * (leader-steps.ts).
+ * Symmetry reduction: maps all states that differ only in the numbering of AllocSvrs and sections to one
+ * representative. This is sound because no step or check prefers one of them. Where the planner would choose by name,
+ * the model tries every choice (leader-steps.ts).
  */
 export class Canonical {
   readonly #world: World;
@@ -36,7 +38,7 @@ export class Canonical {
           .map((isNameOn) => ({
             number: (isSectionOn ? 2 : 0) + (isNameOn ? 1 : 0),
             name: exchange(isNameOn),
-            // The first run of each AllocSvr has its number; later ones keep theirs.
+            // The first run of each AllocSvr has that AllocSvr's number, so it is swapped too. Later runs are not.
             run: exchange(isNameOn),
             section: exchange(isSectionOn),
           })),
@@ -45,7 +47,10 @@ export class Canonical {
       .map((swap) => ({ swap, to: new State([]) }));
   }
 
-  /** Changes `state` into one that acts alike. What is returned may be it, and is good until the next call. */
+  /**
+   * Normalizes `state` in place and returns its representative. The result may be `state` itself, and is valid only
+   * until the next call.
+   */
   of(state: State): State {
     tidy(this.#world, state);
     let least = state;
@@ -80,7 +85,7 @@ export class Canonical {
     const shift = at.status(other) - at.status(run);
     if (shift !== 0)
       for (let place = at.status(run); place < at.memory(run, 0); place += 1) to.set(place + shift, state.get(place));
-    // Which AllocSvr it is of means nothing before it was started.
+    // A run that has not started belongs to no AllocSvr yet, so its name stays 0.
     to.set(at.name(other), state.get(at.status(run)) === 0 ? 0 : swap.name(state.get(at.name(run))));
     to.set(at.call(other), moveCall(state.get(at.call(run)), swap.section));
     for (let slot = 0; slot < bounds.renewals; slot += 1)

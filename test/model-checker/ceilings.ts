@@ -21,7 +21,7 @@ export interface CeilingBounds {
   /** The slots in use. The section has room for one own ceiling fewer, so that folds occur. */
   readonly slots: number;
   readonly epochs: number;
-  /** No raise asks for more. */
+  /** The highest ceiling that a raise may request. */
   readonly seqMax: number;
   /** Whether a snapshot is taken and later restored. */
   readonly restores: boolean;
@@ -45,7 +45,9 @@ export const CEILING_MUTANTS = {
 
 export type CeilingMutant = keyof typeof CEILING_MUTANTS;
 
-/** The smallest bounds in which a mutant shows. A release leaves a base of 0 only in a section that is not full. */
+/**
+ * Returns the smallest bounds that expose the mutant. A release leaves a base of 0 only in a section that is not full.
+ */
 export function ceilingBoundsOf(mutant: CeilingMutant): CeilingBounds {
   if (mutant === 'bump-shared-only') return CEILING_SCOPES.restores;
   return { slots: mutant === 'unused-by-base' ? 3 : 2, epochs: 2, seqMax: 2, restores: false };
@@ -77,7 +79,7 @@ interface Raise {
   readonly epoch: number;
   readonly slot: number;
   readonly to: number;
-  /** The maxSeq in a reply that is on its way, or 0. */
+  /** The maxSeq in the reply that is in flight, or 0 if there is no reply. */
   readonly reply: number;
 }
 
@@ -95,7 +97,7 @@ interface State {
 
 type Step = readonly [what: string, next: State];
 
-/** Section 0 has the uids. */
+/** The model uses section 1 for keys, because section 0 holds the uids. */
 const SECTION = toSectionId(1);
 const CALLER = callerOf(0, 0);
 const MEMBER = { id: 1, name: 'store', nodeUuid: '', peerAddress: '', address: '' };
@@ -137,7 +139,7 @@ export function exploreCeilings(
 class CeilingModel {
   readonly #bounds: CeilingBounds;
   readonly #mutant: CeilingMutant | undefined;
-  /** A section keeps one own ceiling for eight slots. */
+  /** The number of slots in the section. A section has room for one own ceiling per eight slots. */
   readonly #slotCount: number;
   readonly #results = new Map<string, unknown>();
 
@@ -213,7 +215,7 @@ class CeilingModel {
     const applied = this.#apply(stored, { type: 'raise', ...CALLER, raises: [item] });
     const after = this.#mutant === 'fold-drops-ceiling' && slot >= 0 ? { ...applied, maxSeq: stored.maxSeq } : applied;
     const isOwn = owner !== null && epoch === stored.epoch;
-    // The reply may stay on its way for ever, which is its loss.
+    // A lost reply needs no step of its own, because the reply may stay in flight forever.
     yield [
       `the raise to ${to} is applied`,
       { ...state, stored: after, raise: isOwn ? { ...raise, reply: after.maxSeq } : null },

@@ -2,7 +2,8 @@ import type { State } from './layout.js';
 import { Violation, type World } from './world.js';
 
 /**
- * What must hold in every state. Invariants 0 and 1 are checked by each call (section-steps.ts). Throws a Violation.
+ * Throws a Violation if the state breaks an invariant. Invariants 0 (numbers are unique) and 1 (numbers increase) are
+ * checked on each call instead, in section-steps.ts.
  */
 export function checkState(world: World, state: State): void {
   const { at, memories, stores } = world;
@@ -13,7 +14,7 @@ export function checkState(world: World, state: State): void {
       const { allocator } = memories.values.valueOf(state.get(at.memory(run, section)));
       if (allocator === null) continue;
       if (world.serves(state, run, section)) holderCount += 1;
-      // What an open allocator may hand out was committed for its epoch; a later epoch begins above it.
+      // An open allocator's ceiling must have been committed for its epoch. Any later epoch must start above it.
       const isPresent = owner === run && allocator.epoch === epoch;
       if (!allocator.isSealed && allocator.counters.maxSeq > (isPresent ? maxSeq : base))
         throw new Violation(
@@ -28,7 +29,7 @@ export function checkState(world: World, state: State): void {
   }
 }
 
-/** What must hold of every step. */
+/** Throws a Violation if the step lowers an epoch or a base, or lowers a maxSeq without ending its epoch. */
 export function checkStep({ at, stores }: World, state: State, next: State): void {
   if (state.get(at.store) === next.get(at.store)) return;
   const before = stores.valueOf(state.get(at.store)).sections;

@@ -13,26 +13,26 @@ import { type Emit, Violation, World } from './world.js';
 export interface Exploration {
   readonly stateCount: number;
   readonly stepCount: number;
-  /** The longest of all shortest ways to a state. */
+  /** The largest number of steps that is needed to reach any state. */
   readonly depth: number;
-  /** States from which nothing comes any more. */
+  /** The number of states that have no next step. */
   readonly stuckCount: number;
-  /** States of which it was shown that they can get well again. */
+  /** The number of states from which the cluster was shown to be able to recover. */
   readonly recoveredCount: number;
-  /** Undefined: nothing that is forbidden is reachable. */
+  /** The first violation found, or undefined if no visited state breaks an invariant. */
   readonly violation: { readonly what: string; readonly trace: readonly string[] } | undefined;
-  /** False: it was ended by `statesMax`. */
+  /** False if the exploration stopped early, at `statesMax` or at a violation. */
   readonly isWhole: boolean;
 }
 
 export interface ExploreOptions {
   readonly bounds: Bounds;
   readonly mutant?: Mutant | undefined;
-  /** Of so many states one is asked whether it can get well again; absent: all. */
+  /** One in this many states is checked for whether the cluster can recover from it. By default all are checked. */
   readonly recoverEvery?: number;
-  /** Gives up beyond that many states. */
+  /** The exploration stops once it has visited more than this many states. */
   readonly statesMax?: number;
-  /** Told after each level. */
+  /** Receives the progress at the start of each level of the breadth-first search. */
   readonly onLevel?: (progress: {
     readonly depth: number;
     readonly stateCount: number;
@@ -48,9 +48,7 @@ function stateOf(text: string): State {
   return new State(Array.from({ length: text.length }, (_, place) => text.charCodeAt(place)));
 }
 
-/**
- * Visits every state that can be reached within the bounds, nearest first. Stops at the first that breaks a promise.
- */
+/** Visits every state that is reachable within the bounds, breadth first. Stops at the first violation. */
 export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onLevel }: ExploreOptions): Exploration {
   const world = new World(bounds, mutant);
   const canonical = new Canonical(world);
@@ -59,7 +57,7 @@ export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onL
   let stuckCount = 0;
   let recoveredCount = 0;
   let depth = 0;
-  // As text, for that is the smallest that a row of small numbers can be.
+  // Queued states are stored as strings, which are the most compact form of an array of small numbers.
   let level: { readonly cells: string; readonly number: number }[] = [];
   const first = canonical.of(world.first());
   level.push({ cells: textOf(first), number: visited.add(first.cells, 0) ?? 0 });
@@ -87,7 +85,7 @@ export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onL
           if (added === undefined) return;
           following.push({ cells: textOf(found), number: added });
           checkState(world, found);
-          // Not of mutants: their violations are others.
+          // Mutants skip the recovery check, because they are expected to violate other invariants.
           if (mutant !== undefined || added % recoverEvery !== 0) return;
           recoveredCount += 1;
           if (!getsWell(world, found))
@@ -110,8 +108,8 @@ export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onL
 }
 
 /**
- * The steps of a way, in words, and the one that broke a promise. Along the way nothing changes places, so that a name
- * means the same all the time.
+ * Describes the steps that lead to state `to`, followed by the step that caused the violation. The replay does not swap
+ * AllocSvrs or sections, so each name means the same throughout the trace.
  */
 function traceOf(world: World, canonical: Canonical, visited: Visited, to: number): readonly string[] {
   const trace: string[] = [];
@@ -130,7 +128,7 @@ function traceOf(world: World, canonical: Canonical, visited: Visited, to: numbe
   return [...trace, lastOf(world, state)];
 }
 
-/** The step that broke a promise. */
+/** Describes the step from `state` that causes the violation. */
 function lastOf(world: World, state: State): string {
   let words = '';
   try {

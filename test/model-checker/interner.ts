@@ -1,11 +1,12 @@
 /**
- * Values that are alike by their JSON get one number, from 0 in the order in which they came. Values must never change.
+ * Numbers values from 0 in the order of their first use. Values with the same JSON get the same number. Callers must
+ * never modify a value afterwards.
  */
 export class Interner<Value> {
   readonly #values: Value[] = [];
   readonly #numbers = new Map<string, number>();
 
-  /** `first` gets number 0: what "none" is. */
+  /** `first` gets the number 0, which stands for "none". */
   constructor(first: Value) {
     this.numberOf(first);
   }
@@ -33,9 +34,7 @@ export class Interner<Value> {
   }
 }
 
-/**
- * Remembers what a pure function made of each key: the real code runs once for each question, not once for each state.
- */
+/** Caches the results of a pure function, so that the product's code runs once per input instead of once per state. */
 export class Memo<Answer> {
   readonly #answers = new Map<string | number, Answer>();
 

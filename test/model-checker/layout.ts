@@ -1,11 +1,11 @@
 import type { Bounds } from './bounds.js';
 
-/** Where a run is in its life. */
+/** The lifecycle states of a run (one incarnation of an AllocSvr). */
 export const ABSENT = 0;
 export const ALIVE = 1;
 export const DEAD = 2;
 
-/** Where a renewal is. */
+/** The stages of a lease renewal. */
 export const NO_RENEWAL = 0;
 export const SENT = 1;
 export const CONFIRMED = 2;
@@ -16,7 +16,10 @@ const RENEWAL_CELLS = 4;
 const SECTION_CELLS = 5;
 const HEAD_CELLS = 13;
 
-/** A state is a row of 16-bit cells; these are their places. Ages are in ticks of the clock of whoever counts them. */
+/**
+ * A model state is an array of 16-bit cells, and this class gives the index of each cell. An age is in ticks of the
+ * clock of the node that measures it. An id is the number that an Interner gave to a value.
+ */
 export class Layout {
   readonly runCount: number;
   readonly sectionCount: number;
@@ -25,14 +28,14 @@ export class Layout {
   readonly cellCount: number;
   readonly #runSize: number;
 
-  /** The committed state, by its number. */
+  /** The id of the stores' committed state. */
   readonly store = 0;
   readonly term = 1;
-  /** The decision whose fate is open, by its number; 0: none. */
+  /** The id of the takeover decision that is proposed but not yet applied, or 0 if there is none. */
   readonly decision = 2;
-  /** Nothing that clients see has changed since it was made. */
+  /** 1 if the routing version has not changed since the pending decision was made. */
   readonly isDecisionCurrent = 3;
-  /** The decision of a former term that may still come to some leader's log. */
+  /** The id of a decision from an earlier term that may still reach a leader's log. */
   readonly oldDecision = 4;
   readonly isOldCurrent = 5;
   readonly movesLeft = 6;
@@ -40,9 +43,9 @@ export class Layout {
   readonly spawnsLeft = 8;
   readonly stopsLeft = 9;
   readonly leaseChangesLeft = 10;
-  /** How long this leader has waited since it saw the lease that was lowered; 0 while there is nothing to settle. */
+  /** How long this leader has waited since it first saw a lowered lease, or 0 if no lowering is pending. */
   readonly settleAge = 11;
-  /** Of a mutant alone: the state that an unready or deposed leader still shows, its number + 1. */
+  /** Only mutants use this cell. It holds 1 + the id of the stale state that an unready or deposed leader serves. */
   readonly staleStore = 12;
 
   constructor({ allocs, spawns, sections, uids, renewals }: Bounds) {
@@ -55,8 +58,8 @@ export class Layout {
   }
 
   /**
-   * How long the leader has waited for this run, on its clock: since it answered it last, or since it leads; no more
-   * than the longest wait.
+   * The ticks on the leader's clock since it last answered this run, or since it became leader. The value is capped at
+   * the longest lease wait.
    */
   waitAge(run: number): number {
     return HEAD_CELLS + run;
@@ -66,22 +69,28 @@ export class Layout {
     return this.#run(run);
   }
 
-  /** Which AllocSvr it is a run of. */
+  /** The index of the AllocSvr that this run belongs to. */
   name(run: number): number {
     return this.#run(run) + 1;
   }
 
-  /** Since the renewal that brought its lease was sent, on its own clock; the length of a lease: it has none. */
+  /**
+   * The ticks on the run's clock since it sent the renewal that gave it its lease. A full lease length means that it
+   * has no lease.
+   */
   leaseAge(run: number): number {
     return this.#run(run) + 2;
   }
 
-  /** Ticks of its own clock since the leader began to wait for it; no more than a lease. */
+  /** The ticks on the run's clock since the leader began to wait for it, capped at one lease. */
   sinceAnswer(run: number): number {
     return this.#run(run) + 3;
   }
 
-  /** The version that it has seen, and the newest one: only their order counts, beside that of answers on their way. */
+  /**
+   * The routing version that the run has seen. Only its order relative to `newest` and to the versions of replies in
+   * flight matters.
+   */
   seen(run: number): number {
     return this.#run(run) + 4;
   }
@@ -90,19 +99,19 @@ export class Layout {
     return this.#run(run) + 5;
   }
 
-  /** The call that it is about to answer: see callOf; 0: none. While there is one, the process is stopped. */
+  /** The call that the run is about to answer, encoded by callOf, or 0. The process is paused while this is set. */
   call(run: number): number {
     return this.#run(run) + 6;
   }
 
-  /** How long the lease is that it counts, in ticks. */
+  /** The length of the run's current lease, in ticks. */
   leaseTicks(run: number): number {
     return this.#run(run) + 7;
   }
 
   /**
-   * Where leases differ in length a former one may outlast the last: how far the leader's clock has run ahead of its
-   * own, at most, since any moment at which something was granted that still counts.
+   * The most that the leader's clock has gained on the run's clock since any grant of a lease that is still valid. This
+   * is needed when leases differ in length, because an earlier lease may then outlast the latest one.
    */
   skew(run: number): number {
     return this.#run(run) + 8;
@@ -116,47 +125,47 @@ export class Layout {
     return this.renewal(run, slot) + 1;
   }
 
-  /** The version of the table that the answer brings. */
+  /** The version of the routing table in the reply to the renewal. */
   renewalVersion(run: number, slot: number): number {
     return this.renewal(run, slot) + 2;
   }
 
-  /** What the answer brings, by its number. */
+  /** The id of the reply to the renewal. */
   renewalAnswer(run: number, slot: number): number {
     return this.renewal(run, slot) + 3;
   }
 
-  /** What the run has of a section, by its number. */
+  /** The id of the run's in-memory state for the section. */
   memory(run: number, section: number): number {
     return this.#section(run, section);
   }
 
-  /** Counters that it sealed and keeps for a successor. */
+  /** The id of the counters that the run has sealed and keeps for a successor. */
   kept(run: number, section: number): number {
     return this.#section(run, section) + 1;
   }
 
-  /** Counters that it copied from an owner. */
+  /** The id of the counters that the run has copied from an owner. */
   staged(run: number, section: number): number {
     return this.#section(run, section) + 2;
   }
 
-  /** Its raise that is on its way, there or back. */
+  /** The id of the run's raise, while the request or its reply is in flight. */
   raise(run: number, section: number): number {
     return this.#section(run, section) + 3;
   }
 
-  /** Its release that is on its way. */
+  /** The id of the run's release request that is in flight. */
   release(run: number, section: number): number {
     return this.#section(run, section) + 4;
   }
 
-  /** Every number that was handed out for a uid: bit n is number n. */
+  /** A bit set of the numbers allocated for a uid: bit n is set once number n has been allocated. */
   issued(section: number, uid: number): number {
     return HEAD_CELLS + this.runCount * (1 + this.#runSize) + section * this.uidCount + uid;
   }
 
-  /** The counters in the file of an AllocSvr. */
+  /** The id of the counters that an AllocSvr has saved to its file. */
   file(name: number, section: number): number {
     return (
       HEAD_CELLS +
@@ -176,7 +185,7 @@ export class Layout {
   }
 }
 
-/** The cells of one state. Whoever got it from somebody else copies it before writing. */
+/** The cells of one model state. A function that receives a state must copy it before changing it. */
 export class State {
   readonly cells: number[];
 

@@ -10,8 +10,7 @@ export const NEW_LEADER = 'another StoreSvr leads';
 const MOTIVE = { reason: '', atMs: 0 };
 
 /**
- * What the StoreSvrs do by themselves: another leader, decisions of the arbiter, and what people and supervisors tell
- * them.
+ * Emits the steps of the stores: leader changes, the arbiter's decisions, and commands from operators and supervisors.
  */
 export function leaderSteps(world: World, state: State, emit: Emit): void {
   newLeader(world, state, emit);
@@ -25,9 +24,9 @@ export function leaderSteps(world: World, state: State, emit: Emit): void {
 }
 
 /**
- * Another leader, at the moment when it has applied an entry of its own term. What the former one had confirmed it may
- * still answer, from what it had applied; a decision of its that was not taken may come to a log later; one that was
- * taken by then is the same as one that was committed just before.
+ * Elects a new leader, at the moment when it has applied an entry of its own term. The old leader may still answer the
+ * renewals that it had confirmed, from the state that it had applied. Its uncommitted decision may reach a log later. A
+ * decision that commits during the election needs no step, because that is the same as committing just before it.
  */
 function newLeader(world: World, state: State, emit: Emit): void {
   const { at, bounds, mutant } = world;
@@ -45,7 +44,7 @@ function newLeader(world: World, state: State, emit: Emit): void {
     next.set(at.sinceAnswer(run), 0);
     next.set(at.skew(run), 0);
   }
-  // It begins to wait when it first sees the lease.
+  // The new leader restarts the wait for a lowered lease, because it sees that lease for the first time.
   next.set(at.settleAge, world.stores.valueOf(state.get(at.store)).isSettling ? 1 : 0);
   next.set(at.staleStore, mutant === 'no-quorum-renewal' ? state.get(at.store) + 1 : 0);
   next.set(at.decision, 0);
@@ -64,14 +63,14 @@ function newLeader(world: World, state: State, emit: Emit): void {
   emit(late, `${NEW_LEADER}, and the decision is still on its way`);
 }
 
-/** Of a mutant, which answers before it: the leader has applied its own entry. */
+/** The new leader applies the entry of its own term. Only the no-noop mutant, which answers earlier, has this step. */
 function ready({ at }: World, state: State, emit: Emit): void {
   const next = state.copy();
   next.set(at.staleStore, 0);
   emit(next, 'the leader has applied its own entry');
 }
 
-/** The REAL arbiter says what is taken from whom; to whom, only that this one may own: every choice is tried. */
+/** The REAL arbiter decides which sections to take from which runs. The model then tries every eligible new owner. */
 function takeover(world: World, state: State, emit: Emit): void {
   const { at, stores } = world;
   if (state.get(at.decision) !== 0) return;
@@ -95,7 +94,7 @@ function takeover(world: World, state: State, emit: Emit): void {
   }
 }
 
-/** The entry is applied, or refused: its fate is known. */
+/** The stores apply the pending decision, which either takes effect or is rejected. */
 function decided(world: World, state: State, emit: Emit): void {
   const { at } = world;
   if (state.get(at.decision) === 0) return;
@@ -131,7 +130,7 @@ function commandOf({ at, decisions }: World, state: State, place: number, isCurr
   };
 }
 
-/** Nothing is waited for where nobody owns a section: the entry is proposed and committed in one step. */
+/** Assigns an unowned section. That needs no lease wait, so the entry is proposed and committed in one step. */
 function giveUnowned(world: World, state: State, emit: Emit): void {
   for (const [section, { owner, epoch }] of sectionsOf(world, state)) {
     if (owner !== NOBODY || epoch >= world.epochsMax) continue;
@@ -139,7 +138,7 @@ function giveUnowned(world: World, state: State, emit: Emit): void {
   }
 }
 
-/** A planned move, or, to the owner itself, its end. */
+/** Plans a move of a section. Planning a move to the current owner cancels the pending move. */
 function planMove(world: World, state: State, emit: Emit): void {
   if (state.get(world.at.movesLeft) === 0) return;
   for (const [section, { owner, epoch, next: planned }] of sectionsOf(world, state)) {
@@ -164,7 +163,7 @@ function decide(
   emit(next, type === 'assign' ? 'is given what nobody owns: run' : 'is to have by a planned move: run', run, section);
 }
 
-/** A supervisor saw its own child end. */
+/** A supervisor reports that the AllocSvr process that it started has exited. */
 function reportDeath(world: World, state: State, emit: Emit): void {
   const { at, stores } = world;
   for (let run = 0; run < at.runCount; run += 1) {
@@ -177,7 +176,7 @@ function reportDeath(world: World, state: State, emit: Emit): void {
   }
 }
 
-/** What happens to processes: they crash, stop cleanly, and start anew while their former run may still be there. */
+/** Emits process crashes, and starts of a new run while the previous run may still be alive. */
 export function processSteps(world: World, state: State, emit: Emit): void {
   const { at } = world;
   for (let run = 0; run < at.runCount; run += 1) {
@@ -191,7 +190,7 @@ export function processSteps(world: World, state: State, emit: Emit): void {
     for (let name = 0; name < world.bounds.allocs; name += 1) spawn(world, state, name, emit);
 }
 
-/** A new run registers. It knows the counters that a former run of it left in its file. */
+/** Registers a new run, which loads the counters that an earlier run of the same AllocSvr saved to its file. */
 function spawn(world: World, state: State, name: number, emit: Emit): void {
   const { at, bounds } = world;
   const run = Array.from({ length: at.runCount }, (_, each) => each).find(
@@ -211,7 +210,7 @@ function spawn(world: World, state: State, name: number, emit: Emit): void {
   emit(next, `a new run of AllocSvr ${name} registers: run`, run);
 }
 
-/** Newest runs that may be given sections, whether they were heard or not. */
+/** Returns the newest run of each joined AllocSvr. It may get sections whether or not the leader has heard from it. */
 function ownersToBe({ at, stores }: World, state: State): readonly number[] {
   return stores
     .valueOf(state.get(at.store))

@@ -6,7 +6,7 @@ import { CEILING_MUTANTS, CEILING_SCOPES, ceilingBoundsOf, type CeilingMutant, e
 import { type Exploration, explore } from './explore.js';
 import { boundsOf, type Mutant, MUTANTS, withoutOf } from './mutants.js';
 
-/** A line is printed this often while a scope is explored, in ms of processor time. */
+/** The interval between progress lines while a scope is explored, in ms of CPU time. */
 const TELL_EVERY_MS = 30_000;
 
 try {
@@ -70,7 +70,7 @@ function checkCeilings(): number {
   return failureCount;
 }
 
-/** Names a failed check for the release record, and returns what it adds to the count. */
+/** Prints the name of a failed check for the release record. Returns 1, for the caller to add to its failure count. */
 function fail(name: string): 1 {
   printFinding('failed test', name);
   return 1;
@@ -82,7 +82,7 @@ function verdictOf(failureCount: number): number {
   return failureCount === 0 ? 0 : 1;
 }
 
-/** True: it was found. */
+/** Explores a mutant, prints the result, and returns whether a violation was found. */
 function tellMutant(mutant: Mutant, bounds: Bounds, isTold: boolean): boolean {
   const { seconds, ...found } = timed(() => explore({ bounds, mutant }));
   const outcome = found.violation === undefined ? 'NOT FOUND' : `found, ${found.violation.trace.length} steps`;
@@ -109,7 +109,7 @@ function figuresOf({ stateCount, stepCount, depth }: Exploration, seconds: numbe
   );
 }
 
-/** Only what is not smallest is said. */
+/** Describes the four main bounds, and any others that differ from SMALL. */
 function wordsOf(bounds: Bounds): string {
   const always = new Set<string>(['allocs', 'sections', 'skew', 'lease']);
   const said = Object.entries(bounds).filter(([key, value]) => always.has(key) || value !== SMALL[key as keyof Bounds]);
@@ -132,7 +132,7 @@ function teller(): (progress: {
   };
 }
 
-/** Seconds of processor time: other programs of the machine do not count. */
+/** Measures an exploration in seconds of CPU time, so that other programs on the machine do not affect the result. */
 function timed(run: () => Exploration): Exploration & { readonly seconds: number } {
   const startMs = processorMs();
   return { ...run(), seconds: (processorMs() - startMs) / 1000 };

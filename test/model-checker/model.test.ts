@@ -5,7 +5,7 @@ import { CEILING_MUTANTS, ceilingBoundsOf, type CeilingMutant, exploreCeilings }
 import { explore } from './explore.js';
 import { boundsOf, MUTANTS, withoutOf } from './mutants.js';
 
-/** Each is small enough for every run of the tests; `npm run model` has the large ones. */
+/** These scopes are small enough for every test run. `npm run model` explores the large ones. */
 const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {
   'leases and takeovers': {},
   'two sections that share leases': { sections: 2, epochs: 2 },
@@ -20,7 +20,7 @@ const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {
 };
 
 describe('the protocol of leases, epochs and hand-offs, in every order within small bounds', function () {
-  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
   for (const [name, bounds] of Object.entries(SCOPES)) {
@@ -58,7 +58,7 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
 });
 
 describe('own ceilings of keys, in every order within small bounds', function () {
-  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
   it('never repeat a number through folds, lost replies, handoffs, crashes, restores and an AllocSvr of 0.2.0', () => {

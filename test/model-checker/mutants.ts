@@ -1,13 +1,13 @@
 import { type Bounds, SMALL } from './bounds.js';
 
 interface Removed {
-  /** What goes on without the rule. */
+  /** Describes how the protocol behaves without the rule. */
   readonly without: string;
-  /** Where that shows soonest: what differs from the smallest bounds. */
+  /** The changes to SMALL that expose the missing rule soonest. */
   readonly where: Partial<Bounds>;
 }
 
-/** Rules taken out of the protocol, one at a time, by the name that `--mutant` knows each by. */
+/** Each mutant removes one rule from the protocol. The keys are the names that `--mutant` accepts. */
 const REMOVED = {
   'lease-from-reply': {
     without: 'the lease counts from when the reply came, not from the send',

@@ -5,9 +5,9 @@ import { stepsFrom } from './steps.js';
 import { tidy } from './tidy.js';
 import type { World } from './world.js';
 
-/** States that are looked at before a state is said not to get well. */
+/** The search declares a state unrecoverable after it has seen this many states. */
 const STATES_MAX = 2_000;
-/** The steps that lead back to work soonest come first; what is not among them comes last. */
+/** The search tries steps in this order, which restores service soonest. Steps that match no pattern come last. */
 const URGENT = [
   /^hands out/,
   /^the decision/,
@@ -25,8 +25,9 @@ const URGENT = [
 ];
 
 /**
- * With no fault any more, is there a way on which every section is served again? Searched greedily, past the bounds on
- * epochs. True as well where no AllocSvr is left that could: then there is none.
+ * Returns whether some sequence of steps without further faults leads to every section being served again. The search
+ * is greedy and ignores the bound on epochs. Also returns true if no AllocSvr is left that could serve, because
+ * recovery cannot be expected then.
  */
 export function getsWell(world: World, from: State): boolean {
   const first = from.copy();
@@ -61,14 +62,17 @@ function search(world: World, first: State): boolean {
       const urgency = URGENT.findIndex((pattern) => pattern.test(what));
       steps.push({ next: found, urgency: urgency < 0 ? URGENT.length : urgency });
     });
-    // The most urgent one is taken from the end.
+    // The most urgent step goes last, because pop() takes from the end.
     steps.sort((one, other) => other.urgency - one.urgency);
     waiting.push(...steps.map(({ next }) => next));
   }
   return false;
 }
 
-/** A renewal on its way that will bring a lease is waited for, and a lease that holds needs none. */
+/**
+ * Returns whether the step sends a needless renewal: the run has a valid lease, or a renewal in flight will give it
+ * one.
+ */
 function isRenewedAlready(world: World, state: State, what: string, run: number): boolean {
   const isSend = /^(sends a renewal|the leader, confirmed)/.test(what);
   return isSend && (world.hasLease(state, run) || willBringLease(world, state, run));

@@ -4,7 +4,8 @@ import { dropRenewal } from './time-steps.js';
 import type { Emit, World } from './world.js';
 
 /**
- * Renewals of one run: sent, confirmed by a quorum, answered, received; each of them late, never, or past another one.
+ * Emits the steps of one run's renewals. A renewal is sent, confirmed by a quorum, answered and received. At each stage
+ * it may be delayed, lost or overtaken by another one.
  */
 export function renewalSteps(world: World, state: State, run: number, emit: Emit): void {
   const { at, bounds } = world;
@@ -22,7 +23,7 @@ export function renewalSteps(world: World, state: State, run: number, emit: Emit
   push(world, state, run, emit);
 }
 
-/** A slot that is used is used again: what was on its way there was lost, or is not waited for any more. */
+/** Sends a renewal. If the slot is in use, the earlier renewal in it counts as lost or abandoned. */
 function send(world: World, state: State, run: number, slot: number, emit: Emit): void {
   const { at } = world;
   if (state.get(at.renewal(run, slot)) === SENT && state.get(at.renewalAge(run, slot)) === 0) return;
@@ -34,10 +35,10 @@ function send(world: World, state: State, run: number, slot: number, emit: Emit)
 }
 
 /**
- * A quorum round that began after the renewal came says that nobody leads in a later term. When the renewal came is no
- * step of its own: it could only be refused then. With `isFine` the renewal may be late, and the leader may be deposed
- * before it answers; otherwise it is sent, confirmed and answered in one step: what is late only makes the lease
- * shorter.
+ * A quorum round that began after the renewal arrived confirms that there is no leader in a later term. The arrival is
+ * not a separate step, because the leader could only reject the renewal at that point. With `isFine`, the renewal may
+ * be delayed, and the leader may be deposed before it answers. Otherwise the renewal is sent, confirmed and answered in
+ * one step, because a delay only shortens the lease.
  */
 function confirm(world: World, state: State, run: number, slot: number, emit: Emit): void {
   const { at, bounds } = world;
@@ -55,7 +56,7 @@ function confirm(world: World, state: State, run: number, slot: number, emit: Em
   );
 }
 
-/** Of a mutant: the leader that was deposed, or is not ready, answers from the state that it has. */
+/** Lets a deposed or unready leader answer from its stale state. Only mutants have this step. */
 function answerStale(world: World, state: State, run: number, slot: number, emit: Emit): void {
   const { at } = world;
   const stale = state.get(at.staleStore);
@@ -71,13 +72,13 @@ export function isUnready({ at, mutant }: World, state: State): boolean {
   return mutant === 'no-noop' && state.get(at.staleStore) > 0;
 }
 
-/** The newest run of its AllocSvr, and not being disowned. */
+/** The leader answers a run only if it is the newest run of its AllocSvr and no pending decision takes its sections. */
 function mayAnswer(world: World, state: State, run: number): boolean {
   const disowned = world.decisions.valueOf(state.get(world.at.decision))?.disowned ?? [];
   return world.isNewest(state, run) && (world.mutant === 'no-disowning' || !disowned.includes(run));
 }
 
-/** From the state as applied now. The wait for this run begins again. */
+/** Answers a renewal from the currently applied state, and restarts the leader's wait for this run. */
 export function answer(world: World, next: State, run: number, slot: number): void {
   const { at } = world;
   next.set(at.waitAge(run), 0);
@@ -94,7 +95,10 @@ function answerOf({ stores, answers }: World, store: number, run: number, name: 
   });
 }
 
-/** The table BEFORE the lease; and the lease counts from the send, of the renewal that was sent last. */
+/**
+ * The run adopts the routing table BEFORE it extends its lease. The lease counts from the time at which the renewal was
+ * sent, and the renewal that was sent last wins.
+ */
 function receive(world: World, state: State, run: number, slot: number, emit: Emit): void {
   const { at, mutant } = world;
   const found = world.answers.valueOf(state.get(at.renewalAnswer(run, slot)));
@@ -111,7 +115,7 @@ function receive(world: World, state: State, run: number, slot: number, emit: Em
   emit(next, 'receives the answer to its renewal: run', run);
 }
 
-/** The newest table comes on the stream; it extends no lease. */
+/** The stream pushes the newest routing table to the run. This does not extend its lease. */
 function push(world: World, state: State, run: number, emit: Emit): void {
   const { at, stores } = world;
   if (!world.isRunning(state, run) || state.get(at.seen(run)) === state.get(at.newest(run)) || isUnready(world, state))

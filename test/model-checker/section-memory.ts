@@ -20,19 +20,19 @@ export interface CountersValue {
   readonly maxSeq: number;
 }
 
-/** Counters that were sealed, or copied. */
+/** Counters that a run has sealed or copied, with their epoch. */
 export interface KeptValue {
   readonly epoch: number;
   readonly counters: CountersValue;
 }
 
-/** What one run has of one section. */
+/** The in-memory state that one run has for one section. */
 export interface MemoryValue {
   readonly window: WindowValue | null;
-  /** The highest epoch that it opened. */
+  /** The highest epoch that the run has opened. */
   readonly opened: number;
   readonly allocator: { readonly epoch: number; readonly isSealed: boolean; readonly counters: CountersValue } | null;
-  /** Of a mutant alone: counters that should be gone. */
+  /** Counters of an earlier epoch that should have been discarded. Only a mutant keeps them. */
   readonly former?: CountersValue;
 }
 
@@ -54,8 +54,9 @@ interface Made {
 }
 
 /**
- * What runs have of sections, and the REAL OwnedSections, SectionAllocator and SectionCounters over it: each step runs
- * once for each value, on objects that are made anew from it. Failed asserts of theirs are found as violations.
+ * Holds the runs' in-memory section states, and applies the REAL OwnedSections, SectionAllocator and SectionCounters to
+ * them. Each operation runs once per value, on objects rebuilt from that value. A failed assertion in those classes is
+ * reported as a violation.
  */
 export class Memories {
   readonly values = new Interner<MemoryValue>(NOTHING);
@@ -74,7 +75,10 @@ export class Memories {
     this.#raiseBy = BigInt(raiseBy);
   }
 
-  /** A table came, with this window or none; what may be opened is. -1: it gives an epoch whose memory was given up. */
+  /**
+   * Applies a routing table that contains `window`, or no window, and opens the section if possible. Returns -1 if the
+   * table grants an epoch whose counters the run has already discarded.
+   */
   adopt(memory: number, window: WindowValue | null): number {
     return this.#numbers.get(`adopt ${memory} ${JSON.stringify(window)}`, () => {
       const { sections } = this.#make(memory);
@@ -86,7 +90,7 @@ export class Memories {
     });
   }
 
-  /** One number for a uid; undefined: the window is used up. */
+  /** Allocates one number for a uid. Returns undefined if the window is used up. */
   take(memory: number, uid: number): { readonly memory: number; readonly seq: number } | undefined {
     return this.#taken.get(memory * 16 + uid, () => {
       const { sections, allocator } = this.#make(memory);
@@ -97,12 +101,12 @@ export class Memories {
     });
   }
 
-  /** What the next raise asks for; 0: none is due. */
+  /** Returns the ceiling that the next raise requests, or 0 if no raise is due. */
   raiseDue(memory: number): number {
     return this.#numbers.get(`due ${memory}`, () => Number(this.#make(memory).allocator?.takeRaise() ?? 0n));
   }
 
-  /** A raise was answered. */
+  /** Applies the reply to a raise. */
   raised(memory: number, epoch: number, maxSeq: number): number {
     const { allocator: known } = this.values.valueOf(memory);
     if (known?.epoch !== epoch) return memory;
@@ -123,7 +127,10 @@ export class Memories {
     });
   }
 
-  /** Counters for the epoch that awaits them, or none for good; the same number: it was refused. */
+  /**
+   * Installs counters for the epoch that awaits them, or permanently gives up on them if `kept` is 0. Returns `memory`
+   * unchanged if the installation is rejected.
+   */
   install(memory: number, kept: number): number {
     return this.#numbers.get(`install ${memory} ${kept}`, () => {
       const { sections } = this.#make(memory);
@@ -134,7 +141,7 @@ export class Memories {
     });
   }
 
-  /** The section is ours, and waits for counters or for giving them up. */
+  /** Returns whether the run owns the section but has yet to install its counters or give up on them. */
   isAwaited(memory: number): boolean {
     return (
       this.#numbers.get(`awaited ${memory}`, () =>
@@ -148,7 +155,7 @@ export class Memories {
     return allocator !== null && !allocator.isSealed;
   }
 
-  /** The digest that a release says of them, or a whole copy has. */
+  /** Returns the digest of the counters, which a release reports and a complete copy must match. */
   digestOf(kept: number): string | undefined {
     return this.#digests.get(kept, () => {
       const value = this.kept.valueOf(kept);
@@ -165,7 +172,7 @@ export class Memories {
     return this.kept.numberOf({ epoch: allocator.epoch, counters: allocator.counters });
   }
 
-  /** Of mutants that open an epoch with other counters than those that it begins with. */
+  /** Applies the mutants that open an epoch with the wrong counters. */
   #spoil(before: MemoryValue, after: MemoryValue, window: WindowValue | null): number {
     const { allocator } = after;
     const former = before.allocator?.counters ?? before.former;
@@ -215,7 +222,7 @@ export class Memories {
     return new SectionAllocator({ ...rest, section: SECTION, epoch, base, maxSeq, installed });
   }
 
-  /** Counters as they were: all numbers up to trueMax are "installed", so nothing has to be handed out again. */
+  /** Rebuilds an allocator by installing its counters with trueMax as the base, so that no allocation is replayed. */
   #allocatorOf({ epoch, counters }: KeptValue): SectionAllocator {
     const { trueMax, maxSeq } = counters;
     const window = { ...PLAIN, epoch: toEpoch(epoch), base: toSeq(BigInt(trueMax)), maxSeq: toSeq(BigInt(maxSeq)) };
@@ -244,7 +251,7 @@ export class Memories {
     openedBefore: number,
   ): number {
     const opened = Math.max(openedBefore, allocator?.epoch ?? 0);
-    // Once an epoch is open, the window only says whether it is to leave: so values that act alike are one.
+    // Once an epoch is open, only the window's planned move matters. Clearing the rest merges equivalent values.
     const isOpened = window !== null && window.epoch <= opened;
     const known = sections.get(SECTION);
     return this.values.numberOf({

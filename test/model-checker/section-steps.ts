@@ -4,7 +4,7 @@ import { isUnready } from './renewal-steps.js';
 import { callerOf, NOBODY } from './store-values.js';
 import { type Emit, Violation, type World } from './world.js';
 
-/** What one run does with its sections: calls, raises, sealing and release, counters that change hands. */
+/** Emits the steps that one run takes on its sections: calls, raises, seals, releases and handoffs. */
 export function sectionSteps(world: World, state: State, run: number, emit: Emit): void {
   const { at, bounds } = world;
   const isRunning = world.isRunning(state, run);
@@ -23,7 +23,10 @@ export function sectionSteps(world: World, state: State, run: number, emit: Emit
   if (isRunning && state.get(at.stopsLeft) > 0) stop(world, state, run, emit);
 }
 
-/** A call begins, as late as it can: when the clock is read. What had been returned by then lies below its number. */
+/**
+ * Starts a call at the latest possible moment, which is when the run reads its clock. The call's number must exceed
+ * every number that was returned before then.
+ */
 function call(world: World, state: State, run: number, section: number, emit: Emit): void {
   const { at, bounds, memories } = world;
   if (!world.serves(state, run, section)) return;
@@ -36,7 +39,7 @@ function call(world: World, state: State, run: number, section: number, emit: Em
   }
 }
 
-/** The number is taken and, as early as it can be, returned. */
+/** Allocates the call's number, and returns it to the caller at the earliest possible moment. */
 function take(world: World, state: State, run: number, emit: Emit): void {
   const { at, memories } = world;
   const { section, uid, floor } = readCall(state.get(at.call(run)));
@@ -61,15 +64,15 @@ function take(world: World, state: State, run: number, emit: Emit): void {
 }
 
 /**
- * What was asked before and not answered is forgotten here, and may come to the leader all the same: then it is another
- * epoch's.
+ * Requests a raise. This replaces any unanswered raise in the model, although a real one could still reach the leader.
+ * The replaced raise always belongs to another epoch.
  */
 function askRaise(world: World, state: State, run: number, section: number, emit: Emit): void {
   const { at, bounds, memories, raises } = world;
   const memory = state.get(at.memory(run, section));
   if (bounds.seqMax === 0 || !memories.isOpen(memory)) return;
   const { epoch } = memories.values.valueOf(memory).allocator ?? { epoch: 0 };
-  // One in flight for each section; a repeat is identical.
+  // Each section has at most one raise in flight, and a retry would be identical to it.
   if (raises.valueOf(state.get(at.raise(run, section)))?.epoch === epoch) return;
   const to = memories.raiseDue(memory);
   if (to === 0 || to > bounds.seqMax) return;
@@ -105,7 +108,7 @@ function commitRaise(world: World, state: State, run: number, section: number, e
   emit(next, `a raise to ${to} is ${outcome?.type ?? 'refused'}: run`, run, section);
 }
 
-/** The counters of a section that is to leave are sealed, and kept for the successor; their release is on its way. */
+/** Seals the counters of a section that is to move, keeps them for the successor, and sends the release. */
 function seal(world: World, state: State, run: number, section: number, emit: Emit): void {
   const { at, memories, mutant } = world;
   const memory = memories.values.valueOf(state.get(at.memory(run, section)));
@@ -165,13 +168,16 @@ function commitRelease(world: World, state: State, run: number, section: number,
   const isDone = result.type === 'released' && result.releasedCount === 1;
   if (bounds.repeats && isDone) emit(next.copy(), 'a release is committed, and its answer lost: run', run, section);
   next.set(place, 0);
-  // Refused, and the newest table still names this very epoch of this run: it ends.
+  // The run exits if its release is rejected while the newest table still names it as the owner in this epoch.
   const { owner, epoch: newest } = stores.valueOf(state.get(at.store)).sections[section] ?? { owner: NOBODY, epoch: 0 };
   if (!isDone && owner === run && newest === epoch && state.get(at.status(run)) === ALIVE) world.end(next, run);
   emit(next, `a release is ${isDone ? 'committed' : 'refused'}: run`, run, section);
 }
 
-/** A successor copies what an owner serves, or has sealed; early and late, whole as it seems: only the digest tells. */
+/**
+ * A successor copies an owner's live or sealed counters at any time. Every copy looks complete, so only the digest
+ * shows whether it is final.
+ */
 function copy(world: World, state: State, run: number, section: number, emit: Emit): void {
   const { at, memories } = world;
   for (let owner = 0; owner < at.runCount; owner += 1) {
@@ -190,14 +196,17 @@ function copy(world: World, state: State, run: number, section: number, emit: Em
   }
 }
 
-/** Counters of an epoch before the one that it has are never asked for. */
+/** A run never requests counters that are older than the epoch that it has opened or expects a handoff from. */
 function isOfUse({ at, memories }: World, state: State, run: number, section: number, found: number): boolean {
   const { window, opened } = memories.values.valueOf(state.get(at.memory(run, section)));
   const { epoch } = memories.kept.valueOf(found) ?? { epoch: 0 };
   return epoch >= Math.max(opened, (window?.epoch ?? 0) - 1);
 }
 
-/** With counters that have the committed digest, or without for good: before the first answer. */
+/**
+ * Before its first answer, the new owner either installs counters that match the committed digest, or permanently gives
+ * up on them.
+ */
 function install(world: World, state: State, run: number, section: number, emit: Emit): void {
   const { at, memories, mutant } = world;
   const place = at.memory(run, section);
@@ -221,7 +230,7 @@ function install(world: World, state: State, run: number, section: number, emit:
   }
 }
 
-/** Of a mutant: counters that come when the epoch serves already. */
+/** Installs counters after the epoch has begun to serve. Only the install-late mutant has this step. */
 function installLate({ at, memories }: World, state: State, run: number, section: number, emit: Emit): void {
   const { allocator, ...memory } = memories.values.valueOf(state.get(at.memory(run, section)));
   const found = memories.kept.valueOf(state.get(at.staged(run, section)));
@@ -233,7 +242,7 @@ function installLate({ at, memories }: World, state: State, run: number, section
   emit(next, 'installs counters although it serves already: run', run, section);
 }
 
-/** A clean stop: all sealed in one turn and saved, then released, and the process ends. */
+/** Shuts a run down cleanly: it seals and saves all sections in one step, sends the releases, and exits. */
 function stop(world: World, state: State, run: number, emit: Emit): void {
   const { at, bounds, memories } = world;
   const next = state.copy();

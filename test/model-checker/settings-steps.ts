@@ -5,14 +5,17 @@ import type { State } from './layout.js';
 import { isUnready } from './renewal-steps.js';
 import type { Emit, World } from './world.js';
 
-/** An operator changes the lease; and once a lowered one was waited for, the committed wait follows it. */
+/**
+ * Emits an operator's change of the lease, and the reduction of the committed lease wait that follows once the leader
+ * has waited long enough after a lowering.
+ */
 export function settingsSteps(world: World, state: State, emit: Emit): void {
   if (isUnready(world, state)) return;
   changeLease(world, state, emit);
   settle(world, state, emit);
 }
 
-/** To half of it, or to all of it again. */
+/** Halves the lease, or restores its full length. */
 function changeLease(world: World, state: State, emit: Emit): void {
   const { at, bounds, stores } = world;
   if (state.get(at.leaseChangesLeft) === 0) return;
@@ -26,7 +29,9 @@ function changeLease(world: World, state: State, emit: Emit): void {
   emit(next, `an operator sets the lease to ${leaseMs / TICK_MS} ticks`);
 }
 
-/** The REAL settler says whether this leader has waited long enough since it first saw this very lease. */
+/**
+ * The REAL LeaseWaitReducer decides whether this leader has waited long enough since it first saw the current lease.
+ */
 function settle(world: World, state: State, emit: Emit): void {
   const { at, stores } = world;
   const store = state.get(at.store);

@@ -6,8 +6,7 @@ import type { Mutant } from './mutants.js';
 import type { Stores, StoreValue } from './store-values.js';
 
 /**
- * A command as a state machine would take it that lacks a guard: with what the guard looks at set to what it wants to
- * see.
+ * Imitates a state machine that lacks a check, by rewriting the checked fields of the command so that the check passes.
  */
 export function spoiltCommand(
   mutant: Mutant | undefined,
@@ -31,7 +30,7 @@ export function spoiltCommand(
   return command;
 }
 
-/** What is committed when a rule of the state machine is missing. */
+/** Returns the state that would be committed if the state machine lacked the mutant's rule. */
 export function spoiltState(
   mutant: Mutant | undefined,
   { command, before, after }: { readonly command: Command; readonly before: StoreValue; readonly after: StoreValue },
@@ -49,8 +48,8 @@ export function spoiltState(
 }
 
 /**
- * One more AllocSvr that has joined and is well: so the arbiter always finds somebody to take over, and what it waits
- * for is all that counts.
+ * An extra AllocSvr that has joined and is healthy. The arbiter therefore always has a candidate for a takeover, and
+ * its decision depends only on the lease wait.
  */
 export const TAKER: Alloc = {
   id: 'z' as AllocId,
@@ -62,7 +61,7 @@ export const TAKER: Alloc = {
   dead: [],
 };
 
-/** What the arbiter looks at. */
+/** Returns the state that the arbiter sees, with the mutant's changes and the extra AllocSvr. */
 export function viewOf(mutant: Mutant | undefined, stores: Stores, store: number): StoreState {
   const value = stores.valueOf(store);
   const waitMs = mutant === 'short-wait' ? value.leaseMs : value.waitMs;

@@ -7,8 +7,7 @@ import { timeSteps } from './time-steps.js';
 import type { Emit, World } from './world.js';
 
 /**
- * Everything that may come next. Throws a Violation, or what an assert of the product throws, for a step that must not
- * be.
+ * Emits every possible next step. If a step breaks an invariant, throws a Violation or the product's assertion error.
  */
 export function stepsFrom(world: World, state: State, emit: Emit): void {
   timeSteps(world, state, emit);

@@ -13,16 +13,16 @@ import { Interner, Memo } from './interner.js';
 import type { Mutant } from './mutants.js';
 import { spoiltCommand, spoiltState } from './spoilt-store.js';
 
-/** Everybody is told by a number: runs as they come, AllocSvrs by their names. -1: nobody. */
+/** Runs are numbered in the order in which they start, and AllocSvrs by their names. -1 stands for none. */
 export const NOBODY = -1;
 
-/** A section of the replicated state, as a value that is its own JSON. */
+/** A section of the replicated state, in a form that JSON can represent exactly. */
 export interface SectionValue {
   readonly owner: number;
   readonly epoch: number;
   readonly base: number;
   readonly maxSeq: number;
-  /** The run that a planned move takes it to. */
+  /** The run that a planned move transfers the section to. */
   readonly next: number;
   readonly handoff: HandoffValue | null;
 }
@@ -30,7 +30,7 @@ export interface SectionValue {
 export interface HandoffValue {
   readonly epoch: number;
   readonly digest: string;
-  /** The AllocSvr, not the run. */
+  /** The index of the AllocSvr (not of the run) that handed the counters off. */
   readonly from: number;
 }
 
@@ -41,7 +41,7 @@ export interface AllocValue {
   readonly dead: readonly number[];
 }
 
-/** The replicated state without its version: that only the order of versions counts is in the cells of a state. */
+/** The replicated state without its version. Only the order of versions matters, and the model's cells track that. */
 export interface StoreValue {
   readonly sections: readonly SectionValue[];
   readonly allocs: readonly AllocValue[];
@@ -50,12 +50,12 @@ export interface StoreValue {
   readonly isSettling: boolean;
 }
 
-/** A window of one section, as a table says it to one run. */
+/** The window of one section, as a routing table gives it to one run. */
 export interface WindowValue {
   readonly epoch: number;
   readonly base: number;
   readonly maxSeq: number;
-  /** The AllocSvr that a planned move takes it to; -1: it stays. */
+  /** The AllocSvr that a planned move transfers the section to, or -1 if no move is planned. */
   readonly next: number;
   readonly handoff: HandoffValue | null;
 }
@@ -63,12 +63,12 @@ export interface WindowValue {
 export interface Applied {
   readonly store: number;
   readonly result: ApplyResult;
-  /** Clients see something else now. */
+  /** True if the command changed the routing version that clients see. */
   readonly isNewVersion: boolean;
 }
 
 const GENERATION = 1;
-/** Any version: decisions are based on it, or on the one before. */
+/** An arbitrary routing version. A current decision is based on it, and a stale one on the version before it. */
 const VERSION = 10;
 
 export function allocIdOf(name: number): AllocId {
@@ -92,8 +92,8 @@ export function basedOn(isCurrent: boolean): { readonly generation: number; read
 }
 
 /**
- * The replicated states that were ever reached, and the REAL state machine over them: `apply` runs once for each state
- * and command, on a StoreState that is made anew from the value.
+ * Holds every replicated state reached so far, and applies the REAL state machine to them. `apply` runs once per state
+ * and command, on a StoreState rebuilt from the value.
  */
 export class Stores {
   readonly values = new Interner<StoreValue | null>(null);
@@ -110,7 +110,7 @@ export class Stores {
     this.#terms = leaseTermsOf(bounds);
   }
 
-  /** All AllocSvrs have registered, and the first of them was given everything. */
+  /** Returns the initial state, in which all AllocSvrs have registered and the first one owns every section. */
   first(): number {
     const { allocs, sections, raiseBy } = this.#bounds;
     const owned: SectionValue = { owner: 0, epoch: 1, base: 0, maxSeq: raiseBy, next: NOBODY, handoff: null };
@@ -150,12 +150,12 @@ export class Stores {
     });
   }
 
-  /** To look at only: it is shared. */
+  /** Returns a cached StoreState. It is shared, so callers must not modify it. */
   stateOf(store: number): StoreState {
     return this.#states.get(store, () => this.make(this.valueOf(store)));
   }
 
-  /** What a table made now would say to a run, section by section. */
+  /** Returns the run's window for each section, as a routing table built from this state would give it. */
   windowsOf(store: number, run: number, name: number): readonly (WindowValue | null)[] {
     return this.#windows.get(store * 64 + run, () => {
       const windows = this.stateOf(store).windowsOf(callerOf(run, name));
@@ -166,7 +166,7 @@ export class Stores {
     });
   }
 
-  /** A new one. */
+  /** Builds a new StoreState, which the caller may modify. */
   make({ sections, allocs, leaseMs, waitMs, isSettling }: StoreValue): StoreState {
     const state = new StoreState();
     const { uids, raiseBy } = this.#bounds;
@@ -176,7 +176,8 @@ export class Stores {
       lease: { ...this.#terms, leaseMs },
       leaseNumber: isSettling ? 1 : 0,
       waitMs,
-      // Two of two that are silent are no reason to stop here: what the brake holds back is not seen to be safe.
+      // The arbiter normally stops takeovers when too many AllocSvrs are silent. The model disables that limit, because
+      // it could not otherwise check that those takeovers are safe.
       policy: { ...DEFAULT_POLICY, silentShareMaxPercent: 100 },
       sets: NO_SETS,
       auditCount: 0,

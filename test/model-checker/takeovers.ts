@@ -9,28 +9,28 @@ import type { Mutant } from './mutants.js';
 import { TAKER, viewOf } from './spoilt-store.js';
 import { incarnationOf, type Stores } from './store-values.js';
 
-/** What the arbiter would do at a moment: take sections from runs whose lease is surely over. */
+/** A decision of the arbiter to take sections from runs whose leases have certainly expired. */
 export interface Takeover {
   readonly sections: readonly number[];
-  /** Runs whose renewals it does not answer until the fate of the decision is known. */
+  /** The runs whose renewals the leader does not answer until the decision is committed or rejected. */
   readonly disowned: readonly number[];
 }
 
-/** What a leader knows: ages in ticks on its own clock. */
+/** The leader's input for a takeover decision. Ages are in ticks of its own clock. */
 export interface LeaderView {
   readonly store: number;
   readonly term: number;
-  /** For how long it has waited for each run. */
+  /** How long the leader has waited for each run. */
   readonly waitAges: readonly number[];
 }
 
-/** Long before anything that is measured here. */
+/** The current time. It is large enough that the clock's zero lies long before any renewal in the model. */
 const NOW_MS = 1_000_000;
 
 /**
- * What the REAL arbiter decides: a Reign is led through the moments at which it heard each run and asked at the present
- * one. Nothing of it is copied or replaced but its port to the log, which notes the entry and never says what became of
- * it.
+ * Asks the REAL arbiter for its decision. An ArbiterTerm is given each run's last renewal at the time when it happened,
+ * and is then woken at the current time. Only its port to the Raft log is replaced, by a stub that records the proposed
+ * entry and never reports an outcome.
  */
 export class Takeovers {
   readonly #stores: Stores;
@@ -107,7 +107,7 @@ function takeoverOf(
   );
   const { sections } = stores.valueOf(store);
   return {
-    // What nobody owns needs no wait: it is given away by an action of its own.
+    // Unowned sections need no lease wait, so a separate step assigns them.
     sections: all.filter((section) => sections[section]?.owner !== -1),
     disowned: waitAges.flatMap((_, run) => (reign.mayRenew(incarnationOf(run)) ? [] : [run])),
   };

@@ -2,7 +2,7 @@ import { ANSWERED, type State } from './layout.js';
 import type { Mutant } from './mutants.js';
 import type { World } from './world.js';
 
-/** Of mutants that use what nobody could use otherwise: it is kept for them. */
+/** These mutants use old counters or numbers that correct code could never use again, so tidy() must keep them. */
 const KEEPERS: ReadonlySet<Mutant | undefined> = new Set<Mutant>([
   'former-memory',
   'open-twice',
@@ -12,10 +12,10 @@ const KEEPERS: ReadonlySet<Mutant | undefined> = new Set<Mutant>([
 ]);
 
 /**
- * Makes states that act alike one and the same: changes `state`. Versions become their places in the order in which one
- * run may see them, what nobody asks about any more becomes nothing, and a wait that waits for nothing is over: time
- * passes where nobody counts it. The last one lets the arbiter do more than it could; all others change nothing of what
- * can happen.
+ * Normalizes `state` in place, so that equivalent states become identical. It replaces each run's versions with their
+ * ranks, and clears data that no step can use any more. It also ends the leader's wait for any run without a granted
+ * lease, as if time had passed. That last rule allows the arbiter more than it could really do. The other rules do not
+ * change what can happen.
  */
 export function tidy(world: World, state: State): void {
   const { at, mutant } = world;
@@ -64,7 +64,7 @@ function rankVersions({ at }: World, state: State, run: number): void {
   state.set(at.newest(run), rankOf(newest));
 }
 
-/** Counters of an epoch are of use while that epoch may still be released, or somebody awaits them. */
+/** Discards saved counters unless their epoch may still be released, or a successor awaits them. */
 function dropUseless(world: World, state: State, section: number): void {
   const { at, bounds, memories } = world;
   const places: number[] = [];
@@ -88,7 +88,7 @@ function isOfUse({ at, memories, stores, answers }: World, state: State, section
   return false;
 }
 
-/** Numbers that were handed out and that nobody can hand out, or hand out one below, any more. */
+/** Forgets an allocated number once no run can allocate that number or a lower one any more. */
 function dropPassed(
   { at, bounds, memories, stores, answers }: World,
   state: State,

@@ -1,7 +1,7 @@
 import { ANSWERED, NO_RENEWAL, type State } from './layout.js';
 import type { Emit, World } from './world.js';
 
-/** Clocks move, each for itself, as far as the skew lets them. */
+/** Emits clock ticks. Each clock advances independently, as far as the skew allows. */
 export function timeSteps(world: World, state: State, emit: Emit): void {
   leaderTicks(world, state, emit);
   for (let run = 0; run < world.at.runCount; run += 1)
@@ -9,9 +9,9 @@ export function timeSteps(world: World, state: State, emit: Emit): void {
 }
 
 /**
- * The leader's clock may run ahead of each AllocSvr's by `skew` ticks, counted from its last answer to it, for as long
- * as something that was granted still counts. The other way round nothing is bounded: an AllocSvr whose clock is fast
- * only stops earlier.
+ * While an AllocSvr has a granted lease that is still valid, the leader's clock may gain at most `skew` ticks on that
+ * AllocSvr's clock, counted from the leader's last reply to it. The opposite direction is unbounded, because an
+ * AllocSvr with a fast clock only stops serving earlier.
  */
 function leaderTicks(world: World, state: State, emit: Emit): void {
   const { at, bounds, waitTicks } = world;
@@ -41,7 +41,8 @@ function runTicks(world: World, state: State, run: number, emit: Emit): void {
     if (stage === NO_RENEWAL) continue;
     const age = Math.min(state.get(at.renewalAge(run, slot)) + 1, bounds.lease);
     next.set(at.renewalAge(run, slot), age);
-    // What can bring no lease any more is a table that comes late: that is a push of its own, unless every step counts.
+    // A renewal that is too old to give a lease only delivers a late table, which the push step already covers. It is
+    // therefore dropped, unless `isFine` is set and it has been answered.
     if (age === bounds.lease && !(bounds.isFine && stage === ANSWERED)) dropRenewal(world, next, run, slot);
   }
   next.set(at.skew(run), Math.max(0, state.get(at.skew(run)) - 1));

@@ -1,4 +1,4 @@
-/** A row of numbers that grows: half as long again each time it is full. */
+/** A growable array of 32-bit numbers. Its capacity grows by half each time it is full. */
 class Row {
   #cells: Uint32Array = new Uint32Array(1 << 16);
   #length = 0;
@@ -18,15 +18,15 @@ class Row {
 }
 
 /**
- * Which states were seen, and by which one each was found first. Of a state 64 bits of hash are kept: that two of N
- * states share them, so that one is taken for the other, has a chance of about N x N / 2^65 (10 million states: 1 in
- * 370,000).
+ * Records the visited states, and the state from which each was first reached. Only a 64-bit hash of each state is
+ * kept. The chance that two of N states collide, so that one is skipped, is about N x N / 2^65 (1 in 370,000 for 10
+ * million states).
  */
 export class Visited {
   readonly #high = new Row();
   readonly #low = new Row();
   readonly #parents = new Row();
-  /** Number + 1 of who has the place; 0: nobody. */
+  /** The hash table. Each entry is a state's number + 1, or 0 if it is empty. */
   #places = new Uint32Array(1 << 18);
   #count = 0;
 
@@ -34,7 +34,7 @@ export class Visited {
     return this.#count;
   }
 
-  /** The state's number, from 0; undefined: it was seen before. */
+  /** Adds a state and returns its number, counted from 0. Returns undefined if the state was visited before. */
   add(cells: readonly number[], parent: number): number | undefined {
     const { low, high } = hashOf(cells);
     const place = this.#placeOf(low, high);
@@ -54,7 +54,7 @@ export class Visited {
     return number === 0 ? undefined : number - 1;
   }
 
-  /** The states on the way to this one, the first of all first. */
+  /** Returns the states on the path from the initial state to this one, in that order. */
   pathTo(number: number): readonly number[] {
     const path = [number];
     for (let at = number; at > 0; ) {

@@ -8,13 +8,13 @@ import { Memories } from './section-memory.js';
 import { type Applied, callerOf, Stores, type WindowValue } from './store-values.js';
 import { Takeovers } from './takeovers.js';
 
-/** A number was handed out, or could be, that a guarantee forbids. */
+/** Thrown when a run has allocated, or could allocate, a number that a guarantee forbids. */
 export class Violation extends Error {}
 
-/** Told of each step that may come next. `run` and `section`: what it is about; -1: nothing of the kind. */
+/** Receives each possible next step. `run` and `section` say what the step concerns, or are -1 if they do not apply. */
 export type Emit = (next: State, what: string, run?: number, section?: number) => void;
 
-/** What a renewal's answer brings. */
+/** The content of the reply to a renewal. */
 export interface AnswerValue {
   readonly windows: readonly (WindowValue | null)[];
   readonly leaseTicks: number;
@@ -30,7 +30,7 @@ export interface DecisionValue {
 export interface RaiseValue {
   readonly epoch: number;
   readonly to: number;
-  /** The committed maxSeq on its way back; 0: the request is on its way. */
+  /** The committed maxSeq while the reply is in flight, or 0 while the request is. */
   readonly answer: number;
 }
 
@@ -41,7 +41,8 @@ export interface ReleaseValue {
 }
 
 /**
- * All that one exploration shares: its bounds, the values that its states name by numbers, and the real code over them.
+ * The context of one exploration: its bounds, the values that its states refer to by number, and the wrappers that run
+ * the product's code on those values.
  */
 export class World {
   readonly bounds: Bounds;
@@ -54,11 +55,11 @@ export class World {
   readonly decisions = new Interner<DecisionValue | null>(null);
   readonly raises = new Interner<RaiseValue | null>(null);
   readonly releases = new Interner<ReleaseValue | null>(null);
-  /** The longest wait that is ever committed, in ticks: no age above it makes a difference. */
-  readonly waitTicks: number;
   /**
-   * No assignment brings a section to an epoch above it. Lifted while it is asked whether a state can get well again.
+   * The longest lease wait that is ever committed, in ticks. Ages are capped at it, because higher ones act the same.
    */
+  readonly waitTicks: number;
+  /** The highest epoch that an assignment may give a section. The recovery check lifts this limit temporarily. */
   epochsMax: number;
   readonly #valid = new Memo<boolean>();
 
@@ -74,8 +75,8 @@ export class World {
   }
 
   /**
-   * Every AllocSvr has one run, which has registered and seen the first table; the first one owns everything. No lease
-   * holds yet.
+   * Returns the initial state. Every AllocSvr has one run, which has registered and seen the first routing table. The
+   * first run owns every section, and no run has a lease yet.
    */
   first(): State {
     const { at, bounds } = this;
@@ -102,7 +103,7 @@ export class World {
     return state.get(this.at.status(run)) === ALIVE;
   }
 
-  /** It takes steps: it lives and does not stand in the middle of a call. */
+  /** Returns whether the run can take a step: it is alive, and is not paused in the middle of a call. */
   isRunning(state: State, run: number): boolean {
     return this.isAlive(state, run) && state.get(this.at.call(run)) === 0;
   }
@@ -111,7 +112,7 @@ export class World {
     return this.stores.stateOf(state.get(this.at.store)).isCurrent(callerOf(run, state.get(this.at.name(run))));
   }
 
-  /** Does the lease of a run hold, by the REAL arithmetic on its own clock? */
+  /** Returns whether the run's lease is valid on its own clock, according to the REAL Lease class. */
   hasLease(state: State, run: number): boolean {
     const age = state.get(this.at.leaseAge(run));
     const ticks = state.get(this.at.leaseTicks(run));
@@ -122,7 +123,7 @@ export class World {
     );
   }
 
-  /** It could hand out a number of the section now, if its window has one. */
+  /** Returns whether the run may allocate a number in the section now, provided that its window has one left. */
   serves(state: State, run: number, section: number): boolean {
     return (
       this.isAlive(state, run) &&
@@ -131,12 +132,12 @@ export class World {
     );
   }
 
-  /** Something is counted on its clock: a lease, or a renewal that may bring one. */
+  /** Returns whether the run's clock matters: the run has a lease, or a renewal in flight that may give it one. */
   isCounting(state: State, run: number): boolean {
     return this.#counts(state, run, SENT);
   }
 
-  /** Something that a leader granted is counted on its clock. */
+  /** Returns whether the run has an unexpired lease from a leader, including one whose reply is still in flight. */
   isGranted(state: State, run: number): boolean {
     return this.#counts(state, run, ANSWERED);
   }
@@ -165,7 +166,7 @@ export class World {
     return applied;
   }
 
-  /** The newest table comes to a run. */
+  /** Delivers a routing table to a run, which ignores it unless it is newer than the last one that it saw. */
   adopt(next: State, run: number, windows: readonly (WindowValue | null)[], version: number): void {
     const { at, memories } = this;
     if (version <= next.get(at.seen(run))) return;
@@ -177,7 +178,7 @@ export class World {
     }
   }
 
-  /** The process is over. What it sent is still on its way. */
+  /** Ends the run's process. The raises and releases that it has sent stay in flight. */
   end(next: State, run: number): void {
     const { at, bounds } = this;
     const sent = Array.from({ length: bounds.sections }, (_, section) => [
