@@ -19,13 +19,13 @@ export interface AllocWitness {
   onBug(name: string, error: unknown): void;
 }
 
-/** One machine with an AllocSvr on it: the real server, run after run. */
+/** A simulated machine that runs the real AllocSvr server, and outlives its restarts. */
 export class AllocHost implements SavedCounters {
   readonly name: string;
   readonly machine: MachineClock;
   process: SimProcess | undefined;
   server: AllocServer | undefined;
-  /** Of the run that is or was last. */
+  /** The incarnation of the current or most recent process. */
   incarnation: Incarnation | undefined;
   isUpgraded = false;
   isDraining = false;
@@ -40,7 +40,7 @@ export class AllocHost implements SavedCounters {
   #saved: { readonly counters: readonly SealedCounters[]; readonly clusterId: string } | undefined;
   #options: {
     readonly zone: string;
-    /** Which cluster it means. Undefined: the first that answers. */
+    /** The cluster that the AllocSvr is configured to join. If undefined, it joins the first one that answers. */
     readonly clusterId?: string | undefined;
     readonly stores: readonly string[];
     readonly savesStores?: boolean;
@@ -71,7 +71,7 @@ export class AllocHost implements SavedCounters {
     return this.process?.isAlive === true;
   }
 
-  /** Undefined while it is down or has not registered. */
+  /** The running node, or undefined while the process is down or has not registered. */
   get node(): AllocNode | undefined {
     return this.isUp ? this.server?.node : undefined;
   }
@@ -131,7 +131,7 @@ export class AllocHost implements SavedCounters {
     this.process?.kill();
   }
 
-  /** As SIGTERM: hands over, then ends. */
+  /** Imitates SIGTERM: the AllocSvr hands off its sections and then exits. */
   drain(): void {
     const { process, server } = this;
     if (process === undefined || server === undefined || this.isDraining) return this.kill();
@@ -144,7 +144,10 @@ export class AllocHost implements SavedCounters {
     });
   }
 
-  /** A heartbeat without a lease would keep readers at a node that may have lost their sections. */
+  /**
+   * Checks that only a node with a lease sends watch heartbeats. Otherwise readers would stay with a node that may have
+   * lost their sections.
+   */
   onWatchResponse({ events }: WatchCountersResponse): void {
     const { node } = this;
     const { witness } = this.#options;

@@ -9,27 +9,30 @@ import { MachineClock, SimProcess } from './process.js';
 import type { UnheardOp } from './unheard-frames.js';
 import type { World } from './world.js';
 
-/** No counter of a run gets this far. */
+/** A floor that is higher than any counter gets in a simulation. */
 export const FALSE_FLOOR = 2n ** 60n;
 const FALSE_FLOOR_TIMEOUT_MS = 100;
-/** The share of calls that name keys, in a run that has keys. Before they are enabled it is a tenth of that. */
+/** The share of calls that use keys, in a run that has keys. Until keys are enabled, the share is a tenth of this. */
 const KEY_SHARE = 0.25;
-/** Mean pause between two calls while uids are still to be served, in ms. */
+/** The mean pause between two calls while the simulation waits for some counters to be served. */
 const EAGER_MS = 300;
 const MANY_UIDS = 5;
 const RANGE_MAX = 40;
-/** How far counters are lifted: a little, past a window, past several. */
+/** The largest steps of `advance` calls: within a window, past one window, and past several. */
 const LIFTS = [3, 700, 30_000] as const;
 
 /**
- * How far a large or busy key moves at once, as a multiple of raiseBy: just past the cap of its section, and far past
- * it.
+ * How far a large or busy key jumps at once, as a multiple of raiseBy. The first value is just past the limit above
+ * which a key gets its own ceiling, and the second is far past it.
  */
 const FAR_LIFTS = [15, 1_000] as const;
 /** The online check remembers every number of a range, so longer ones would take most of a run's time. */
 const FAR_RANGE_MAX = 3_000;
 
-/** What clients saw, stamped by the world's time; equal moments are told apart by the order in which they came. */
+/**
+ * Records the clients' operations with simulated timestamps. Simultaneous events get increasing timestamps in the order
+ * in which they occur.
+ */
 export class Recorder {
   readonly operations: AnyOperation[] = [];
   readonly #world: World;
@@ -46,7 +49,7 @@ export class Recorder {
     return this.#lastNs;
   }
 
-  /** A call was carried out and nobody heard of it: numbers may be gone. */
+  /** Records a call that the server executed but whose reply never reached the client. It may have used up numbers. */
   unheard(sentMs: number, path: string, request: unknown): void {
     const of = (uid: bigint, count: number): void => this.mayHaveHappened(sentMs, uid, { call: 'next', count });
     if (path.endsWith('SeqService/Next')) of((request as NextRequest).uid, (request as NextRequest).count);
@@ -74,7 +77,7 @@ export class Recorder {
   }
 }
 
-/** One machine with a client on it, which calls on and on. */
+/** A simulated machine with a client that makes calls continuously. */
 export class ClientHost {
   readonly name: string;
   readonly process: SimProcess;
@@ -83,9 +86,9 @@ export class ClientHost {
   readonly #uids: readonly bigint[];
   readonly #recorder: Recorder;
   readonly #cluster: SimCluster;
-  /** Every second call is for one of these; a `next` that is answered takes its counter away. */
+  /** Half of the calls go to these counters. A successful `next` removes its counter from the set. */
   readonly #wanted: Set<CounterId>;
-  /** By counter, the highest number that it was given. */
+  /** The highest number that this client has received for each counter. */
   readonly #highest = new Map<CounterId, bigint>();
   #isStopped = false;
   isCalling = false;
@@ -121,7 +124,7 @@ export class ClientHost {
     });
   }
 
-  /** No call begins any more. */
+  /** Stops the client from starting new calls. */
   stop(): void {
     this.#isStopped = true;
   }

@@ -25,28 +25,28 @@ import { type Listeners, simWire } from './wire.js';
 import { World } from './world.js';
 import { runWriter } from './writer.js';
 
-/** Budget of one call, in ms. */
+/** The timeout of one client call. */
 const CALL_TIMEOUT_MS = 5_000;
 const WRITERS = ['w1', 'w2'];
-/** How long a supervisor takes to start a process again, in ms. */
+/** How long the supervisor takes to restart a process. */
 const RESTART_MS = 200;
 /** How often an operator looks for stores to replace, in ms. */
 const OPERATOR_EVERY_MS = 5_000;
-/** Joiners that may come later. */
+/** The number of spare stores that may join the cluster later. */
 const SPARE_STORES = 2;
 
 export interface ClusterListener {
   onBug(name: string, error: unknown): void;
   onOperation(operation: AnyOperation): void;
-  /** Guarantee R is broken. */
+  /** Reports a violation of guarantee R: a reader missed a record that became visible in time. */
   onMissed(why: string): void;
-  /** What a product process said. */
+  /** Receives each event that a store or an AllocSvr emits. */
   onEvent(name: string, event: StoreEvent | AllocEvent): void;
-  /** For the counters that show which situations a run has reached. */
+  /** Counts a named situation, so that reports can show which cases a run has covered. */
   onSituation(name: string): void;
 }
 
-/** A whole simulated site: StoreSvrs, AllocSvrs and clients, each the real one, on machines of one world. */
+/** A whole simulated deployment: real StoreSvrs, AllocSvrs and clients on simulated machines that share one World. */
 export class SimCluster implements Witness {
   readonly world: World;
   readonly net: SimNet;
@@ -62,19 +62,21 @@ export class SimCluster implements Witness {
   readonly recorder: Recorder;
   readonly uids: readonly bigint[];
   /**
-   * A cluster of one store and one AllocSvr that has nothing to do with this one. Undefined: nothing of ours is ever
-   * taken for it.
+   * An unrelated cluster of one store and one AllocSvr, which may take over this cluster's addresses. It is undefined
+   * unless the run has the foreignAddress fault.
    */
   readonly foreign: { readonly store: StoreHost; readonly alloc: AllocHost } | undefined;
-  /** Where operators sit. */
+  /** The process from which operators send their commands. */
   readonly desk: SimProcess;
   readonly #listeners: Listeners = new Map();
   readonly #listener: ClusterListener;
-  /** Counters that are still to be served before a run goes on; clients see to them first. */
+  /** The counters that must be served before the run continues. Clients give them priority. */
   readonly wanted = new Set<CounterId>();
-  /** Operators have paused the arbiter, and not yet said that it goes on. */
+  /**
+   * True while a fault has paused the arbiter on purpose. Otherwise the simulated operator resumes a paused arbiter.
+   */
   mayPauseArbiter = false;
-  /** Hosts that are to stay down. */
+  /** The hosts that the supervisor must not restart. */
   readonly keptDown = new Set<string>();
 
   constructor(options: SimOptions, listener: ClusterListener) {
@@ -102,12 +104,12 @@ export class SimCluster implements Witness {
     this.desk = new SimProcess({ name: 'desk', host: 'desk', world: this.world, machine });
   }
 
-  /** The founders that vote from the beginning. */
+  /** The stores that bootstrap the cluster, and are voters from the start. */
   get founders(): readonly StoreHost[] {
     return this.stores.slice(0, this.options.storeCount);
   }
 
-  /** Everything but the clients starts. */
+  /** Starts everything except the clients. */
   start(): void {
     for (const store of this.founders) store.start();
     for (const alloc of this.allocs) alloc.start();
@@ -127,7 +129,7 @@ export class SimCluster implements Witness {
   newClient(process: SimProcess): SeqClient {
     const { name } = process;
     const client = SeqClient.lazy(this.#clientOptionsOf(process));
-    // Its order checker must be silent whatever happens: only clocks beyond their bounds may break the order.
+    // The client's order checker must never report a violation, unless clocks drift beyond their bound.
     if (!this.options.isBeyondDrift)
       client.on('monotonicityViolation', ({ uid, seq, earlier }) =>
         this.onBug(name, new Error(`the client's order checker: uid ${uid} got ${seq} after ${earlier.seq}`)),
@@ -135,7 +137,7 @@ export class SimCluster implements Witness {
     return client;
   }
 
-  /** What a gateway's ports call. It runs in the process of its caller, and dies with it. */
+  /** Creates the backend that a gateway's ports call. It runs in the caller's process, and dies with it. */
   newGateway(process: SimProcess): Backend {
     const core = sharedCore(this.#clientOptionsOf(process));
     const unlimited = { table: () => undefined, charge: () => undefined, isCutOff: () => false };
@@ -197,7 +199,7 @@ export class SimCluster implements Witness {
     );
   }
 
-  /** The StoreSvr that leads and may answer, if one does. */
+  /** The store that is the leader and is not paused, if any. If several claim to lead, the highest term wins. */
   get leader(): StoreNode | undefined {
     let found: StoreNode | undefined;
     for (const { node, process } of this.stores) {
@@ -211,7 +213,7 @@ export class SimCluster implements Witness {
     return found;
   }
 
-  /** An operator's request to whoever leads; refused or unanswered, it is given up. */
+  /** Sends an operator's request to the current leader. A rejected or unanswered request is not retried. */
   ask(what: string, act: (leader: StoreNode) => Promise<unknown>): void {
     const { leader } = this;
     if (leader === undefined) return;
@@ -221,7 +223,7 @@ export class SimCluster implements Witness {
     });
   }
 
-  /** A parent that saw its child end says so. */
+  /** Reports an AllocSvr's death to the stores, as a supervisor does when its child process exits. */
   reportDeath({ name, incarnation }: AllocHost): void {
     if (incarnation === undefined) return;
     const { clock, random } = this.desk;
@@ -237,8 +239,8 @@ export class SimCluster implements Witness {
   }
 
   /**
-   * Puts what is quarantined aside and lets the node come back as a new member; what operators do with
-   * `seqctl member replace`.
+   * Discards the data of quarantined stores and lets them rejoin as new members, as an operator does with `seqctl
+   * member replace`.
    */
   replaceDamaged(): void {
     for (const host of this.stores) {
@@ -266,7 +268,10 @@ export class SimCluster implements Witness {
     }
   }
 
-  /** Down for a while; then the supervisor starts it again. False: it is down already. */
+  /**
+   * Stops a host by calling `end`, and keeps the supervisor from restarting it for `forMs`. Returns false if it is
+   * already down.
+   */
   down(host: StoreHost | AllocHost | AppHost, forMs: number, end: () => void): boolean {
     const { keptDown, world } = this;
     if (!host.isUp || keptDown.has(host.name)) return false;
@@ -318,7 +323,7 @@ export class SimCluster implements Witness {
     this.#listener.onBug(name, error);
   }
 
-  /** Whoever is down and is not to stay so is started again. */
+  /** Acts as the supervisor: periodically restarts every host that is down, unless it is kept down or was removed. */
   #keepRunning(): void {
     this.world.after(RESTART_MS, 'supervisor', () => {
       const members = this.stores.filter((host, place) => place < this.options.storeCount || host.joins);
@@ -342,7 +347,7 @@ export class SimCluster implements Witness {
     });
   }
 
-  /** Keys have to wait until the cluster level has risen. */
+  /** Enables keys when they are due. That is possible only after the cluster level has risen above 0. */
   #enableKeys(): void {
     const keySlots = keySlotsOf(this.options);
     if (
@@ -357,7 +362,7 @@ export class SimCluster implements Witness {
     );
   }
 
-  /** The supervisor starts them. */
+  /** Creates the hosts of the writers and readers. The supervisor starts them later. */
   #addApps(sync: SyncOptions): void {
     const counters = this.syncedCounters;
     for (const name of WRITERS) this.apps.push(new AppHost(name, this, (app) => runWriter(app, counters, sync)));
@@ -377,7 +382,7 @@ export class SimCluster implements Witness {
     return this.options.learnsStores === true ? this.founders : this.stores;
   }
 
-  /** A voter that has all that the leader has committed a moment ago. */
+  /** Returns whether the store is a voter that has applied the leader's committed entries, except perhaps the last. */
   #isSound({ node, disk }: StoreHost): boolean {
     const { leader } = this;
     if (node === undefined || leader === undefined || disk.quarantine !== undefined) return false;
@@ -504,7 +509,7 @@ export class SimCluster implements Witness {
     });
   }
 
-  /** Rates lie anywhere within what the seed allows, dates within a few minutes. */
+  /** Creates a machine clock with a random rate within the run's skew, and a date that is off by up to five minutes. */
   newMachine(): MachineClock {
     const random = this.world.fork();
     const ppm = random.below(2 * this.options.skewPpm + 1) - this.options.skewPpm;

@@ -6,7 +6,10 @@ import type { SimOptions } from './options.js';
 /** A uid or a key. */
 export type CounterId = bigint | string;
 
-/** A key that looks like a uid, prefixes of each other, both Unicode forms of one letter, and the longest key. */
+/**
+ * Edge cases: a key that looks like a uid, a key and its prefix, both Unicode forms of one letter, and a key of the
+ * maximum length.
+ */
 export const KEYS = ['0', 'inbox/ada', 'inbox/ad', '\u00e9', 'e\u0301', '\u{1f511}'.repeat(128)] as const;
 
 export function counterAt(client: SeqClient, id: CounterId): Counter {
@@ -22,7 +25,7 @@ export function showCounter(id: CounterId): string {
   return typeof id === 'string' ? `key ${JSON.stringify(id)}` : `uid ${id}`;
 }
 
-/** The slots that a run's cluster has, or gets later. */
+/** Returns the key slots that the run's cluster has from the start or gets later. */
 export function keySlotsOf({ keys, seed }: SimOptions): KeySlots | undefined {
   if (keys === undefined) return undefined;
   const { slotCount, slotsPerSection } = keys;

@@ -3,17 +3,24 @@ import type { SimCluster } from './cluster.js';
 import { FAST_DISK } from './disk.js';
 import type { StoreHost } from './store-host.js';
 
-/** After an old copy of a disk nothing else goes wrong for so long, in ms: a leader must get to see it. */
+/**
+ * No other fault is injected for this long after a disk is reverted to an old copy, so that the leader can detect it.
+ */
 const OLD_COPY_QUIET_MS = 10_000;
 /** How long an operator takes to replace what is damaged, in ms. */
 const OPERATOR_MS = 3_000;
 
-/** What befalls disks. Damage stays within what the design promises to survive: a minority of the voters at a time. */
+/**
+ * Injects disk faults. Only a minority of the voters is damaged at a time, which is what the design promises to
+ * survive.
+ */
 export class DiskFaults {
   readonly #cluster: SimCluster;
-  /** No membership change and no damage beside one that is under way, until this moment of the world. */
+  /**
+   * A membership change may be in progress until this simulated time. No damage or other change may overlap with it.
+   */
   changingUntilMs = 0;
-  /** Nothing else at all goes wrong before this moment. */
+  /** No other fault of any kind is injected before this simulated time. */
   quietUntilMs = 0;
 
   constructor(cluster: SimCluster) {
@@ -46,7 +53,7 @@ export class DiskFaults {
     return true;
   }
 
-  /** Bits turn, files go, while the process is down. */
+  /** Kills the store, and flips bits or destroys files while it is down. */
   damage(host: StoreHost, forMs: number, random: SeededRandom): boolean {
     return this.#injure(host, forMs, () => {
       const how = random.below(8);
@@ -64,8 +71,8 @@ export class DiskFaults {
   }
 
   /**
-   * An old copy of a data directory is told from the real one only by a leader that knows how far it had come, so there
-   * must be one, and it must go on: the guarantees promise no more.
+   * Reverts a store's data directory to an old copy. Only a leader that knows how far the store's log had come can
+   * detect this, and the guarantees promise no more. The fault therefore requires a leader that stays in office.
    */
   oldCopy(host: StoreHost, forMs: number, isWhole: boolean): boolean {
     const { leader, world, net, keptDown, stores, allocs } = this.#cluster;
@@ -93,7 +100,7 @@ export class DiskFaults {
     return true;
   }
 
-  /** It acknowledges what it does not sync, and then the power fails. */
+  /** Makes the disk acknowledge writes without syncing them, and cuts the power after `forMs`. */
   lie(host: StoreHost, forMs: number): boolean {
     if (!this.#mayHurt(host)) return false;
     const { disk } = host;
@@ -109,7 +116,7 @@ export class DiskFaults {
     return true;
   }
 
-  /** Whose data cannot be counted on now. */
+  /** The stores whose data cannot be relied on at the moment. */
   get hurt(): readonly StoreHost[] {
     return this.#cluster.stores.filter(
       (host) =>

@@ -4,7 +4,7 @@ import { CorruptionError } from '../../src/store/storage/errors.js';
 import type { SeededRandom } from '../harness/seeded-random.js';
 import type { SimProcess } from './process.js';
 
-/** How long writes take, in ms: least, and the mean of what is added (exponential). */
+/** The duration of a write: a minimum, plus an exponentially distributed extra time with the given mean. */
 export interface DiskPace {
   readonly minMs: number;
   readonly meanMs: number;
@@ -12,10 +12,10 @@ export interface DiskPace {
 
 export const FAST_DISK: DiskPace = { minMs: 0.05, meanMs: 0.4 };
 
-/** As libc says it, which is how the product tells a disk that refuses from data that is damaged. */
+/** The error texts of libc. The product uses them to distinguish a disk that rejects writes from damaged data. */
 const REFUSALS = { EIO: 'Input/output error', ENOSPC: 'No space left on device' } as const;
 
-/** Batches that a disk which lies about syncs may still lose; what is older is surely there. */
+/** The most batches that a disk can lose if it acknowledges syncs without doing them. Older batches are durable. */
 const LIED_BATCHES_MAX = 64;
 const MARKER_BYTES = 1024;
 
@@ -27,24 +27,24 @@ interface Content {
 }
 
 /**
- * The disk of one StoreSvr. It outlives processes; what it holds is what was synced. A power loss takes what was not,
- * or tears it; a lying disk takes back what it acknowledged. LevelDB's part is modelled by what it does: a batch is
- * there whole or not at all.
+ * The simulated disk of one StoreSvr. It outlives processes, and holds the data that was synced. A power loss drops or
+ * tears unsynced writes, and a "lying" disk also loses writes that it has acknowledged. LevelDB is modelled only by its
+ * behaviour: a batch is stored completely or not at all.
  */
 export class SimDisk {
   pace: DiskPace = FAST_DISK;
-  /** Every write fails with this from now on. */
+  /** While this is set, every write fails with this error. */
   refusal: keyof typeof REFUSALS | undefined;
-  /** No write ends before this moment of the world. */
+  /** No write completes before this simulated time. */
   hungUntilMs = 0;
-  /** Syncs are acknowledged and not done. */
+  /** If true, the disk acknowledges syncs without performing them. */
   isLying = false;
   quarantine: Quarantine | undefined;
-  /** What a seed did to what is on it: damage that is found afterwards is no bug. */
+  /** The damage that faults have done to this disk. If there is any, corruption that the store detects is not a bug. */
   readonly injuries: string[] = [];
   readonly #random: SeededRandom;
   #content: Content = { database: undefined, marker: undefined, identity: undefined, isReady: false };
-  /** What batches that are acknowledged and not synced have replaced, newest last. */
+  /** The undo records of the batches that were acknowledged but not synced, newest last. */
   readonly #lied: Map<string, Uint8Array | undefined>[] = [];
   /** Writes under way. */
   readonly #pending = new Set<{ readonly finish: () => void; readonly tear: () => void }>();
@@ -61,7 +61,7 @@ export class SimDisk {
     return this.#content.isReady && this.#content.database !== undefined;
   }
 
-  /** The data directory for one run of a StoreSvr; made for `identity` when there is none. */
+  /** Returns the data directory for one run of a StoreSvr. An empty disk takes on `identity`. */
   dataDir(identity: Identity): DataDir {
     this.#content.identity ??= identity;
     return {
@@ -77,7 +77,7 @@ export class SimDisk {
     };
   }
 
-  /** As one process sees it: what a dead process had under way never ends for it. */
+  /** Returns the disk as one process sees it. If the process dies, its pending writes never resolve. */
   mountedBy(process: SimProcess): Disk {
     return {
       openDatabase: () => {
@@ -96,20 +96,21 @@ export class SimDisk {
     };
   }
 
-  /** The process was killed: the system still does what it was asked for, or it had not come to it. */
+  /** Handles the death of the process. The operating system completes each pending write or drops it, at random. */
   processEnded(): void {
     for (const { finish } of this.#pending) if (this.#random.chance(0.5)) finish();
     this.#pending.clear();
   }
 
   /**
-   * The power fails: what is under way is torn, and a disk that lied loses a tail of what it acknowledged. Returns how
-   * many batches that were.
+   * Simulates a power failure. Pending writes are torn, and a lying disk loses its most recent acknowledged batches.
+   * Returns the number of acknowledged batches that were lost.
    */
   powerLost(): number {
     for (const { tear } of this.#pending) tear();
     this.#pending.clear();
-    // The marker may lag by one write, so a loss of the very last one alone is not told by it: two at least go.
+    // The marker file may lag by one write, so it cannot reveal the loss of only the last batch. The disk therefore
+    // loses either none or at least two.
     const drawn = this.#random.below(this.#lied.length + 1);
     const lostCount = drawn < 2 ? 0 : drawn;
     for (let count = 0; count < lostCount; count++) this.#undo(this.#lied.pop());
@@ -118,7 +119,7 @@ export class SimDisk {
     return lostCount;
   }
 
-  /** A copy of everything, for `restore`. */
+  /** Returns a copy of the disk's content, for `restore`. */
   copy(): unknown {
     const { database, marker, identity, isReady } = this.#content;
     return {
@@ -141,7 +142,7 @@ export class SimDisk {
     this.injuries.push('an old copy');
   }
 
-  /** Empty, as a new disk is. */
+  /** Erases the disk, as if it had been replaced by a new one. */
   wipe(why: string): void {
     this.#content = { database: undefined, marker: undefined, identity: undefined, isReady: false };
     this.#lied.length = 0;
@@ -149,13 +150,13 @@ export class SimDisk {
     this.injuries.push(why);
   }
 
-  /** CURRENT is gone: LevelDB would open it as an empty database. */
+  /** Simulates the loss of LevelDB's CURRENT file, after which LevelDB would open the database as empty. */
   loseDatabase(): void {
     this.#content.database = undefined;
     this.injuries.push('database gone');
   }
 
-  /** One bit of one value turns. */
+  /** Flips one bit of one stored value. */
   flipBit(): void {
     const { database } = this.#content;
     if (database === undefined || database.size === 0) return;
@@ -168,7 +169,7 @@ export class SimDisk {
     this.injuries.push(`bit flip in ${key}`);
   }
 
-  /** Both slots of the marker are overwritten with nothing. */
+  /** Overwrites both slots of the marker file with zeros. */
   loseMarker(): void {
     this.#content.marker?.fill(0);
     this.injuries.push('marker zeroed');
@@ -190,7 +191,7 @@ export class SimDisk {
         process,
         () => apply(operations),
         () => {
-          // LevelDB drops a torn record when it opens: there whole, or not at all.
+          // LevelDB drops a torn record when it opens, so the batch is stored completely or not at all.
           if (this.#random.chance(0.5)) apply(operations);
         },
       );

@@ -7,8 +7,9 @@ const WRITE_EVERY_MS = 10;
 const INSERT_MS = 40;
 
 /**
- * Follows 1,000 counters early while they are written, and lets the trouble happen. Returns for each record the time
- * from its commit or the takeover, whichever is later, until it was shown, and how many were shown above the cursor.
+ * Watches 1,000 counters with the `early` option while they are written, and injects `trouble`. Returns how long each
+ * record took to reach the reader, counted from its commit or the takeover, whichever was later. Also returns how many
+ * records were delivered above the cursor.
  */
 export async function showEarly(
   { cluster, bugs }: { readonly cluster: SimCluster; readonly bugs: readonly unknown[] },

@@ -3,10 +3,10 @@ import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
 import type { StoreHost } from './store-host.js';
 
-/** What everything that happens in a busy process may take, in ms: from a little slow to hardly alive. */
+/** The time that a busy process needs for each event, from slightly slow to almost stalled. */
 const TURNS_MS = [0.05, 0.3, 1, 3] as const;
 
-/** What happens on ordinary days: addresses change hands, machines have too much to do, dates are set twice. */
+/** Injects everyday faults: reassigned addresses, overloaded machines, and dates that are set twice. */
 export class EverydayFaults {
   readonly #cluster: SimCluster;
 
@@ -15,8 +15,8 @@ export class EverydayFaults {
   }
 
   /**
-   * Two of a kind are made anew and come back with each other's addresses; for a while names still lead to the wrong
-   * one.
+   * Restarts two stores or two AllocSvrs with each other's addresses. For `forMs`, each name resolves to the wrong
+   * node.
    */
   swap(random: SeededRandom, forMs: number): boolean {
     const { allocs, founders } = this.#cluster;
@@ -32,7 +32,7 @@ export class EverydayFaults {
     return true;
   }
 
-  /** The address of one of ours belongs to a node of another cluster now, which serves the same uids. */
+  /** Stops a host and gives its address to a node of another cluster, which serves the same uids. */
   giveAway(host: StoreHost | AllocHost, forMs: number): boolean {
     const { foreign, allocs } = this.#cluster;
     if (foreign === undefined || !this.#cluster.down(host, forMs, () => host.kill())) return false;
@@ -42,7 +42,7 @@ export class EverydayFaults {
     return true;
   }
 
-  /** Some processes are short of CPU, and now and then the leader dies just then. */
+  /** Starves some processes of CPU, and in half of the cases also kills the leader. */
   starve(random: SeededRandom, forMs: number): boolean {
     const { stores, allocs, clients, leader } = this.#cluster;
     const turnMs = random.pick(TURNS_MS);
@@ -53,7 +53,7 @@ export class EverydayFaults {
     return true;
   }
 
-  /** Somebody corrects a date, and then the correction. */
+  /** Changes a machine's date, and shortly afterwards sets it back by half, all or twice as much. */
   jumpTwice({ machine }: Pick<AllocHost, 'machine'>, random: SeededRandom): boolean {
     const byMs = (random.chance(0.5) ? 1 : -1) * random.below(random.pick([1_000, 60_000, 86_400_000]));
     machine.jump(byMs);

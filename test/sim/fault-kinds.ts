@@ -1,6 +1,4 @@
-/**
- * What can go wrong in a run. Each is carried out by faults.ts, and is a word of the schedule that a failure prints.
- */
+/** The faults that a run can inject. faults.ts implements them, and a failed run prints these names in its schedule. */
 export const FAULTS = [
   'storeKill',
   'storePowerLoss',
@@ -34,16 +32,19 @@ export const FAULTS = [
   'clientPause',
 ] as const;
 
-/** The same; apart, for each seed draws from the list above as it always did. */
+/**
+ * Faults that were added later. They have their own list, so that existing seeds still draw the same faults from
+ * FAULTS.
+ */
 export const LATER_FAULTS = ['leaseChange', 'allocRemove'] as const;
 
 /**
- * Of ordinary days, apart for the same reason: an address that is somebody else's now, a machine that is too busy, a
- * date that is set twice.
+ * Everyday faults: an address that now belongs to another node, an overloaded machine, and a date that is set twice.
+ * They have their own list, so that existing seeds still draw the same faults from the other lists.
  */
 export const EVERYDAY_FAULTS = ['addressSwap', 'foreignAddress', 'busyMachines', 'wallJumpTwice'] as const;
 
-/** In a cluster that an older program founded: an operator ends the upgrade. */
+/** An operator completes the upgrade of a cluster that an older release bootstrapped. */
 export const UPGRADE_FAULT = 'levelRaise';
 
 /** Faults that prepare a rare state on purpose. */
@@ -75,7 +76,7 @@ export const ALL_FAULTS = [
 export type FaultKind = (typeof ALL_FAULTS)[number];
 
 /**
- * What operators get wrong, and the rare procedures that go with it. They have runs of their own: see mistakes/run.ts.
+ * Operators' mistakes, and the rare procedures that are related to them. They have separate runs: see mistakes/run.ts.
  */
 export const MISTAKES = [
   'strangerAtAddresses',
@@ -98,6 +99,6 @@ export function isMistake(kind: FaultKind | MistakeKind): kind is MistakeKind {
 export interface Fault {
   readonly atMs: number;
   readonly kind: FaultKind | MistakeKind;
-  /** Seeds its own random choices, so that removing other entries does not change it. */
+  /** The seed of this fault's random choices, so that removing other entries does not change it. */
   readonly dice: number;
 }

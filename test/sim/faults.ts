@@ -12,7 +12,7 @@ import { SectionFaults } from './section-faults.js';
 import type { StoreHost } from './store-host.js';
 import { StoreReplacement } from './store-replacement.js';
 
-/** Whom a fault befalls, and for how long, drawn from its own dice. */
+/** The hosts that a fault hits and its duration, both drawn from the fault's own seed. */
 interface Target {
   readonly random: SeededRandom;
   readonly store: StoreHost;
@@ -20,7 +20,7 @@ interface Target {
   readonly forMs: number;
 }
 
-/** Carries faults out. Each answers whether it could be done. */
+/** Injects faults. Each fault's function returns whether the fault could be injected. */
 export class FaultInjector {
   readonly #cluster: SimCluster;
   readonly #network: NetworkFaults;
@@ -59,7 +59,7 @@ export class FaultInjector {
     if (isDone) this.#onFault(kind);
   }
 
-  /** A removal of a member may still be on its way. */
+  /** True while the removal of a member may still be in progress. */
   get mayBeChangingMembers(): boolean {
     return this.#cluster.world.nowMs < this.#disks.changingUntilMs;
   }
@@ -68,7 +68,7 @@ export class FaultInjector {
     return this.#replacement.isRunning;
   }
 
-  /** Everything that was done and can be undone is. `only`: the others end and stay down. */
+  /** Undoes every fault that can be undone. If `only` is given, all other servers are killed and stay down. */
   healAll(only: ReadonlySet<string> | undefined): void {
     const { stores, allocs, clients, keptDown } = this.#cluster;
     this.#network.healAll();

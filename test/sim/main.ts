@@ -26,10 +26,10 @@ npm run sim -- --slow ...                                  with --seed or --seed
 npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
 20 clients`;
 
-/** What was asked for cannot be done as it is. */
+/** Thrown when the command-line arguments are invalid. */
 class UsageError extends Error {}
 
-/** Events shown of a failure. */
+/** The number of recent events that are printed for a failure. */
 const RECENT_SHOWN = 40;
 
 const TIMED_SEEDS = 12;
@@ -174,7 +174,8 @@ function show({ options, hash, simulatedMs, eventCount, operationCount, answered
 }
 
 /**
- * Everything that is needed to go after it: what broke, where, with which options and faults, and how to see it again.
+ * Prints everything that is needed to debug a failure: the violations, the recent events, the options, the faults, and
+ * the command that reproduces it.
  */
 async function tell({ violations, options, schedule, recent }: Failure, isFirst = true): Promise<void> {
   console.log(`\nFAILED seed ${options.seed} at commit ${commit()}`);
@@ -197,8 +198,8 @@ async function tell({ violations, options, schedule, recent }: Failure, isFirst 
 }
 
 /**
- * 5 StoreSvr, 4 AllocSvr, 20 clients; with the product's own timing, and with everything five times as slow: then less
- * happens in an hour.
+ * Measures the simulator's speed with 5 StoreSvrs, 4 AllocSvrs and 20 clients. It runs once with the product's timing,
+ * and once with all intervals five times as long, which gives fewer events per simulated hour.
  */
 async function speed(): Promise<number> {
   Error.stackTraceLimit = 0;
@@ -223,7 +224,7 @@ async function timed(options: Partial<SimOptions>): Promise<{ readonly words: st
     const before = process.cpuUsage();
     const { situations, violations, ...result } = await simulate(drawOptions(seed, options));
     const { user, system } = process.cpuUsage(before);
-    // The first two are for the compiler.
+    // The first two seeds only warm up the JIT compiler.
     if (seed <= 2) continue;
     cpuUs += user + system;
     tally.add({

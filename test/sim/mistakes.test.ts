@@ -38,7 +38,7 @@ const SCENARIOS: readonly (readonly [title: string, kind: MistakeKind, seeds: re
 ];
 
 describe('simulated sets under operator mistakes', function () {
-  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
   for (const [title, kind, seeds] of SCENARIOS) {

@@ -36,7 +36,7 @@ export class MoveFaults {
     return true;
   }
 
-  /** The section moves on while writers of its crashed owner may still be busy. */
+  /** Crashes a section's owner, and moves the section again while that owner's writers may still be writing. */
   crashThenMove(random: SeededRandom): boolean {
     const cluster = this.#cluster;
     const section = this.#pickSection(random);
@@ -60,7 +60,7 @@ export class MoveFaults {
     return owner !== undefined && isWhole && this.#restart(owner);
   }
 
-  /** Without a successor, the counters go through the file. */
+  /** Restarts all AllocSvrs at once. There is no successor, so each saves its counters to its file. */
   restartAll(): boolean {
     return this.#cluster.allocs.filter((host) => this.#restart(host)).length > 0;
   }

@@ -1,45 +1,45 @@
 import type { SeededRandom } from '../harness/seeded-random.js';
 import type { World } from './world.js';
 
-/** How the network of a run behaves; probabilities for each message. */
+/** The behaviour of the simulated network. Probabilities apply to each message. */
 export interface NetRates {
-  /** Least delay of a message, and the mean of what is added (exponential), in ms. */
+  /** A message's delay is `minMs` plus an exponentially distributed extra time with the mean `meanMs`. */
   readonly minMs: number;
   readonly meanMs: number;
-  /** A call, an answer or a Raft frame is lost. */
+  /** The probability that a request, a reply or a Raft frame is lost. */
   readonly loss: number;
-  /** A call is carried out twice, a Raft frame arrives twice. */
+  /** The probability that a call is executed twice, or that a Raft frame arrives twice. */
   readonly duplicate: number;
-  /** A Raft frame of a while ago arrives again. */
+  /** The probability that an earlier Raft frame is delivered again. */
   readonly replay: number;
 }
 
-/** A network that does nothing wrong. */
+/** A fast network that never loses, duplicates or replays a message. */
 export const CALM: NetRates = { minMs: 0.1, meanMs: 0.3, loss: 0, duplicate: 0, replay: 0 };
 
-/** No message takes longer, in ms, unless its link is cut or clogged. */
+/** The longest delay of a message, unless its link is cut or clogged. */
 const DELAY_MAX_MS = 10_000;
 
-/** What lies between the machines: directed links that delay, lose, and can be cut or clogged one by one. */
+/** The simulated network: directed links that delay and lose messages, and can be cut or clogged individually. */
 export class SimNet {
   rates: NetRates = CALM;
   readonly world: World;
   /**
-   * Hears of a call that was carried out and whose caller never heard of it: sent when, at which path, with which
-   * request.
+   * Called when a server has executed a call whose reply never reached the caller. Receives the time at which the call
+   * was sent, its method path and its request.
    */
   onUnheard: (sentMs: number, path: string, request: unknown) => void = () => undefined;
-  /** Hears of a frame whose reservation columns a server of release 0.1.0 ignored. */
+  /** Called when a server of release 0.1.0 ignores the reservation columns of a frame. */
   onIgnoredColumns: () => void = () => undefined;
-  /** Only `admitted` can reach `host`. This is no fault, so it is never healed. */
+  /** Only `admitted` can reach `host`. This is not a fault, so healAll() leaves it in place. */
   firewall: { readonly host: string; readonly admitted: string } | undefined;
   readonly #random: SeededRandom;
   readonly #cuts = new Map<string, number>();
   readonly #clogs = new Map<string, number>();
   readonly #slow = new Map<string, { readonly byMs: number; readonly untilMs: number }>();
-  /** Addresses that belong to somebody else now, and where they lead. */
+  /** Maps each redirected address to the address that it now leads to. */
   readonly #led = new Map<string, string>();
-  /** No link is clogged or slow after this moment of the world. */
+  /** No link is clogged or slow after this simulated time. */
   #slowUntilMs = 0;
 
   constructor(world: World) {
@@ -51,7 +51,7 @@ export class SimNet {
     return this.#random;
   }
 
-  /** Cuts may lie over one another: each is taken back by itself. */
+  /** Cuts a link in one direction. Cuts may overlap, so each needs its own call of heal(). */
   cut(from: string, to: string): void {
     const link = linkOf(from, to);
     this.#cuts.set(link, (this.#cuts.get(link) ?? 0) + 1);
@@ -64,27 +64,27 @@ export class SimNet {
     else this.#cuts.delete(link);
   }
 
-  /** What is sent on this link arrives no sooner than in `forMs`. */
+  /** Holds back all messages on this link until `forMs` from now. */
   clog(from: string, to: string, forMs: number): void {
     const untilMs = this.world.nowMs + forMs;
     this.#clogs.set(linkOf(from, to), untilMs);
     this.#slowUntilMs = Math.max(this.#slowUntilMs, untilMs);
   }
 
-  /** For so long each message on this link takes so much more. */
+  /** Delays each message on this link by an extra `byMs`, for the next `forMs`. */
   slow(from: string, to: string, { byMs, forMs }: { readonly byMs: number; readonly forMs: number }): void {
     const untilMs = this.world.nowMs + forMs;
     this.#slow.set(linkOf(from, to), { byMs, untilMs });
     this.#slowUntilMs = Math.max(this.#slowUntilMs, untilMs);
   }
 
-  /** Who dials `address` reaches what listens at `to`; undefined: what was there before. */
+  /** Redirects connections for `address` to the server at `to`. If `to` is undefined, removes the redirection. */
   lead(address: string, to: string | undefined): void {
     if (to === undefined) this.#led.delete(address);
     else this.#led.set(address, to);
   }
 
-  /** What is reached at this address. */
+  /** Returns the address that a connection to `address` actually reaches. */
   reachedAt(address: string): string {
     return this.#led.get(address) ?? address;
   }

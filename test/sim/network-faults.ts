@@ -6,10 +6,10 @@ interface Cut {
   readonly to: string;
 }
 
-/** Partitions of all shapes, and links that are slow. */
+/** Injects network partitions of various shapes, and slow links. */
 export class NetworkFaults {
   readonly #cluster: SimCluster;
-  /** In force now. */
+  /** The cuts that are currently in effect. */
   #cuts: Cut[] = [];
 
   constructor(cluster: SimCluster) {
@@ -25,7 +25,7 @@ export class NetworkFaults {
     this.#cluster.net.healAll();
   }
 
-  /** Some machines cannot reach some others, both ways or one way; the shape comes from who is on which side. */
+  /** Picks two random groups of machines, and cuts the links between them in one direction or both. */
   partition(random: SeededRandom, forMs: number, bothWays: boolean): boolean {
     const { left, right } = this.#sides(random);
     const cuts = left.flatMap((from) => right.map((to) => ({ from, to })));
@@ -35,8 +35,8 @@ export class NetworkFaults {
   }
 
   /**
-   * What StoreSvrs answer comes late, and then nothing comes any more: a lease that counted from the answer would be
-   * too long.
+   * Delays the stores' replies to a host, and then cuts it off from the stores. This exposes a lease that is counted
+   * from the reply instead of the request, because such a lease would last too long.
    */
   lateReplies(name: string, slow: { readonly byMs: number; readonly forMs: number }): boolean {
     const { net, world, stores, options } = this.#cluster;

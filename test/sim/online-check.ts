@@ -3,21 +3,21 @@ import { type AnyOperation, counterOf } from '../../src/verify/history.js';
 import { type CounterId, showCounter } from './counter-id.js';
 
 /**
- * What can be told of each answer as it comes: a number is above all that had returned before its call began. The exact
- * check of the whole history comes at the end; this one stops a run near the event that broke it.
+ * Checks each reply as it arrives: its number must be unique, and above every number that was returned before the call
+ * began. The exact check of the whole history runs at the end, but this one stops a run close to the faulty event.
  */
 export class OnlineCheck {
-  /** By counter, the largest number that returned, after each operation that raised it. */
+  /** For each counter, every new highest number and the time at which it was returned. */
   readonly #returned = new Map<CounterId, { readonly ns: number; readonly seq: bigint }[]>();
   readonly #taken = new Map<CounterId, Set<bigint>>();
   readonly #report: (kind: 'uniqueness' | 'order', why: string) => void;
   readonly #holdsOrder: (operation: AnyOperation) => boolean;
   readonly #keySlots: KeySlots | undefined;
   readonly #reached: ((situation: string) => void) | undefined;
-  /** The key that each slot last answered for. */
+  /** The key of the most recent successful call in each slot. */
   readonly #lastKeys = new Map<number, string>();
 
-  /** `holdsOrder`: whether this call promises order under the clocks of this run. */
+  /** `holdsOrder` says whether a call's order is guaranteed, given the clock drift of this run. */
   constructor(options: {
     readonly report: (kind: 'uniqueness' | 'order', why: string) => void;
     readonly holdsOrder: (operation: AnyOperation) => boolean;
@@ -30,7 +30,7 @@ export class OnlineCheck {
     this.#holdsOrder = options.holdsOrder;
   }
 
-  /** In the order of their returns. */
+  /** Checks one operation. Callers must pass operations in the order in which they returned. */
   check(operation: AnyOperation): void {
     const { outcome, client } = operation;
     if (outcome.type === 'refused' || outcome.type === 'unknown') return;
@@ -67,7 +67,7 @@ export class OnlineCheck {
     return `slot ${slot}`;
   }
 
-  /** From here on every number of the counter is to be above `seq`. */
+  /** Records that every later call on the counter must get a number above `seq`. */
   #return(counter: CounterId, { returnedNs }: AnyOperation, seq: bigint): void {
     const returned = this.#returned.get(counter) ?? [];
     if (seq > (returned.at(-1)?.seq ?? 0n)) returned.push({ ns: returnedNs, seq });

@@ -9,10 +9,10 @@ import { counterAt, type CounterId } from './counter-id.js';
 import type { NetworkFaults } from './network-faults.js';
 import type { StoreHost } from './store-host.js';
 
-/** How long a removal may take until it is decided, in ms. */
+/** How long the removal of a member may stay undecided. */
 const SHRINK_MS = 20_000;
 
-/** Between two stores that are upgraded, in ms; and how long a new leader takes to know every AllocSvr. */
+/** The pause between the upgrades of two stores, and the time that a new leader needs to hear from every AllocSvr. */
 const RESTART_EVERY_MS = 2_000;
 const INFORMED_MS = 11_000;
 
@@ -21,7 +21,7 @@ const RAISED_WRITE_TIMEOUT_MAX_MS = 6_000;
 const MISTAKEN_TIMEOUT_FOR_MS = 1_000;
 const SLOW_WRITE_EVERY_MS = 300;
 
-/** What operators do to a cluster, at the worst of times. */
+/** Injects operator commands at arbitrary moments, including in the middle of other faults. */
 export class OperatorFaults {
   readonly #cluster: SimCluster;
 
@@ -46,8 +46,9 @@ export class OperatorFaults {
   }
 
   /**
-   * `isHurt`: who loses a disk and is made smaller at the same time has lost two members, and that is more than is
-   * promised. Returns how long to leave disks alone, in ms; 0: it was not done.
+   * Removes a random store, unless `isHurt` says that a store is damaged or being replaced. The cluster would then lose
+   * two members at once, which is more than the guarantees cover. Returns for how many ms no disk may be damaged, or 0
+   * if no removal was requested.
    */
   shrink(random: SeededRandom, isHurt: boolean): number {
     const { leader, stores } = this.#cluster;
@@ -73,7 +74,7 @@ export class OperatorFaults {
     );
   }
 
-  /** The process comes back as a later version of the program. */
+  /** Restarts the process as a later version of the program. */
   upgrade(host: StoreHost | AllocHost, forMs: number): boolean {
     if (host.isUpgraded) return false;
     host.isUpgraded = true;
@@ -81,8 +82,8 @@ export class OperatorFaults {
   }
 
   /**
-   * Ends an upgrade: what still runs the older program comes back with the new one, a store at a time, and then the
-   * level rises.
+   * Completes an upgrade. Nodes that still run the older release restart with the new one, the stores one at a time.
+   * Then an operator raises the cluster level.
    */
   raiseLevel(): boolean {
     const { stores, leader, world } = this.#cluster;
@@ -141,8 +142,8 @@ export class OperatorFaults {
   }
 
   /**
-   * Raises the write timeout by mistake, perhaps during an earlier lowering, and lowers it to its first value, to which
-   * the writers of plain numbers keep. An owner may miss the lowering, and the leader may change during it.
+   * Raises the write timeout by mistake, perhaps during an earlier lowering. Then lowers it to its initial value, which
+   * the writers of plain numbers rely on. An owner may miss the lowering, and the leader may change during it.
    */
   lowerWriteTimeout(random: SeededRandom, network: NetworkFaults): boolean {
     const cluster = this.#cluster;
@@ -194,7 +195,10 @@ export class OperatorFaults {
       );
   }
 
-  /** Longer, or as it was at first: AllocSvrs renew often enough for that. */
+  /**
+   * Sets the lease to one, two or three times its initial length. It is never shorter, so AllocSvrs still renew in
+   * time.
+   */
   changeLease(random: SeededRandom): boolean {
     const { leaseMs, driftPpm, marginMs } = this.#cluster.options;
     const lease = { leaseMs: leaseMs * random.pick([1, 1, 2, 3]), driftPpm, marginMs };
@@ -202,7 +206,7 @@ export class OperatorFaults {
     return true;
   }
 
-  /** Takes out one that may well be alive. */
+  /** Removes an AllocSvr from the cluster, even if it is still running. */
   removeAlloc({ name }: AllocHost): boolean {
     this.#cluster.ask(`remove ${name}`, (leader) =>
       leader.propose({ type: 'removeAlloc', allocId: parseAllocId(name), reason: 'operator', atMs: 0 }),

@@ -15,8 +15,8 @@ import {
 import { CALM } from './net.js';
 
 /**
- * Everything that a seed decides before its world begins. Printed with each failure; a run follows from it and the seed
- * alone.
+ * The parameters that are drawn from a seed before the simulation starts. They are printed with each failure, because
+ * they and the seed fully determine a run.
  */
 export interface SimOptions {
   readonly seed: number;
@@ -25,7 +25,7 @@ export interface SimOptions {
   readonly clientCount: number;
   readonly sectionCount: number;
   readonly uidsPerSection: number;
-  /** Uids that clients call on, spread over the set. */
+  /** The number of uids that clients use. They are spread evenly over the set. */
   readonly uidCount: number;
   readonly raiseBy: number;
   readonly raiseAheadMs: number;
@@ -38,12 +38,12 @@ export interface SimOptions {
   readonly keepLogEntries: number;
   /** Calls of one client in a second, on average. */
   readonly callsPerSecond: number;
-  /** The share of calls that are STRICT, ranges, `current` and of many uids. */
+  /** The shares of calls that are STRICT, request a range, call `current`, or name several uids. */
   readonly strictShare: number;
   readonly rangeShare: number;
   readonly currentShare: number;
   readonly manyShare: number;
-  /** The share of calls that lift a counter. Absent: none, as in runs that were saved before there were any. */
+  /** The share of calls that use `advance`. Older saved runs lack this field, which means 0. */
   readonly advanceShare?: number;
   /** Starts with the policy `primary-standby`. After the faults, one AllocSvr must then own all sections. */
   readonly isPrimaryStandby: boolean;
@@ -56,21 +56,23 @@ export interface SimOptions {
   };
   /** Mean time of a synced write, in ms. */
   readonly diskMs: number;
-  /** How far clock rates are off, in ppm: within the drift bound, or (`isBeyondDrift`) far out of it. */
+  /** The largest error of a clock's rate. It is within the drift bound, or far beyond it if `isBeyondDrift` is set. */
   readonly skewPpm: number;
   readonly isBeyondDrift: boolean;
   /** The kinds of faults that may happen in this run. */
   readonly faults: readonly FaultKind[];
   /** Mean time between two faults, in ms. */
   readonly faultEveryMs: number;
-  /** How long faults go on, in ms. */
+  /** The length of the phase in which faults are injected. */
   readonly safetyMs: number;
   /**
-   * The first run of each founder knows no levels, so the cluster begins at level 0. Absent: no, as in runs that were
-   * saved before there were levels.
+   * If true, each founder first runs an older release without cluster levels, so the cluster starts at level 0. Older
+   * saved runs lack this field, which means false.
    */
   readonly isFoundedByOlder?: boolean;
-  /** After it only a majority of the StoreSvrs and half of the AllocSvrs are healed; the others stay as they are. */
+  /**
+   * If true, only a majority of the stores and half of the AllocSvrs are healed after the faults. The rest stay down.
+   */
   readonly healsCoreOnly: boolean;
   /** The config of the AllocSvrs names only the founders. Absent in older saved runs, where it names the spares too. */
   readonly learnsStores?: boolean;
@@ -78,7 +80,7 @@ export interface SimOptions {
   readonly keys?: KeyOptions | undefined;
   /** Absent in older saved runs, which have no writers and readers. */
   readonly sync?: SyncOptions | undefined;
-  /** Makes this a run of mistakes. Of the options above it uses the sizes, the timing, the network and the crashes. */
+  /** Makes this a run of operator mistakes. Such a run uses only the sizes, timing, network and crashes above. */
   readonly mistakes?: MistakeOptions;
   /** Makes this a run in which disks and links stay slow. */
   readonly slow?: SlowOptions;
@@ -140,14 +142,19 @@ export interface SyncOptions {
   readonly hasCrowd?: boolean;
   readonly readers: readonly ReaderStyle[];
   readonly faults: readonly FaultKind[];
-  /** Planned moves of their sections, and the mean time between two. Absent: none. */
+  /**
+   * The planned moves of the writers' and readers' sections, and the mean time between two. Absent if there are none.
+   */
   readonly moves?: { readonly faults: readonly FaultKind[]; readonly everyMs: number };
 }
 
-/** A swarm: each seed turns a random part of everything on, at random rates (Groce et al., "Swarm Testing"). */
+/**
+ * Draws a run's options. Each seed enables a random subset of all features and faults, at random rates (Groce et al.,
+ * "Swarm Testing").
+ */
 export function drawOptions(seed: number, overrides: Partial<SimOptions> = {}): SimOptions {
   const random = new SeededRandom(seed ^ 0x5eed);
-  // What came later has dice of its own, so that a seed keeps the rest of its world.
+  // Options that were added later use separate generators, so that a seed's other options stay the same.
   const later = new SeededRandom(seed ^ 0x1a7e);
   const everyday = new SeededRandom(seed ^ 0xda7);
   const staged = new SeededRandom(seed ^ 0x57a6ed);
@@ -241,7 +248,7 @@ export function drawMistakeOptions(seed: number, overrides: Partial<SimOptions> 
   };
 }
 
-/** The options of a run that stays slow. It has the product's default settings, and no other faults. */
+/** Draws the options of a run whose disks and links stay slow. It has the default settings, and no other faults. */
 export function drawSlowOptions(seed: number): SimOptions {
   const random = new SeededRandom(seed ^ 0x510e);
   const storeCount = random.pick([1, 3, 3, 3, 5]);
@@ -287,7 +294,7 @@ export type Mode = keyof typeof MODES;
 /** Most runs have fewer slots than keys, so that keys share counters. */
 function drawKeys(random: SeededRandom, isFoundedByOlder: boolean): KeyOptions | undefined {
   if (random.chance(0.4)) return undefined;
-  // A section has room for one own ceiling in eight slots, so all but the largest size fold.
+  // A section has room for one own ceiling per eight slots, so ceilings get folded at all sizes but the largest.
   const slotCount = random.pick([1, 3, 5, 12, 20, 100_000]);
   const slots = {
     slotCount,

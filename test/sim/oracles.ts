@@ -8,11 +8,12 @@ import type { AllocHost } from './alloc-host.js';
 import type { SimProcess } from './process.js';
 import type { StoreHost } from './store-host.js';
 
-/** AllocSvrs are looked at after so many events; each answer of theirs is checked by itself. */
+/** The AllocSvrs' state is checked only once in this many events. Each of their replies is checked separately. */
 const ALLOCS_EVERY_EVENTS = 25;
 
 /**
- * The invariants of ARCHITECTURE.md that can be seen from outside, by number; 0 and 1 are checked where calls return.
+ * The kinds of violation, which cover the externally visible invariants of ARCHITECTURE.md. Uniqueness and order
+ * (invariants 0 and 1) are checked when calls return.
  */
 export type ViolationKind =
   | 'uniqueness'
@@ -44,11 +45,11 @@ interface Seen {
 interface Committed extends Ceilings {
   readonly epoch: number;
   readonly base: bigint;
-  /** The highest maxSeq of the epoch: a release lowers it. */
+  /** The highest maxSeq of the epoch. It is kept separately because a release lowers maxSeq. */
   readonly highest: Seq;
 }
 
-/** Everything that was ever committed anywhere, and what every node shows now: asked after each event. */
+/** Checks the invariants after each event, by comparing every node's state with everything committed so far. */
 export class Oracles {
   readonly #stores: () => readonly StoreHost[];
   readonly #allocs: () => readonly AllocHost[];
@@ -60,7 +61,7 @@ export class Oracles {
   readonly #terms = new Map<number, number>();
   readonly #leaders = new Map<number, number>();
   readonly #hashes = new Map<number, string>();
-  /** As of the highest index that anybody has applied. */
+  /** The highest index that any store has applied. The version and the sections below are as of that index. */
   #appliedIndex = 0;
   #version: Version | undefined;
   #sections: readonly Committed[] = [];
@@ -81,7 +82,10 @@ export class Oracles {
     this.#holdsLeases = options.holdsLeases;
   }
 
-  /** `touched`: where the last event was; only there can anything be new. Undefined: anywhere. */
+  /**
+   * Checks the store on the host `touched`, because only the host of the last event can have changed. If it is
+   * undefined, checks all stores.
+   */
   check(touched: string | undefined): void {
     for (const host of this.#stores()) {
       if (touched !== undefined && host.name !== touched) continue;
@@ -96,7 +100,7 @@ export class Oracles {
     for (const host of this.#allocs()) {
       const { node } = host;
       if (node === undefined) continue;
-      // Not isServingAt(): that would have the node look at its clocks, which it must do by itself.
+      // Calling isServingAt() here would make the node check its clocks, and hide a failure to do so by itself.
       const isServing = node.leaseLeftMsAt(host.machine.now()) > 0;
       for (const allocator of node.opened) {
         const { section, epoch, maxSeq, trueMax, sharedMax, highestCeiling } = allocator;
@@ -116,8 +120,8 @@ export class Oracles {
             'ceiling',
             `${host.name}: section ${section} has an own ceiling ${highestCeiling} that is not committed`,
           );
-        // What was raised last in an epoch that is over may have been committed in one go with its end: that is not
-        // seen from here.
+        // Earlier epochs are not checked. An epoch's last raise may have been committed together with its end, in which
+        // case this class never saw that ceiling.
         const isAbove =
           committed === undefined ||
           epoch > committed.epoch ||
@@ -174,7 +178,7 @@ export class Oracles {
     this.#leaders.set(term, id);
   }
 
-  /** Leader completeness and log matching, by what they promise: a committed entry stays, everywhere, for ever. */
+  /** Checks what leader completeness and log matching promise: a committed entry never changes on any store. */
   #checkCommitted(host: StoreHost, { raft }: StoreNode, from: number): void {
     const { log } = raft;
     for (let index = Math.max(from, log.firstIndex - 1) + 1; index <= log.commitIndex; index++) {
@@ -231,7 +235,7 @@ export class Oracles {
     this.#checkOlderAlloc(state);
   }
 
-  /** An own ceiling never goes back: it stays, or maxSeq covers it. */
+  /** Checks that an own ceiling never decreases. It may disappear only if maxSeq covers it. */
   #checkOwnCeilings(section: number, before: Ceilings, after: Ceilings): void {
     this.#reached?.('ceilings.own');
     for (const { slot, ceiling } of before.ceilings ?? []) {

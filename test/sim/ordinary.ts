@@ -2,7 +2,7 @@ import { SimCluster } from './cluster.js';
 import { CALM } from './net.js';
 import { drawOptions, type SimOptions } from './options.js';
 
-/** The product's default timing, on a network that does nothing wrong. */
+/** The product's default timing, on a network without faults. */
 export const ORDINARY = {
   storeCount: 3,
   allocCount: 3,

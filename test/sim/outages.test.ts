@@ -10,7 +10,7 @@ const FAILOVER_MAX_MS = 20_000;
 const WATCHED_MS = 30_000;
 
 describe('outages of a simulated cluster', function () {
-  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
   for (const isPrimaryStandby of [true, false]) {
@@ -246,7 +246,7 @@ async function started(overrides: Partial<SimOptions> = {}, prepare?: (cluster: 
     await pass(10_000, () => seqs.length > 0);
     return seqs;
   };
-  /** Nobody can connect to these AllocSvrs, while their own connections work. */
+  /** Blocks incoming connections to these AllocSvrs. Their outgoing connections still work. */
   const block = (...hosts: AllocHost[]): void => {
     for (const { name, address } of hosts) {
       cluster.net.lead(address, 'firewall:1');

@@ -4,22 +4,22 @@ import type { RunSummary } from './summary.js';
 
 export interface PoolOptions {
   readonly first: number;
-  /** How many seeds at most. */
+  /** The largest number of seeds to run. */
   readonly count: number;
-  /** No seed begins after so many minutes. */
+  /** No new seed starts after this many minutes. */
   readonly minutes?: number | undefined;
   /** Seeds that an earlier run has played. They count towards `count`. */
   readonly done?: ReadonlySet<number>;
   readonly workerCount: number;
   /** Defaults to `faults`. */
   readonly mode?: Mode;
-  /** Returns whether that is enough: no seed begins after it. */
+  /** Receives each seed's result. If it returns true, no further seed starts. */
   readonly onSummary: (summary: RunSummary) => boolean;
 }
 
 type Answer = { readonly summary: RunSummary } | { readonly seed: number; readonly crash: string };
 
-/** Runs seeds [first, first + count) on so many threads. Rejects when a run throws what it should not. */
+/** Runs the seeds [first, first + count) on `workerCount` threads. Rejects if a run throws an unexpected error. */
 export async function runSeeds({
   first,
   count,

@@ -3,17 +3,17 @@ import type { SeededRandom } from '../harness/seeded-random.js';
 import type { World, WorldEvent } from './world.js';
 
 /**
- * No timer takes less, in ms, though it was set for a fraction of it: a real one takes a millisecond, and time must go
- * on.
+ * The shortest delay of a timer that is set for more than 0 ms. Real timers take at least a millisecond, and simulated
+ * time must advance.
  */
 const TIMER_MIN_MS = 1e-3;
-/** A busy process is never further behind than this, in ms. */
+/** The furthest that a busy process can fall behind its events. */
 const LAG_MAX_MS = 2_000;
-/** Machines began at some moment of 2025, and were up for a while. */
+/** Each machine starts with a date in 2025 and with some uptime. */
 const WALL_START_MS = 1_750_000_000_000;
 const UPTIME_START_MS = 50_000;
 
-/** The clocks of one machine. Rates are relative to the world's time: 1.01 gains a hundredth. */
+/** The clocks of one machine. The rate is relative to simulated time, so a clock with 1.01 runs 1 % fast. */
 export class MachineClock {
   readonly #world: World;
   readonly rate: number;
@@ -38,12 +38,15 @@ export class MachineClock {
     return { monoMs: this.monoMs, wallMs: this.wallMs, uptimeMs: UPTIME_START_MS + this.#world.nowMs * this.rate };
   }
 
-  /** Somebody sets the date. */
+  /** Steps the wall clock, as when an administrator sets the date. */
   jump(byMs: number): void {
     this.#wallMs += byMs;
   }
 
-  /** The monotonic clock stood still for so long. A negative time takes back the rest of a suspend. */
+  /**
+   * Sets the monotonic clock back by the length of a suspend. A negative time undoes the rest of a suspend that ends
+   * early.
+   */
   suspended(forMs: number): void {
     this.#suspendedMs += forMs * this.rate;
   }
@@ -56,12 +59,13 @@ interface Due {
 }
 
 /**
- * One run of one process: its clock, its dice, and what is due in it. Killed, nothing of it happens any more. Paused,
- * all that comes due waits; when it goes on it reads its sockets BEFORE it gets to its timers, as libuv does.
+ * One run of a simulated process, with its clock, its random generator and its pending events. A killed process handles
+ * no more events. A paused process queues them, and on resuming reads its sockets BEFORE it runs its timers, as libuv
+ * does.
  */
 export class SimProcess {
   readonly name: string;
-  /** Of the machine that it runs on: links are between hosts. */
+  /** The name of the machine that the process runs on. Network links connect hosts, not processes. */
   readonly host: string;
   readonly world: World;
   readonly random: SeededRandom;
@@ -70,14 +74,14 @@ export class SimProcess {
   #isAlive = true;
   #isPaused = false;
   #suspendedUntilMs = 0;
-  /** Until then each thing that happens in it takes `#turnMs`. */
+  /** Until this time, the process needs `#turnMs` for each event. */
   #busyUntilMs = 0;
   #turnMs = 0;
-  /** When it is done with all that has happened so far. */
+  /** The time at which the process will have handled all events that it has received so far. */
   #freeAtMs = 0;
   #waiting: Due[] = [];
   readonly #onEnd = new Set<() => void>();
-  /** What its events are called, by their kind. */
+  /** Caches the trace label for each kind of event. */
   readonly #labels = new Map<string, string>();
 
   constructor(options: {
@@ -108,7 +112,7 @@ export class SimProcess {
     return this.#isPaused;
   }
 
-  /** Input: something arrives from outside, after `delayMs` of the world. */
+  /** Schedules input from outside the process, which arrives after `delayMs` of simulated time. */
   input(delayMs: number, kind: string, run: () => void): WorldEvent {
     return this.due(delayMs, kind, true, run);
   }
@@ -117,7 +121,7 @@ export class SimProcess {
     return this.world.after(delayMs, this.#labelOf(kind), () => this.take(isInput, kind, run));
   }
 
-  /** It happens in this process now; a paused one gets to it later, a dead one never. */
+  /** Delivers an event to the process now. A busy or paused process handles it later, and a dead one never does. */
   take(isInput: boolean, kind: string, run: () => void): void {
     if (!this.#isAlive) return;
     const { nowMs } = this.world;
@@ -128,7 +132,7 @@ export class SimProcess {
     this.world.after(this.#freeAtMs - nowMs, this.#labelOf(kind), () => this.#run({ isInput, kind, run }));
   }
 
-  /** Its machine has too much to do: for so long everything that happens in it takes `turnMs`, and the rest waits. */
+  /** Simulates an overloaded machine. For `forMs`, each event takes `turnMs`, and later events queue behind it. */
   busy({ turnMs, forMs }: { readonly turnMs: number; readonly forMs: number }): void {
     this.#turnMs = turnMs;
     this.#busyUntilMs = this.world.nowMs + forMs;
@@ -141,7 +145,7 @@ export class SimProcess {
     else one.run();
   }
 
-  /** Called when it is killed. The returned function forgets it. */
+  /** Registers a handler that is called when the process is killed. Returns a function that unregisters it. */
   onEnd(handle: () => void): () => void {
     this.#onEnd.add(handle);
     return () => void this.#onEnd.delete(handle);
@@ -159,7 +163,7 @@ export class SimProcess {
     this.#isPaused = true;
   }
 
-  /** Its machine sleeps for `forMs` of the world, unless it is resumed sooner. The monotonic clock stands still. */
+  /** Suspends the machine for `forMs` of simulated time, unless it is resumed sooner. Its monotonic clock stops. */
   suspend(forMs: number): void {
     this.pause();
     this.#suspendedUntilMs = this.world.nowMs + forMs;
@@ -179,7 +183,7 @@ export class SimProcess {
         if (one.isInput === isInput) this.due(0, `${one.kind} after a pause`, isInput, one.run);
   }
 
-  /** A timer runs on the monotonic clock, which a suspend stops: then it is late by the world's time. */
+  /** Timers follow the monotonic clock. A suspend stops that clock, so a timer then fires later in simulated time. */
   #timer(delayMs: number, fire: () => void): () => void {
     const { machine } = this;
     const dueMono = machine.monoMs + Math.max(0, delayMs);

@@ -9,7 +9,7 @@ import type { Cursor } from './reading-check.js';
 /** The longest pause between two polls, and the pause after an error. */
 const POLL_MS = 1_000;
 const LONG_POLL_MS = 3_000;
-/** No counter of a run gets this far. */
+/** A cursor that is higher than any counter gets in a simulation. */
 const WRONG_CURSOR = 2n ** 62n;
 
 /** Reads from the saved cursors until the process dies. */
@@ -32,7 +32,7 @@ export function runReader(app: App, style: ReaderStyle, cursors: readonly Cursor
 
 const READS = { follow, stable, stability };
 
-/** A poll may fail in an outage. `follow` and `watch` must go on by themselves. */
+/** Repeats a read forever. A poll may fail during an outage, but `follow` and `watch` must recover without an error. */
 async function repeat({ process, cluster }: App, style: ReaderStyle, read: () => Promise<void>): Promise<never> {
   for (;;) {
     try {
@@ -59,7 +59,7 @@ async function follow(app: App, cursor: Cursor): Promise<never> {
   throw new Error('follow() ended without an abort');
 }
 
-/** One device may lie about its cursor, which must not stop the others. */
+/** Watches all cursors at once. Sometimes one device sends an invalid cursor, which must not stop the others. */
 async function watch(app: App, cursors: readonly Cursor[]): Promise<never> {
   const { client, cluster, process } = app;
   const { random } = process;
@@ -106,7 +106,10 @@ async function stable(app: App, cursor: Cursor): Promise<void> {
   if (upTo > after) cluster.reached('reader.stable');
 }
 
-/** Acts like a client in another language: it takes the owner's word and waits out `latest` on its own clock. */
+/**
+ * Acts like a client in another language. It trusts the owner's stable number, and uses its own clock to wait until
+ * `latest` is stable.
+ */
 async function stability({ client, cluster, process }: App, cursor: Cursor): Promise<void> {
   const readUpTo = (upTo: bigint, situation: string): void => {
     if (upTo <= cursor.after) return;

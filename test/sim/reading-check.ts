@@ -1,6 +1,6 @@
 import { type CounterId, showCounter } from './counter-id.js';
 
-/** A number that a writer holds. Times are the world's. */
+/** A number that a writer holds. Times are in simulated time, not on the writer's clock. */
 export interface HeldNumber {
   readonly counter: CounterId;
   readonly seq: bigint;

@@ -15,21 +15,24 @@ import { drawSchedule } from './schedule.js';
 import { SlowSpell } from './slow-spell.js';
 import { TimeStandsStill } from './world.js';
 
-/** A cluster that has not served everybody after so long without faults never will, in ms. */
+/**
+ * How long a cluster without faults gets to serve every counter, at the start and after healing, before it counts as
+ * stuck.
+ */
 const START_LIMIT_MS = 120_000;
 const LIVENESS_LIMIT_MS = 180_000;
 /** Every call ends within this time, in ms. */
 const QUIET_MS = 6_000;
 /** What a reader may need beyond the write timeout: a call that times out, a long poll and the pauses after them. */
 const READER_SLACK_MS = 10_000;
-/** A run that shows more than this is broken enough. */
+/** A run records at most this many violations. */
 const VIOLATIONS_MAX = 5;
 
 export interface SimResult {
   readonly options: SimOptions;
   readonly schedule: readonly Fault[];
   readonly violations: readonly Violation[];
-  /** Of everything that happened: the same seed gives the same one. */
+  /** A hash of all events of the run. The same seed always gives the same hash. */
   readonly hash: string;
   readonly simulatedMs: number;
   readonly eventCount: number;
@@ -44,8 +47,8 @@ export interface SimResult {
 }
 
 /**
- * One run: a warm-up, faults, healing, and then everybody must be served again. Everything follows from the options.
- * `onLine` hears each event of the product.
+ * Runs one simulation: a warm-up, faults, healing, and then a check that every counter is served again. The options
+ * determine the whole run. `onLine` receives each event that the product emits.
  */
 export async function simulate(
   options: SimOptions,
@@ -172,8 +175,8 @@ class Run {
   }
 
   /**
-   * Runs until `next` has been answered for each uid, each key and `others`, from now on. False: that did not come
-   * within the limit, or something broke.
+   * Runs until a new `next` call has succeeded for each uid, each key and each of `others`. Returns false if the limit
+   * expires first, or if a violation is found.
    */
   async #untilServed(limitMs: number, others: readonly CounterId[] = []): Promise<boolean> {
     const { uids, wanted, hasKeySlots } = this.#cluster;
@@ -235,19 +238,22 @@ class Run {
     return `${leaderWord}; ${[...storeWords, ...allocWords].join('; ')}`;
   }
 
-  /** A majority that can go on, and half of the AllocSvrs; undefined: everybody is healed. */
+  /**
+   * Chooses the hosts to heal: a majority of the stores and half of the AllocSvrs. Returns undefined to heal all hosts.
+   */
   #core(): ReadonlySet<string> | undefined {
     const { healsCoreOnly } = this.#options;
     const { stores, allocs, founders, net } = this.#cluster;
     if (!healsCoreOnly) return undefined;
     const nodes = stores.flatMap(({ node }) => (node === undefined ? [] : [node]));
     const newest = nodes.sort((one, other) => other.raft.log.appliedIndex - one.raft.log.appliedIndex)[0];
-    // Who votes must be known for sure, or a majority of them might be left out.
+    // The set of voters must be known for certain, or the chosen stores might not be a majority of it.
     const isFounding = stores.every(({ joins, isRemoved, isSuspect }) => !joins && !isRemoved && !isSuspect);
     if (newest === undefined || !isFounding || this.#injector.mayBeChangingMembers) return undefined;
     const shuffled = [...founders].sort(() => net.random.below(3) - 1);
     const majority = shuffled.slice(0, Math.floor(founders.length / 2) + 1).map(({ name }) => name);
-    // More than half of the AllocSvrs silent, and the arbiter's brake holds everything as it is.
+    // At least half of the AllocSvrs must be healed, because the arbiter reassigns nothing if more than half are
+    // silent.
     const serving = [...allocs].sort(() => net.random.below(3) - 1).slice(0, Math.ceil(allocs.length / 2));
     return new Set([...majority, ...serving.map(({ name }) => name)]);
   }

@@ -25,7 +25,7 @@ const FIRST_RENEWAL_MAX_MS = 600;
 const SHOWN_WITHIN_MS = 500;
 
 describe('fixed scenarios of a simulated cluster', function () {
-  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
   it(`starved CPU, leader killed: all renew within ${FIRST_RENEWAL_MAX_MS} ms of the new leader`, async () => {
@@ -140,7 +140,7 @@ describe('fixed scenarios of a simulated cluster', function () {
         keys: { slotCount: 100_000, slotsPerSection: 50_000 },
       });
       expect(situations.get(situation)).to.be.at.least(1);
-      // Nobody serves while all AllocSvrs restart, and readers then return from a backoff.
+      // No node serves while all AllocSvrs restart, and readers must then wait for their backoff to end.
       expect(readerLagMs).to.be.within(1, kind === 'allRestart' ? 2_000 : 500);
     });
   }
@@ -191,7 +191,7 @@ describe('fixed scenarios of a simulated cluster', function () {
       troubleShare: 0.5,
       faults: ['writeTimeoutLower'],
     };
-    // Small raises come early and late in a lowering. The last dice cut the owner off.
+    // These seeds give small raises early and late in a lowering. The last seed cuts the owner off.
     const dice = [4, 8, 9, 3];
     const schedule = [500, 2_000, 10_000, 23_000].map(
       (atMs, at): Fault => ({ kind: 'writeTimeoutLower', atMs, dice: dice[at]! }),
@@ -229,8 +229,9 @@ async function play(kind: FaultKind, everyMs: number, overrides: Partial<SimOpti
 }
 
 /**
- * Returns the time from a new leader until the last AllocSvr has renewed its lease. Every event of a server takes 5 ms,
- * and STRICT calls and raises search for the leader too. A silent leader's machine does not even refuse connections.
+ * Returns the time from a leader's election until the last AllocSvr has renewed its lease. Every event of a server
+ * takes 5 ms, and STRICT calls and raises search for the leader too. With `isSilent`, the old leader's machine drops
+ * connections instead of refusing them.
  */
 async function firstRenewalsAfterMs(seed: number, { isSilent }: { readonly isSilent: boolean }): Promise<number> {
   const { cluster, bugs } = clusterOf(seed, { clientCount: 5, strictShare: 0.5, raiseBy: 3 });

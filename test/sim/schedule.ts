@@ -5,7 +5,7 @@ import type { SimOptions } from './options.js';
 /** The mean time between two faults of writers and readers. */
 const APP_FAULT_EVERY_MS = 6_000;
 
-/** The faults of a run, in order, each with dice of its own. */
+/** Draws the faults of a run in time order. Each has its own random seed. */
 export function drawSchedule(options: SimOptions): readonly Fault[] {
   const ofApps = {
     ...options,

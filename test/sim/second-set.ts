@@ -42,7 +42,7 @@ export class SecondSet {
     this.#cluster.world.after(PUBLISH_EVERY_MS, 'an operator checks the set map', () => this.run());
   }
 
-  /** The AllocSvr comes back at an address that it never had. */
+  /** Kills the AllocSvr, which then restarts at an address that it has never used. */
   move(): boolean {
     this.alloc.kill();
     this.alloc.port += 1;

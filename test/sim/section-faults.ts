@@ -9,7 +9,9 @@ import type { OperatorFaults } from './operator-faults.js';
 
 const LEVEL_EVERY_MS = 50;
 const LEVEL_ROUNDS = 20;
-/** How long a confirmation is held up: enough for a release to overtake it, and less than its attempt's timeout. */
+/**
+ * How long the owner's confirmation request is delayed. A release can overtake it, but the attempt does not time out.
+ */
 const CONFIRM_DELAY_MS = 150;
 
 interface Suspect {
@@ -50,7 +52,9 @@ export class SectionFaults {
     return true;
   }
 
-  /** To the owner, such a raise is like one of its own whose reply was lost. */
+  /**
+   * Raises sections to their right neighbour's ceiling. To the owner, this looks like its own raise with a lost reply.
+   */
   #level(): void {
     const sections = this.#cluster.leader?.state.sections ?? [];
     for (const [at, { owner, epoch, base, maxSeq }] of sections.entries()) {
@@ -90,7 +94,8 @@ export class SectionFaults {
     const successor = allocs.find((other) => other !== host && other.isUp);
     if (allocator === undefined || successor === undefined) return;
     this.#suspects.set(host, { allocator, sinceMs: world.nowMs, isSealed: false });
-    // The confirmation is sent in this very turn, so nothing else is delayed.
+    // The owner sends its confirmation request in this turn of the event loop, so the brief slowdown delays nothing
+    // else.
     for (const store of stores) net.slow(host.name, store.name, { byMs: CONFIRM_DELAY_MS, forMs: 0.001 });
     world.after(0, 'a suspect moves', () =>
       this.#operators.moveTo(successor.name, { first: section, sectionCount: 1 }),

@@ -2,7 +2,7 @@ import type { Fault } from './fault-kinds.js';
 import type { SimOptions } from './options.js';
 import { simulate } from './run.js';
 
-/** Runs that shrinking may take. */
+/** The largest number of simulations that shrinking may run. */
 const RUNS_MAX = 150;
 
 /** The smallest schedule found that still fails in the same way: delta debugging (Zeller, ddmin) over the faults. */
@@ -27,7 +27,7 @@ export async function shrink(options: SimOptions, schedule: readonly Fault[], ki
   return kept;
 }
 
-/** The schedule, each time without another piece of it. */
+/** Splits the schedule into pieces, and returns one copy of the schedule without each piece. */
 function withoutPieces(faults: readonly Fault[], pieceCount: number): readonly (readonly Fault[])[] {
   const size = Math.ceil(faults.length / pieceCount);
   const count = Math.ceil(faults.length / size);

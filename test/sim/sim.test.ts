@@ -11,7 +11,7 @@ import { shrink } from './shrink.js';
 import type { RunSummary } from './summary.js';
 
 const SEEDS = 30;
-/** Half as fast again, or as slow, with leases that allow for nothing. */
+/** Clocks run up to 50 % fast or slow, while the leases allow for no drift and have no margin. */
 const BROKEN_CLOCKS: Partial<SimOptions> = {
   skewPpm: 500_000,
   isBeyondDrift: false,
@@ -32,7 +32,7 @@ const BROKEN_CLOCKS: Partial<SimOptions> = {
 const CORPUS = join(projectRoot, 'test', 'sim', 'corpus');
 
 describe('a simulated cluster under faults', function () {
-  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
   it('keeps every guarantee with seeds 1 to 30, and recovers after the faults end', async () => {

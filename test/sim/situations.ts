@@ -2,8 +2,8 @@ import { ALL_FAULTS, MISTAKES } from './fault-kinds.js';
 import { SLOW_DISKS, SLOW_INCIDENTS } from './options.js';
 
 /**
- * What must come about now and then, or the simulator does not test what it is there for: events of the product, and
- * faults that were carried out.
+ * The product events and injected faults that must occur in some runs. If one never occurs, the simulator does not
+ * cover that case.
  */
 export const SITUATIONS: readonly string[] = [
   ...ALL_FAULTS.map((kind) => `fault.${kind}`),
@@ -98,10 +98,10 @@ export const SITUATIONS: readonly string[] = [
   'writer.unknownOutcome',
 ];
 
-/** What runs that stay slow must reach. */
+/** The situations that runs with slow disks and links must reach. */
 export const SLOW_SITUATIONS: readonly string[] = [...SLOW_DISKS, ...SLOW_INCIDENTS].map((name) => `slow.${name}`);
 
-/** What runs of mistakes must reach. */
+/** The situations that runs of operator mistakes must reach. */
 export const MISTAKE_SITUATIONS: readonly string[] = [
   ...MISTAKES.map((kind) => `mistake.${kind}`),
   'restore.home',

@@ -14,7 +14,7 @@ const STEADY_MS = 10_000;
 const RAISE_LIMIT_MS = 10_000;
 const CALL_EVERY_MS = 250;
 const JITTER_EVERY_MS = 200;
-/** Outlasts every run. */
+/** A duration that is longer than any run. */
 const FOREVER_MS = 600_000;
 /** A retried call may skip a few numbers. A counter that was not handed off skips a window. */
 const SKIPPED_MAX = 100n;
@@ -115,7 +115,7 @@ export class SlowSpell {
       case 'leaderRestart':
         return leader.kill();
       case 'leaderLoss':
-        // Its machine does not even refuse connections.
+        // The leader's machine drops connections instead of refusing them.
         for (const { name } of [...cluster.founders, ...cluster.allocs]) cluster.net.cut(leader.name, name);
         return void cluster.down(leader, FOREVER_MS, () => leader.kill());
       case 'leaderDiskHang':

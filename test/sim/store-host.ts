@@ -20,7 +20,7 @@ import { type Listeners, simWire } from './wire.js';
 import type { World } from './world.js';
 
 export const CLUSTER_ID = '5e95eed0000000000000000000000001';
-/** Of a cluster that has nothing to do with it. */
+/** The id of an unrelated cluster. */
 export const FOREIGN_CLUSTER_ID = '5e95eed0000000000000000000000002';
 const BUILD = { version: 'sim', pid: 1 };
 
@@ -39,16 +39,16 @@ export interface StoreSettings {
   readonly standbys?: readonly string[] | undefined;
 }
 
-/** What hosts tell the run that they belong to. */
+/** The callbacks through which a host reports to its simulation. */
 export interface Witness {
   onStoreEvent(host: StoreHost, event: StoreEvent): void;
-  /** A process ended by itself. */
+  /** Reports that a process has exited by itself. */
   onEnded(name: string, error: unknown): void;
-  /** Something happened that no fault explains. */
+  /** Reports an error that no injected fault explains. */
   onBug(name: string, error: unknown): void;
 }
 
-/** One machine with a StoreSvr on it: the real server on its own disk and clock, run after run. */
+/** A simulated machine that runs the real StoreSvr server on its own disk and clock, and outlives its restarts. */
 export class StoreHost {
   readonly name: string;
   readonly nodeId: number;
@@ -56,13 +56,13 @@ export class StoreHost {
   readonly machine: MachineClock;
   process: SimProcess | undefined;
   server: StoreServer | undefined;
-  /** It comes as a joiner, whatever founded the cluster. */
+  /** If true, the store joins an existing cluster when it starts, even if it was originally a founder. */
   joins = false;
   isUpgraded = false;
   isRemoved = false;
-  /** This process is the first on its machine, and may be one of an older program. */
+  /** True for the first process on a founder's machine, which may imitate an older release. */
   isFirstRun = true;
-  /** Its data was hurt, or its disk lies, and it has not shown since that it is a good member. */
+  /** True if the store's data was damaged or its disk skips syncs, until the store has caught up as a voter again. */
   isSuspect = false;
   /** The members in its config file. */
   members: readonly ConfiguredMember[];
@@ -104,7 +104,7 @@ export class StoreHost {
     return `${this.name}:2`;
   }
 
-  /** Undefined while it is down or quarantined. */
+  /** The running node, or undefined while the store is down or quarantined. */
   get node(): StoreNode | undefined {
     return this.process?.isAlive === true ? this.server?.node : undefined;
   }
@@ -113,7 +113,7 @@ export class StoreHost {
     return this.process?.isAlive === true;
   }
 
-  /** Starts a process; what it does goes on in the world's time. */
+  /** Starts a process, whose startup then proceeds in simulated time. */
   start(): void {
     if (this.isUp) return;
     const process = new SimProcess({ name: this.name, host: this.name, world: this.#world, machine: this.machine });
@@ -126,7 +126,7 @@ export class StoreHost {
     });
   }
 
-  /** As SIGKILL. */
+  /** Imitates SIGKILL. */
   kill(): void {
     this.process?.kill();
   }
@@ -229,7 +229,8 @@ export class StoreHost {
   }
 
   /**
-   * The process ends, as main would let it: damage is noted first. A broken invariant is a bug whatever came before.
+   * Ends the process as the product's main function would, after recording any corruption as a quarantine. A broken
+   * invariant counts as a bug regardless of earlier faults.
    */
   #ended(process: SimProcess, error: unknown): void {
     if (!process.isAlive) return;

@@ -57,7 +57,7 @@ export class StoreReplacement {
     world.after(STEP_EVERY_MS, 'an operator replaces all stores', () => this.#step(pair));
   }
 
-  /** An AllocSvr that is away during a whole replacement cannot find the stores again, so the operator waits for it. */
+  /** An AllocSvr that is down during a whole replacement cannot find the stores again, so the operator waits for it. */
   #isReady(successor: StoreHost): boolean {
     return this.#disks.hurt.every(({ isRemoved }) => isRemoved) && this.#cluster.isInAllTables(successor);
   }

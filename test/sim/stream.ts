@@ -5,21 +5,21 @@ import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { UnheardFrames } from './unheard-frames.js';
 import { encode, type Ends, hostOf, type SimChannel, type SimServer, statusError, type StreamHandler } from './wire.js';
 
-/** A stream whose link was cut for so long is broken, as keepalive finds it, in ms. */
+/** Keepalive detects a broken stream after its link has been cut for this long. */
 const KEEPALIVE_MS = 15_000;
-/** How soon what waits on a cut link is tried again, in ms; TCP's own retransmission. */
+/** The interval at which data on a cut link is sent again, as in TCP retransmission. */
 const RETRANSMIT_MS = 250;
-/** Frames that a socket takes before its writer has to wait. */
+/** The number of frames that a socket buffers before its writer has to wait. */
 const SOCKET_FRAMES = 64;
-/** Raft frames of a while ago that may come again. */
+/** The number of recent Raft frames that are kept for replay. */
 const REPLAYABLE_FRAMES = 32;
-/** A third of what queueMicrotask costs. */
+/** Calling then() on this resolved promise costs a third as much as queueMicrotask. */
 const TAKEN = Promise.resolve();
 
-/** Raft frames may be lost or come again one by one; in all other streams order is kept, or the stream breaks. */
+/** Single Raft frames may be lost or repeated. Every other stream delivers all frames in order, or breaks. */
 const isRaft = (path: string): boolean => path.endsWith('/Deliver');
 
-/** One direction of a stream: frames in order, as TCP keeps them. */
+/** One direction of a stream. It delivers frames in order, as TCP does. */
 class Lane {
   readonly #from: Ends;
   readonly #to: Ends;
@@ -32,7 +32,7 @@ class Lane {
     readonly onTaken: (() => void) | undefined;
   }[] = [];
   readonly #recent: Buffer[] = [];
-  /** What its arrivals are called in the trace. */
+  /** The label of this lane's deliveries in the trace. */
   readonly #label: string;
   #isMoving = false;
   #isOver = false;
@@ -55,7 +55,7 @@ class Lane {
     const { net } = this.#from;
     const { loss, duplicate, replay } = net.rates;
     const isFirst = this.#recent.length === 0;
-    // The hello is what makes a stream: without it nothing else means anything.
+    // The first frame (the hello) is never lost, because later frames are meaningless without it.
     if (this.#isRaft && !isFirst && net.chance(loss)) {
       onTaken?.();
       return;
@@ -73,7 +73,7 @@ class Lane {
     this.#move();
   }
 
-  /** In its place behind what was sent before. */
+  /** Queues `run` to be called at the receiver after all frames that were sent before it. */
   last(run: () => void): void {
     if (this.#isOver) return;
     this.#queue.push({ bytes: undefined, run, onTaken: undefined });
@@ -87,7 +87,7 @@ class Lane {
 
   #remember(bytes: Buffer): void {
     this.#recent.push(bytes);
-    // The first one, the hello, stays where it is.
+    // Index 0 holds the hello frame, which is never evicted.
     if (this.#recent.length > REPLAYABLE_FRAMES) this.#recent.splice(1, 1);
   }
 
@@ -106,13 +106,13 @@ class Lane {
         if (blockedMs >= KEEPALIVE_MS) return this.#onBroken();
         return this.#try(RETRANSMIT_MS, blockedMs + RETRANSMIT_MS);
       }
-      // All that waits arrives together.
+      // All queued frames arrive together.
       const frames = this.#queue.splice(0);
       this.#isMoving = false;
       for (const { bytes, run, onTaken } of frames) {
         if (onTaken !== undefined) process.due(0, 'taken', true, onTaken);
         to.take(true, 'frame', () => {
-          // What has arrived is read, also when its sender went away meanwhile: a process that was paused reads it much
+          // A frame that has arrived is read even if its sender has gone since. A paused process may read it much
           // later.
           if (bytes !== undefined) this.#deliver(bytes);
           else if (!this.#isOver) run?.();
@@ -123,7 +123,7 @@ class Lane {
   }
 }
 
-/** What the client holds of a stream. */
+/** The client's end of a stream. */
 class ClientStream extends EventEmitter {
   onWrite: (message: unknown, onTaken?: () => void) => void = () => undefined;
   onEnd: () => void = () => undefined;
@@ -159,7 +159,7 @@ class ClientStream extends EventEmitter {
   }
 }
 
-/** What a handler holds of a stream. */
+/** The server handler's end of a stream. */
 class ServerStream extends EventEmitter {
   readonly request: unknown;
   readonly metadata: Metadata;
@@ -179,7 +179,7 @@ class ServerStream extends EventEmitter {
     this.#peer = peer;
   }
 
-  /** Nobody has a certificate here. */
+  /** Simulated callers have no certificates. */
   getAuthContext(): object {
     return {};
   }
@@ -192,7 +192,7 @@ class ServerStream extends EventEmitter {
     return this.lane?.waitingCount ?? 0;
   }
 
-  /** False: the socket is full, and 'drain' follows. */
+  /** Returns false if the socket's buffer is full. A 'drain' event then follows. */
   write(message: unknown): boolean {
     if (this.destroyed) return true;
     const isFull = this.writableLength >= SOCKET_FRAMES;
@@ -215,7 +215,7 @@ class ServerStream extends EventEmitter {
     }
   }
 
-  /** What comes in waits while it is paused. */
+  /** Delivers an incoming message, or queues it while the stream is paused. */
   receive(deliver: () => void): void {
     if (this.#isPaused) this.#held.push(deliver);
     else deliver();
@@ -225,7 +225,7 @@ class ServerStream extends EventEmitter {
     this.onFinish(undefined);
   }
 
-  /** As in grpc-js, a handler ends its stream with a status by emitting it. */
+  /** A handler ends its stream with a status by emitting 'error', as in grpc-js. */
   override emit(event: string | symbol, ...args: unknown[]): boolean {
     if (event !== 'error') return super.emit(event, ...args);
     this.onFinish(args[0] as ServiceError);
@@ -233,7 +233,7 @@ class ServerStream extends EventEmitter {
   }
 }
 
-/** Opens a stream from the channel's process to whoever listens at its address. */
+/** Opens a stream from the channel's process to the server that listens at the channel's address. */
 export function openStream(
   channel: SimChannel,
   method: MethodDefinition<unknown, unknown>,
@@ -260,7 +260,7 @@ export function openStream(
     if (error === undefined) client.emit('end');
     else client.emit('error', error);
   };
-  /** The other side hears, in time, that this one is gone. */
+  /** Tells the server that the client has gone, and closes the server's end of the stream. */
   const gone = (): void => {
     if (reach === undefined) return;
     const { stream, close } = reach;
@@ -326,7 +326,7 @@ function serverOf({ stream }: { readonly stream: ServerStream & { ends?: Ends } 
   return stream.ends as Ends;
 }
 
-/** Runs once the way is open, and after a while also when it is not: keepalive tells. */
+/** Calls `run` once the link is open, or when keepalive would detect that it is broken. */
 function afterOpen(from: Ends, to: Ends, run: () => void, waitedMs = 0): void {
   const { net, process } = from;
   const isOpen = net.isOpen(process.host, to.process.host) || waitedMs >= KEEPALIVE_MS;
@@ -337,7 +337,7 @@ function afterOpen(from: Ends, to: Ends, run: () => void, waitedMs = 0): void {
     );
 }
 
-/** A connection is made when both ways are open; on a cut link the attempt hangs until whoever made it gives up. */
+/** Connects once the link is open in both directions. On a cut link, the attempt hangs until the client gives up. */
 function connect(
   ends: Ends,
   address: string,

@@ -3,7 +3,7 @@ import type { SimOptions } from './options.js';
 import type { Violation } from './oracles.js';
 import type { SimResult } from './run.js';
 
-/** What is kept of one run: enough to count it, and to tell a failure. */
+/** The part of a run's result that is needed for statistics and for reporting a failure. */
 export interface RunSummary {
   readonly seed: number;
   readonly hash: string;

@@ -1,7 +1,7 @@
 import type { RunSummary } from './summary.js';
 import { SITUATIONS } from './situations.js';
 
-/** What many runs came to. */
+/** Adds up the results of many runs. */
 export class Tally {
   readonly situations = new Map<string, number>();
   runCount = 0;
@@ -31,7 +31,7 @@ export class Tally {
     );
   }
 
-  /** For people; `cpuMinutes`: what all that took. */
+  /** Formats the totals as a readable report. `cpuMinutes` is the CPU time of all runs together. */
   show(cpuMinutes: number): string {
     const hours = this.#simulatedMs / 3_600_000;
     const names = [...this.situations].sort(([one], [other]) => (one < other ? -1 : 1));
@@ -45,7 +45,10 @@ export class Tally {
   }
 }
 
-/** Situations that a night of seeds must have seen and has not: then the seeds have become too tame. */
+/**
+ * Returns the expected situations that no run reached. A nightly run must reach all, or its faults have become too
+ * mild.
+ */
 export function neverReached(reached: ReadonlyMap<string, number>, expected = SITUATIONS): readonly string[] {
   return expected.filter((name) => !reached.has(name));
 }

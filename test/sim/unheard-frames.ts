@@ -13,8 +13,8 @@ interface Taken {
 }
 
 /**
- * What a stream of frames leaves unsaid: operations that reached the server and whose answers never came back. Numbers
- * may be gone with them, also when the call was made again and answered: whoever checks a history must know.
+ * Tracks the operations on a stream that reached the server, but whose replies never reached the client. They may have
+ * used up numbers even if a retry succeeded, so the history check must know about them.
  */
 export class UnheardFrames {
   readonly #tell: (sentMs: number, ops: readonly UnheardOp[]) => void;
@@ -26,17 +26,17 @@ export class UnheardFrames {
     this.#tell = tell;
   }
 
-  /** The client writes a frame. */
+  /** Records that the client has sent a frame. */
   sent(bytes: Buffer, nowMs: number): void {
     this.#sentMs.set(decodeOpsFrame(bytes).id, nowMs);
   }
 
-  /** The server gets it, perhaps after its client has gone. */
+  /** Records that the server has received a frame, perhaps after the client has gone. */
   taken(bytes: Buffer): void {
     const frame = decodeOpsFrame(bytes);
     const sentMs = this.#sentMs.get(frame.id) ?? 0;
     this.#sentMs.delete(frame.id);
-    // Only an exact `current` needs to be explained by a lost number, and that of a key is never exact.
+    // Lost numbers matter only for checking an exact `current`, and a key's `current` is never exact.
     if (frame.keys !== undefined) return;
     // write() may discard a reserved number that did arrive, without telling its caller.
     for (let place = 0; place < frame.opCount; place++)
@@ -46,7 +46,7 @@ export class UnheardFrames {
     else this.#taken.set(frame.id, taken);
   }
 
-  /** The client gets a reply. */
+  /** Records that the client has received a reply. */
   heard(bytes: Buffer): void {
     const { id, opCount, places } = decodeOpsReply(bytes);
     const taken = this.#taken.get(id);
@@ -55,7 +55,7 @@ export class UnheardFrames {
     if (taken.answered.size === taken.frame.opCount) this.#taken.delete(id);
   }
 
-  /** The client hears nothing more. */
+  /** Ends the stream for the client, and reports every operation that is still unanswered. */
   over(): void {
     if (this.#isOver) return;
     this.#isOver = true;

@@ -12,19 +12,16 @@ import type { SimNet } from './net.js';
 import type { SimProcess } from './process.js';
 import { openStream } from './stream.js';
 
-/**
- * What an upgraded program may send besides what this one knows: an unknown field of every message, ignored by whoever
- * does not know it.
- */
+/** An unknown protobuf field that an upgraded process appends to its messages. Receivers must ignore it. */
 const FIELD_OF_LATER = Buffer.from([0xfa, 0x7d, 0x03, 0x6e, 0x65, 0x77]);
 
-/** How the wire of one process differs from the others'. */
+/** Describes how one process differs from the others in what it sends and understands. */
 export interface Dialect {
-  /** It runs a later version of the program, whose messages have a field more. */
+  /** The process runs a later version of the program, whose messages have an extra field. */
   readonly isUpgraded: boolean;
-  /** It answers like release 0.1.0: it lacks the methods for readers, and ignores their columns in a frame. */
+  /** The process imitates release 0.1.0: it lacks the methods for readers, and ignores their columns in a frame. */
   readonly lacksReservations?: boolean;
-  /** It does not read the headers that name the target of a call. */
+  /** The process ignores the headers that name the target of a call. */
   readonly ignoresTarget?: boolean;
   /** Sees each response that the process sends on a Watch stream. */
   onWatchResponse?(response: WatchCountersResponse): void;
@@ -32,21 +29,21 @@ export interface Dialect {
 
 const RESERVATION_METHODS = /SeqService\/(Reserve|Settle|Stable|Watch)$/;
 
-/** Everything that listens, by `host:port`. */
+/** All listening servers, by `host:port`. */
 export type Listeners = Map<string, SimServer>;
 
 type UnaryHandler = (call: object, callback: (error: ServiceError | null, value?: unknown) => void) => void;
 export type StreamHandler = (call: unknown) => void;
 
 /**
- * The wire of one process: real messages, encoded and decoded by the real code, over a network that does what a seed
- * says.
+ * Creates the transport of one process. The real code encodes and decodes the messages, and the seed determines how the
+ * simulated network delivers them.
  */
 export function simWire(process: SimProcess, net: SimNet, listeners: Listeners, dialect: Dialect): Transport {
   return {
     channel: ({ address, target }) => new SimChannel({ address, target, process, net, listeners, dialect }),
     serve: (options) => Promise.resolve(SimServer.start(options, { process, net, listeners, dialect })),
-    // Like a kernel, a busy or paused process accepts connections.
+    // A probe succeeds even if the process is busy or paused, because a real kernel would accept the connection.
     probe: async (address, clock) => {
       const at = net.reachedAt(address);
       if (net.isOpen(process.host, hostOf(at)) && net.isOpen(hostOf(at), process.host)) return listeners.has(at);
@@ -70,7 +67,7 @@ export class SimServer implements RpcServer {
     string,
     { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown }
   >();
-  /** What is to be told when this server is cut: whoever waits for an answer. */
+  /** One callback for each open call or stream, to notify its client if this server goes away. */
   readonly #open = new Set<() => void>();
   #isListening = true;
 
@@ -105,7 +102,7 @@ export class SimServer implements RpcServer {
     return this.ends.dialect.ignoresTarget === true ? new Metadata() : metadata;
   }
 
-  /** `onCut` is called if this server ends before the returned function was. */
+  /** Registers an open call. `onCut` is called if the server ends before the returned function has been called. */
   opened(onCut: () => void): () => void {
     this.#open.add(onCut);
     return () => void this.#open.delete(onCut);
@@ -189,17 +186,17 @@ export class SimChannel implements Channel {
     });
   }
 
-  /** Each message of this network finds its own way: there is no connection that could be forgotten. */
+  /** Does nothing, because the simulated network routes each message separately and has no connection to discard. */
   unanswered(): void {}
 
-  /** What the headers of a call say. */
+  /** Returns the headers for a call. */
   metadata(): Metadata {
     const metadata = new Metadata();
     if (this.#target !== undefined) setTarget(metadata, this.#target());
     return metadata;
   }
 
-  /** One request on its way: it may be lost, late, or carried out twice. */
+  /** Sends one request, which may be lost, delayed or executed twice. */
   #send(method: MethodDefinition<unknown, unknown>, bytes: Buffer, deadlineMs: number, caller: Caller): void {
     const { process, net } = this.ends;
     const at = net.reachedAt(this.address);
@@ -246,7 +243,7 @@ export class SimChannel implements Channel {
     const unheard = (): void => net.onUnheard(times.sentMs, method.path, definition.requestDeserialize(bytes));
     const serving = server.ends.process;
     serving.take(true, `call ${method.path}`, () => {
-      // What is left until the caller's deadline, on the clock of whoever serves; gRPC hands it out as a date.
+      // gRPC gives the handler the caller's deadline as a date, so the time left is added to the server's clock.
       const leftMs = times.deadlineMs - process.clock.nowMs();
       if (leftMs <= 0) return close();
       const call = {
@@ -306,13 +303,16 @@ export function hostOf(address: string): string {
   return address.slice(0, address.lastIndexOf(':'));
 }
 
-/** Frames between StoreSvrs end with their checksum and are versioned by their hello: nothing is added to them. */
+/**
+ * Appends the unknown field if the sender is upgraded. Frames between StoreSvrs are left alone, because they end with a
+ * checksum and their hello frame states the version.
+ */
 export function encode(bytes: Uint8Array, { isUpgraded }: Dialect, path: string): Buffer {
   const own = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   return isUpgraded && !path.includes('PeerService') ? Buffer.concat([own, FIELD_OF_LATER]) : own;
 }
 
-/** What gRPC itself says of a call that failed: no trailer of ours. */
+/** Creates an error as gRPC itself reports it, without the trailer that seqsvr adds. */
 export function statusError(code: status, details: string): ServiceError {
   return Object.assign(new Error(details), { code, details, metadata: new Metadata() });
 }

@@ -3,12 +3,12 @@ import { type Mode, MODES } from './options.js';
 import { simulate } from './run.js';
 import { summaryOf } from './summary.js';
 
-/** One seed in so many is run twice: it must come out the same. */
+/** One in this many seeds is run twice, to check that the simulation is deterministic. */
 export const TWICE_EVERY_SEEDS = 100;
 
-/** Takes seeds from its parent, one at a time, and answers each with what came of it. */
+/** Receives seeds from the parent thread one at a time, and replies to each with the run's summary. */
 function serve(): void {
-  // Stacks of errors that a run expects cost a tenth of its time; a replay of one seed has them.
+  // Stack traces of expected errors cost a tenth of a run's time. Replaying a single seed still shows them.
   Error.stackTraceLimit = 0;
   parentPort?.on('message', (seed: number) => {
     runSeed(seed).then(

@@ -1,23 +1,23 @@
 import { SeededRandom } from '../harness/seeded-random.js';
 
-/** Something that is to happen at a moment of the world. */
+/** An event that is scheduled for a moment of simulated time. */
 export interface WorldEvent {
   readonly atMs: number;
   readonly order: number;
-  /** For the trace hash and for people: what kind of thing it is, and where. */
+  /** A label that says what happens and where. It appears in the trace and is part of the trace's hash. */
   readonly kind: string;
   run: (() => void) | undefined;
 }
 
-/** The last events of a run are kept for whoever reads about a failure. */
+/** The number of recent events that are kept for failure reports. */
 const KEPT_EVENTS = 400;
 /**
- * Events at one moment; a world with more stands still, and would for ever. Thousands of calls that fail at once stay
- * far below.
+ * The most events that may occur at one instant. More than this means an endless loop in which time never advances.
+ * Even thousands of calls that fail at once stay far below the limit.
  */
 const EVENTS_AT_A_MOMENT_MAX = 200_000;
 
-/** Somebody asks again and again for what takes no time, so no later moment ever comes. */
+/** Thrown when code keeps scheduling events without a delay, so that simulated time never advances. */
 export class TimeStandsStill extends Error {}
 
 /** FNV-1a, for 32 bits. */
@@ -25,8 +25,9 @@ const FNV_START = 0x811c9dc5;
 const FNV_PRIME = 0x01000193;
 
 /**
- * One virtual time for a whole cluster: events in the order of their moments, those of one moment in the order they
- * came. Between two events every promise that can go on does. The same seed gives the same events and the same hash.
+ * The virtual clock and event queue of a whole cluster. Events run in time order, and simultaneous ones in the order in
+ * which they were scheduled. All pending promise callbacks run between two events. The same seed gives the same events
+ * and the same hash.
  */
 export class World {
   readonly #random: SeededRandom;
@@ -36,18 +37,18 @@ export class World {
   #nowMs = 0;
   #order = 0;
   #hash = FNV_START;
-  /** Of each kind of event, once. */
+  /** Caches the hash of each kind of event. */
   readonly #kindHashes = new Map<string, number>();
   #eventCount = 0;
 
-  /** The host in whose process the last event was; undefined: it was nobody's. */
+  /** The host whose process handled the last event, or undefined if the event belonged to no process. */
   touched: string | undefined;
 
   constructor(seed: number) {
     this.#random = new SeededRandom(seed);
   }
 
-  /** Since the beginning of the world, in ms; a fraction. */
+  /** The simulated time since the start. It may be fractional. */
   get nowMs(): number {
     return this.#nowMs;
   }
@@ -56,7 +57,7 @@ export class World {
     return this.#eventCount;
   }
 
-  /** Of everything that happened so far. */
+  /** A hash of all events so far. */
   get hash(): string {
     return (this.#hash >>> 0).toString(16).padStart(8, '0');
   }
@@ -69,33 +70,31 @@ export class World {
     ];
   }
 
-  /** Dice of its own for one part of the world: what one part draws changes nothing for the others. */
+  /** Returns a separate random generator for one component, so that its draws do not affect other components. */
   fork(): SeededRandom {
     return new SeededRandom(this.#random.below(2 ** 32));
   }
 
-  /** The returned event is called off by clearing its `run`. */
+  /** Schedules an event. To cancel it, clear its `run`. */
   after(delayMs: number, kind: string, run: () => void): WorldEvent {
     const event: WorldEvent = { atMs: this.#nowMs + Math.max(0, delayMs), order: this.#order++, kind, run };
     this.#push(event);
     return event;
   }
 
-  /**
-   * Runs after the event that is under way, when its promises have gone on: the next turn of that process's event loop.
-   */
+  /** Calls `run` after the current event and its promise callbacks, like the next turn of the process's event loop. */
   defer(run: () => void): void {
     this.#deferred.push(run);
   }
 
-  /** A note in the trace, and in its hash. */
+  /** Mixes a note into the trace's hash. */
   note(kind: string, value = 0): void {
     this.#mix(kind, value);
   }
 
   /**
-   * Runs everything that is due within `forMs`; after each event, when all promises have gone on, calls `check`. Ends
-   * early when it returns true. Throws TimeStandsStill.
+   * Runs all events that are due within `forMs`. Calls `check` after each event and its promise callbacks, and stops
+   * early if it returns true. Throws TimeStandsStill if time stops advancing.
    */
   async run(forMs: number, check: () => boolean): Promise<void> {
     const untilMs = this.#nowMs + forMs;
@@ -176,7 +175,7 @@ function isBefore(one: WorldEvent, other: WorldEvent): boolean {
   return one.atMs < other.atMs || (one.atMs === other.atMs && one.order < other.order);
 }
 
-/** Node runs a tick only when no promise can go on any more. */
+/** Resolves once all pending promise callbacks have run, because Node runs the next tick only after them. */
 function settled(): Promise<void> {
   return new Promise((resolve) => process.nextTick(resolve));
 }

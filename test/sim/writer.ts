@@ -11,11 +11,11 @@ import type { HeldNumber } from './reading-check.js';
 
 /** The longest ordinary insert. */
 const INSERT_MS = 30;
-/** An import lifts a counter by this much, which reservations do not reach meanwhile. */
+/** An import advances a counter by this much, which is more than concurrent reservations can use up. */
 const IMPORT_COUNT = 5_003n;
 /**
- * The share of writes that are rolled back, and of those whose request is aborted or whose client is closed. None may
- * stall a reader.
+ * The share of writes that are rolled back. The same share have their request aborted, and the same share their client
+ * closed. None of them may stall a reader.
  */
 const EVERYDAY_SHARE = 0.1;
 
@@ -49,7 +49,7 @@ function watchOver({ cluster, process }: App, write: Promise<void>): void {
   });
 }
 
-/** One record on its way into the application's database, in each of the ways that the client offers. */
+/** Writes one record to the application's database, in any of the ways that the client offers. */
 class Write {
   readonly #app: App;
   readonly #id: CounterId;
@@ -195,7 +195,7 @@ class Write {
       for (const record of held.values()) cluster.reading.acknowledge(record);
       cluster.reached(ticket.lastsMs === 0 ? 'writer.ticketHadNoTime' : 'writer.ticketResent');
     };
-    // The first gateway may give up on a name that the second reserves.
+    // The first gateway may time out on a counter that the second one reserves.
     const hasty = { ...call, timeoutMs: random.pick([5, INSERT_MS, call.timeoutMs]) };
     watchOver(
       this.#app,
@@ -242,7 +242,7 @@ class Write {
     cluster.reached('writer.plainNext');
   }
 
-  /** Acts like an import, which lifts the counter and then stores records under the numbers that it skipped. */
+  /** Acts like an import, which advances the counter and then stores records under the numbers that it skipped. */
   async withAdvance(): Promise<void> {
     const { cluster } = this.#app;
     const to = (await this.#counter.current()).seq + IMPORT_COUNT;
@@ -252,7 +252,10 @@ class Write {
     cluster.reached('writer.advanced');
   }
 
-  /** Usually quick. In trouble it is slow, ends near or after its deadline, fails, or the process dies. */
+  /**
+   * Simulates an insert, which is usually quick. With probability `troubleShare` it is slow, ends near or after its
+   * deadline, has an unknown outcome, or may kill the process.
+   */
   async #insert(...held: readonly HeldNumber[]): Promise<void> {
     const { cluster, process } = this.#app;
     const { random, clock, world } = process;
@@ -270,7 +273,7 @@ class Write {
     for (const record of held) cluster.reading.commit(record);
   }
 
-  /** From the end of the rollback, readers may pass its numbers. */
+  /** Rolls the transaction back. Once that is done, readers may pass its numbers. */
   async #rollBack(held: readonly HeldNumber[]): Promise<never> {
     const { random, clock, world } = this.#app.process;
     await sleep(clock, 1 + random.below(INSERT_MS));
@@ -288,7 +291,7 @@ class Write {
     });
   }
 
-  /** A reserved number is unique and in order like any other. */
+  /** Adds a reserved number to the history, because it must be unique and in order like any other number. */
   #record(seq: bigint, counter = this.#id): void {
     const { recorder } = this.#app.cluster;
     const call = { client: this.#app.process.name, call: 'next', count: 1, invokedNs: this.#askedNs } as const;

@@ -12,7 +12,7 @@ const START_SPREADS_MS = [1, 300, 3_000] as const;
 
 type Host = StoreHost | AllocHost;
 
-/** What the config files of a cluster say. */
+/** The settings in a cluster's config files. */
 export interface ClusterConfig {
   readonly clusterId: string;
   readonly geometry: Geometry;
@@ -32,7 +32,7 @@ export class Deployment {
   readonly stores: readonly StoreHost[];
   readonly allocs: readonly AllocHost[];
   readonly #site: Site;
-  /** The next check of each host that should run. */
+  /** For each host that should run, the function that cancels the supervisor's next check. */
   readonly #checks = new Map<Host, () => void>();
 
   /** All data directories start empty, except those of `allocs`, which are taken over with a new config. */

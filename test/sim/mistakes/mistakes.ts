@@ -110,8 +110,8 @@ async function emptyStores(context: Context): Promise<void> {
 }
 
 /**
- * Every server starts without its volume. Only running callers remember the set, so no new caller starts: it could not
- * know.
+ * Starts every server of the set without its volume. Only running callers remember the old cluster, so no new caller is
+ * started: it could not detect the mistake.
  */
 async function emptyServers({ site, random, set }: Context): Promise<void> {
   const ours = set.deployment;

@@ -16,7 +16,7 @@ const ATTEMPTS_MAX = 10;
 const RETRY_AFTER_MS = 1_000;
 
 export interface Snapshot extends StateCopy {
-  /** The id of its cluster, followed by those that the cluster was restored from. */
+  /** The id of the snapshot's cluster, followed by the ids of the clusters that it was restored from. */
   readonly clusterIds: readonly string[];
   /** The version of the set map in it; 0 before the first `set add`. */
   readonly mapVersion: number;

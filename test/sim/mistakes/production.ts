@@ -15,18 +15,18 @@ const FIRST_RANGE = 500;
 /** After this long without service a cluster counts as stuck. */
 export const SERVICE_LIMIT_MS = 90_000;
 
-/** One set of production, through all its restores. */
+/** One set of the production deployment. The object stays the same when the set is restored. */
 export interface ProductionSet {
   readonly name: string;
   readonly uids: readonly bigint[];
   /**
-   * The id of its cluster, followed by those that the cluster was restored from. A caller's config may name any of
-   * them.
+   * The id of the set's cluster, followed by the ids of the clusters that it was restored from. A caller's config may
+   * name any of them.
    */
   clusterIds: readonly string[];
   restoreCount: number;
   deployment: Deployment;
-  /** Oldest first. They include those of the clusters before a restore. */
+  /** The set's snapshots, oldest first, including the ones taken before a restore. */
   readonly snapshots: Snapshot[];
 }
 

@@ -22,7 +22,7 @@ interface SiteListener {
   readonly log: (name: string, event: object) => void;
 }
 
-/** What all clusters of a run share: the time, the network and the operator's machine. */
+/** The environment that all clusters of a run share: the time, the network and the operator's machine. */
 export class Site implements Witness, AllocWitness {
   readonly options: SimOptions;
   readonly world: World;

@@ -3,7 +3,7 @@ import type { AllocHost } from '../alloc-host.js';
 import { Oracles, type ViolationKind } from '../oracles.js';
 import type { StoreHost } from '../store-host.js';
 
-/** What the checks read of a StoreSvr; entry i of `terms` is the term of entry i + 1. */
+/** The fields of a StoreSvr that the checks read. `terms[i]` is the term of log entry i + 1. */
 interface StoreView {
   readonly name: string;
   readonly terms: readonly number[];
@@ -62,7 +62,7 @@ function allocHost({ name, leftMs, epoch = 1, maxSeq = 10n, trueMax = 5n, isOpen
   return { name, machine: { now: () => ({}) }, node } as unknown as AllocHost;
 }
 
-/** What is reported when a site looks like this, and then like that. */
+/** Runs the checks on each cluster state in turn, and returns the kinds of violation that they report. */
 function reportsOf(
   moments: readonly { readonly stores?: readonly StoreView[]; readonly allocs?: readonly AllocView[] }[],
   holdsLeases = true,
