@@ -114,8 +114,7 @@ export const LONG_RUNNING_OPTIONS = {
 export const COUNTER_OPTIONS = {
   key: {
     type: 'string',
-    describe:
-      'Key to use instead of a uid: any text of 1 to 512 bytes. With a uid, the same as --tls-key [env SEQSVR_KEY]',
+    describe: 'Key to use instead of a uid: any text of 1 to 512 bytes. With a uid, the same as --tls-key',
     requiresArg: true,
   },
   'tls-key': CONNECTION_OPTIONS.key,
