@@ -16,35 +16,54 @@ export interface ChoiceOptions {
 }
 
 /**
- * Chooses the cluster of a command as a new client does, and returns its ballots. If the endpoints show several
- * histories, one needs a majority of all endpoints, including the silent ones. Otherwise this throws UNAVAILABLE.
- * Ballots from other addresses have no vote. A restored cluster replaces its predecessor. Linked sets are one history,
- * in which the first ballot selects the set.
+ * Chooses the cluster of a command as a new client does, and returns its ballots. Throws UNAVAILABLE if the endpoints
+ * show several histories, and none has a majority.
  */
 export function chooseCluster<Vote extends NodeBallot>(
   ballots: readonly Vote[],
   { endpoints, calls, reportsOthers = false }: ChoiceOptions & { readonly endpoints: readonly string[] },
 ): Vote[] {
-  const listed = new Set(endpoints);
-  const votesOf = (group: readonly Vote[]): number =>
-    [...listed].filter((endpoint) => group.some(({ address }) => address === endpoint)).length;
+  // Sorting makes a tie and the messages independent of the endpoints' order.
   const sorted = ballots.toSorted((one, other) => one.address.localeCompare(other.address));
-  const groups = groupByHistory(sorted, ({ identity }) => identity).sort((one, other) => votesOf(other) - votesOf(one));
-  const [largest = [], second = []] = groups;
-  if (!reportsOthers && votesOf(second) > 0 && 2 * votesOf(largest) <= listed.size)
+  const { winner, isContested } = countVotes(sorted, new Set(endpoints));
+  if (isContested && !reportsOthers)
     throw misdirected(
       'cluster',
       `the endpoints belong to different clusters, and none has a majority of them (${describe(sorted)}): ` +
         'remove the wrong ones from --endpoints, SEQSVR_ENDPOINTS or the context',
     );
-  const isReplaced = ({ identity: { clusterId } }: Vote): boolean =>
-    largest.some(({ identity }) => identity.formerClusterIds?.includes(clusterId));
-  const current = ballots.filter((ballot) => largest.includes(ballot) && !isReplaced(ballot));
-  const own = current.filter(({ identity }) => identity.clusterId === current[0]?.identity.clusterId);
-  const others = sorted.filter((ballot) => !current.includes(ballot));
-  if (!reportsOthers && others.length > 0)
-    calls?.onWarning?.(`using ${describe(own)}, and ignoring another history: ${describe(others)}`);
-  return own;
+  const accepted = withoutReplacedClusters(ballots.filter((ballot) => winner.includes(ballot)));
+  const chosen = ofFirstSet(accepted);
+  const ignored = sorted.filter((ballot) => !accepted.includes(ballot));
+  if (ignored.length > 0 && !reportsOthers)
+    calls?.onWarning?.(`using ${describe(chosen)}, and ignoring another history: ${describe(ignored)}`);
+  return chosen;
+}
+
+/**
+ * Returns the ballots of the history with the most endpoints. Other addresses have no vote. If a second history has a
+ * vote too, the winner is contested unless it has a majority of all endpoints, including the silent ones.
+ */
+function countVotes(
+  ballots: readonly NodeBallot[],
+  endpoints: ReadonlySet<string>,
+): { readonly winner: readonly NodeBallot[]; readonly isContested: boolean } {
+  const votesOf = (history: readonly NodeBallot[]): number =>
+    [...endpoints].filter((endpoint) => history.some(({ address }) => address === endpoint)).length;
+  const histories = groupByHistory(ballots, ({ identity }) => identity);
+  const [winner = [], runnerUp = []] = histories.sort((one, other) => votesOf(other) - votesOf(one));
+  return { winner, isContested: votesOf(runnerUp) > 0 && 2 * votesOf(winner) <= endpoints.size };
+}
+
+/** A restored cluster replaces its predecessor, however many nodes that one still has. */
+function withoutReplacedClusters<Vote extends NodeBallot>(history: readonly Vote[]): Vote[] {
+  const replacedIds = new Set(history.flatMap(({ identity }) => identity.formerClusterIds ?? []));
+  return history.filter(({ identity }) => !replacedIds.has(identity.clusterId));
+}
+
+/** Linked sets are one history. A command works on the set of its first endpoint. */
+function ofFirstSet<Vote extends NodeBallot>(history: readonly Vote[]): Vote[] {
+  return history.filter(({ identity }) => identity.clusterId === history[0]?.identity.clusterId);
 }
 
 /** Lists the addresses of each founding. */

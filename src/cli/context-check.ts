@@ -4,10 +4,11 @@ import { RefusedError } from '../daemon/exit.js';
 import type { RoutingTable } from '../model/routing.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { quietGrpc } from '../rpc/transport.js';
+import { ATTEMPT_LIMIT_MS, fetchTable } from './cluster-search.js';
 import { type ConnectionArgs, dialFilesOf } from './connection.js';
 import type { Context } from './contexts.js';
 import { transportOf } from './dial.js';
-import { ATTEMPT_LIMIT_MS, fetchTable, probe } from './inspect.js';
+import { probe } from './inspect.js';
 
 /** Lets a third endpoint of the context answer after two silent ones. */
 const CONTEXT_LIMIT_MS = 4 * ATTEMPT_LIMIT_MS;

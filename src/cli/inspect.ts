@@ -1,15 +1,12 @@
 import { createConnection, isIP } from 'node:net';
 import { checkServerIdentity, connect } from 'node:tls';
 import { budgetOf, type Clock, sleep, systemClock } from '../base/clock.js';
-import { formatDuration } from '../base/duration.js';
-import { invalid, refusalOf, SeqError } from '../base/errors.js';
-import { GrowingTimeout } from '../base/growing-timeout.js';
+import { SeqError } from '../base/errors.js';
 import { EXIT } from '../daemon/exit.js';
 import { bareHostOf, splitAddress } from '../model/address.js';
-import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
+import type { RoutingTable } from '../model/routing.js';
 import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
-import { tableFromWire } from '../rpc/codec/model.js';
 import { quietGrpc } from '../rpc/transport.js';
 import {
   fetchStatuses,
@@ -20,21 +17,11 @@ import {
   type QueryOptions,
   withProgress,
 } from '../telemetry/cluster-health.js';
-import { discoverRoute } from '../telemetry/discovery.js';
-import { fetchSighting, type Sighting, sightingsIn, withHistories } from '../telemetry/histories.js';
-import { type ChoiceOptions, chooseCluster } from './cluster-choice.js';
+import { fetchSighting, withHistories } from '../telemetry/histories.js';
+import { ATTEMPT_LIMIT_MS, ClusterSearch, isDenied, ROUND_PAUSE_MS, type SearchOptions } from './cluster-search.js';
 import type { ConnectionArgs } from './connection.js';
 import { adminDialerOf } from './dial.js';
 
-/** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
-export const ATTEMPT_LIMIT_MS = 1_000;
-/** That timeout grows while no endpoint answers in time, because the network may only be slow. */
-export const ATTEMPT_TIMEOUT = { firstMs: ATTEMPT_LIMIT_MS, maxMs: 8_000 };
-/** Ends the error of an operator's command that has reached a port for callers. */
-export const SERVE_HINT =
-  "; for 'seqsvr serve', run seqctl on its machine or in its container, where its store is at 127.0.0.1, --port + 1";
-/** The pause between two rounds over all endpoints. */
-const ROUND_PAUSE_MS = 100;
 /** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
 export const REFUSED_LIMIT_MS = 1_000;
 
@@ -56,77 +43,19 @@ export async function withPool<Result>(
   }
 }
 
-/** How to find the cluster at a command's endpoints. */
-export interface SearchOptions extends QueryOptions, ChoiceOptions {
-  readonly acceptsGateway?: boolean;
-}
-
-/**
- * Asks all endpoints until one returns a routing table, and returns that of the cluster which chooseCluster() selects.
- * Throws its error, UNAVAILABLE on timeout, ABORTED if the signal fires, or the last error if none was retryable.
- */
-export async function fetchTable(
-  endpoints: readonly string[],
-  options: SearchOptions,
-  attempt = new GrowingTimeout(ATTEMPT_TIMEOUT),
-): Promise<RoutingTable> {
-  const { clock, timeoutMs, signal, acceptsGateway } = options;
-  for (const endpoint of endpoints) splitAddress(endpoint);
-  const endMs = clock.nowMs() + timeoutMs;
-  const leftMs = (): number => Math.max(0, endMs - clock.nowMs());
-  let last = new SeqError('UNAVAILABLE', 'no time was left');
-  while (leftMs() > 0) {
-    const round = { ...options, timeoutMs: Math.min(attempt.ms, leftMs()) };
-    const results = await Promise.all(endpoints.map((endpoint) => tableAt(endpoint, round).catch(refusalOf)));
-    const replies = results.filter((result): result is TableReply => !(result instanceof SeqError));
-    const errors = results.filter((result) => result instanceof SeqError);
-    const own = chooseCluster(
-      replies.flatMap(({ sightings }) => sightings),
-      { ...options, endpoints },
-    );
-    for (const { address, table, sightings } of replies) {
-      if (!sightings.every((sighting) => own.includes(sighting))) continue;
-      if (acceptsGateway || gatewayAddressOf(table) === undefined) return table;
-      const needs = `this command needs a store or an AllocSvr${SERVE_HINT}`;
-      errors.push(invalid(`${address} is a gateway, which serves only counters: ${needs}`));
-    }
-    last = errors.at(-1) ?? last;
-    if (errors.every(({ retryable }) => !retryable)) throw last;
-    if (errors.some(({ code }) => code === 'TIMEOUT')) attempt.onExpired();
-    await sleep(clock, Math.min(ROUND_PAUSE_MS, leftMs()), signal);
-  }
-  const message =
-    `no routing table from ${endpoints.join(', ')} within ${formatDuration(Math.round(timeoutMs))}: ` + last.message;
-  throw new SeqError('UNAVAILABLE', message, { definite: true, cause: last });
-}
-
-interface TableReply {
-  readonly address: string;
-  readonly table: RoutingTable;
-  /** Empty if the node is too old to name its history. */
-  readonly sightings: readonly Sighting[];
-}
-
-async function tableAt(address: string, options: QueryOptions): Promise<TableReply> {
-  const reply = await discoverRoute(address, options);
-  if (reply.routing === undefined) throw new SeqError('UNAVAILABLE', `${address} knows no routing table yet`);
-  return { address, table: tableFromWire(reply.routing), sightings: sightingsIn(reply, address) };
-}
-
 /** Queries all nodes of the routing table concurrently, and then any further nodes that the stores report. */
 export async function inspectCluster(endpoints: readonly string[], options: SearchOptions): Promise<Inspection> {
   const leftMs = budgetOf(options.timeoutMs, options.clock);
   // Reserve some time for the status calls, however long fetching the table takes.
   const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
-  const attempt = new GrowingTimeout(ATTEMPT_TIMEOUT);
-  const tableOptions = { ...options, timeoutMs: options.timeoutMs - reservedMs };
-  const table = await fetchTable(endpoints, tableOptions, attempt).catch(async (error: unknown) => {
+  const search = new ClusterSearch(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs });
+  const table = await search.table().catch(async (error: unknown) => {
     if (!SeqError.is(error, 'UNAVAILABLE')) throw error;
     // Stores on each other's machines never bootstrap their cluster.
     const misplaced = misplacedNodesOf(await identifyNodes(endpoints, { ...options, timeoutMs: leftMs() / 2 }));
     throw error.with({ message: [error.message, ...misplaced].join('\n') });
   });
-  return inspectTable(table, { ...options, timeoutMs: leftMs() }, attempt.ms);
+  return inspectTable(table, { ...options, timeoutMs: leftMs() }, search.attemptMs);
 }
 
 /** Inspects a cluster, and also looks for other histories. Throws the errors of requireAccess. */
@@ -183,7 +112,7 @@ async function identifyNodes(addresses: readonly string[], options: QueryOptions
  */
 export function requireAccess(inspection: Inspection): Inspection {
   const { answers } = inspection;
-  const denied = answers.find(({ code }) => code === 'PERMISSION_DENIED' || code === 'UNAUTHENTICATED');
+  const denied = answers.find(isDenied);
   if (denied?.code === undefined || answers.some(({ status }) => status !== undefined)) return inspection;
   throw new SeqError(denied.code, denied.error, { definite: true, endpoint: denied.address });
 }

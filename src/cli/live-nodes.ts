@@ -7,8 +7,9 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { processHosts } from '../rpc/client/host-cache.js';
 import { quietGrpc } from '../rpc/transport.js';
 import { fetchStatuses } from '../telemetry/cluster-health.js';
+import { ATTEMPT_LIMIT_MS } from './cluster-search.js';
 import { transportOf } from './dial.js';
-import { ATTEMPT_LIMIT_MS, certifiedNodeAt } from './inspect.js';
+import { certifiedNodeAt } from './inspect.js';
 import type { Output } from './output.js';
 
 /** A running node that belongs, or may belong, to a cluster that must be stopped. */

@@ -16,13 +16,14 @@ import type { LeaseTerms } from '../../model/lease.js';
 import { ChannelPool, type Dialer } from '../../rpc/client/channel-pool.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, sharedAddressProblems } from '../../telemetry/cluster-health.js';
+import { ATTEMPT_LIMIT_MS, fetchTable } from '../cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, type DialFiles, parseConnection } from '../connection.js';
 import { adminDialerOf } from '../dial.js';
 import * as checks from '../doctor/findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from '../doctor/probes.js';
 import { checkHandshake, checkTlsSetup, type TlsSetup, tlsSetupsOf } from '../doctor/tls.js';
-import { ATTEMPT_LIMIT_MS, fetchTable, inspectCluster } from '../inspect.js';
+import { inspectCluster } from '../inspect.js';
 import { type Format, type Output, print, renderTable } from '../output.js';
 import { infoOf } from './cluster.js';
 

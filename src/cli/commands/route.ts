@@ -23,6 +23,7 @@ import {
   type RouteChange,
   type RouteStep,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { fetchTable } from '../cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   CONNECTION_OPTIONS,
@@ -32,7 +33,7 @@ import {
   parseCounterArgs,
   parseInteger,
 } from '../connection.js';
-import { fetchTable, withPool } from '../inspect.js';
+import { withPool } from '../inspect.js';
 import { type TableColumn, type Output, print, rangeText, renderTable } from '../output.js';
 import {
   allocRow,

@@ -16,10 +16,11 @@ import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type NodeAnswer } from '../../telemetry/cluster-health.js';
+import { ATTEMPT_LIMIT_MS, fetchTable } from '../cluster-search.js';
 import { defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connection.js';
 import { adminDialerOf } from '../dial.js';
-import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, inspectHistories, membersOf, probe } from '../inspect.js';
+import { exitOfHealth, inspectHistories, membersOf, probe } from '../inspect.js';
 import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../output.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
