@@ -32,10 +32,7 @@ type command struct {
 }
 
 func (cmd command) lane() lane {
-	if cmd.args[0] == "SEQ.STABLE" {
-		return readerLane
-	}
-	return 0
+	return lane{isReader: cmd.args[0] == "SEQ.STABLE"}
 }
 
 func (c *Client) doOn(ctx context.Context, verb string, counter Counter, args ...any) *redis.Cmd {
@@ -51,7 +48,7 @@ func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
 	defer stop()
 	var lastErr error
 	var wrongNode wrongNodeTimer
-	for in := cmd.lane(); limited.Err() == nil; in |= resendLane {
+	for in := cmd.lane(); limited.Err() == nil; in.isResend = true {
 		reply := c.attempt(limited, cmd, in)
 		if err := reply.Err(); wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
 			return reply

@@ -19,23 +19,24 @@ const (
 )
 
 // lane groups the requests that wait together. A pipeline has requests of only one lane.
-type lane int
+type lane struct {
+	isReader bool
+	// A resent command goes alone. Its owner may be down, which would delay all replies behind its own.
+	isResend bool
+}
 
-const (
-	readerLane lane = 1 << iota
-	// resendLane has the commands that go alone. Their owner may be down, which would delay all replies behind theirs.
-	resendLane
-	laneCount = 4
-)
+// lanes lists all lanes in the order of their turns.
+var lanes = [...]lane{{}, {isReader: true}, {isResend: true}, {isReader: true, isResend: true}}
 
 // sendQueue gives the requests for one node to its senders. A request waits only while it may use no connection, and
 // at most until its caller's deadline. The lanes then take turns, so that neither readers nor writers starve.
 type sendQueue struct {
 	sendersMax, readersMax int
 
-	lock     sync.Mutex
-	waiting  [laneCount]list.List
-	lastLane lane
+	lock sync.Mutex
+	// waiting and lastTurn are indexed like lanes.
+	waiting  [len(lanes)]list.List
+	lastTurn int
 	// idle has the inbox of each sender that holds a connection and has no work.
 	idle []chan []*request
 	// readerCount counts the senders that are busy with readers' requests.
@@ -51,7 +52,7 @@ func (q *sendQueue) add(r *request) (needsSender bool) {
 	q.lock.Lock()
 	defer q.lock.Unlock()
 	if (len(q.idle) == 0 && q.senderCount == q.sendersMax) || !q.tryUse(r.lane) {
-		r.place = q.waiting[r.lane].PushBack(r)
+		r.place = q.waitingIn(r.lane).PushBack(r)
 		return false
 	}
 	if last := len(q.idle) - 1; last >= 0 {
@@ -74,11 +75,11 @@ func (q *sendQueue) withdraw(r *request) bool {
 	return true
 }
 
-// next ends a sender's work in a lane, and returns its next requests. If there are none, they will arrive in inbox.
-func (q *sendQueue) next(ended lane, inbox chan []*request) []*request {
+// next ends a sender's work on a batch, and returns its next one. If there is none, it will arrive in inbox.
+func (q *sendQueue) next(sent []*request, inbox chan []*request) []*request {
 	q.lock.Lock()
 	defer q.lock.Unlock()
-	q.endUse(ended)
+	q.endUse(sent)
 	batch := q.take()
 	if batch == nil {
 		q.idle = append(q.idle, inbox)
@@ -98,10 +99,10 @@ func (q *sendQueue) endIdle(inbox chan []*request) bool {
 }
 
 // nextOrExit is next for a sender that has returned its connection. If there are no requests, the sender must end.
-func (q *sendQueue) nextOrExit(ended lane) []*request {
+func (q *sendQueue) nextOrExit(sent []*request) []*request {
 	q.lock.Lock()
 	defer q.lock.Unlock()
-	q.endUse(ended)
+	q.endUse(sent)
 	batch := q.take()
 	if batch == nil {
 		q.senderCount--
@@ -110,10 +111,10 @@ func (q *sendQueue) nextOrExit(ended lane) []*request {
 }
 
 func (q *sendQueue) take() []*request {
-	for range laneCount {
-		q.lastLane = (q.lastLane + 1) % laneCount
-		if q.waiting[q.lastLane].Len() > 0 && q.tryUse(q.lastLane) {
-			return q.takeFrom(q.lastLane)
+	for range lanes {
+		q.lastTurn = (q.lastTurn + 1) % len(lanes)
+		if in := lanes[q.lastTurn]; q.waitingIn(in).Len() > 0 && q.tryUse(in) {
+			return q.takeFrom(in)
 		}
 	}
 	return nil
@@ -121,9 +122,9 @@ func (q *sendQueue) take() []*request {
 
 // takeFrom keeps to one route, because that decides how the connection is checked.
 func (q *sendQueue) takeFrom(from lane) []*request {
-	waiting := &q.waiting[from]
+	waiting := q.waitingIn(from)
 	countMax := min(max(pipelineCommandsFree, waiting.Len()/q.sendersMax), pipelineCommandsMax)
-	if from&resendLane != 0 {
+	if from.isResend {
 		countMax = 1
 	}
 	batch := make([]*request, 0, min(countMax, waiting.Len()))
@@ -138,14 +139,18 @@ func (q *sendQueue) takeFrom(from lane) []*request {
 	return batch
 }
 
+func (q *sendQueue) waitingIn(in lane) *list.List {
+	return &q.waiting[slices.Index(lanes[:], in)]
+}
+
 func (q *sendQueue) remove(r *request) {
-	q.waiting[r.lane].Remove(r.place)
+	q.waitingIn(r.lane).Remove(r.place)
 	r.place = nil
 }
 
 // tryUse counts a connection for a lane, unless that would exceed the readers' share.
 func (q *sendQueue) tryUse(in lane) bool {
-	if in&readerLane != 0 {
+	if in.isReader {
 		if q.readerCount == q.readersMax {
 			return false
 		}
@@ -154,8 +159,9 @@ func (q *sendQueue) tryUse(in lane) bool {
 	return true
 }
 
-func (q *sendQueue) endUse(in lane) {
-	if in&readerLane != 0 {
+// endUse undoes tryUse for a batch. A sender that was idle has none.
+func (q *sendQueue) endUse(sent []*request) {
+	if len(sent) > 0 && sent[0].lane.isReader {
 		q.readerCount--
 	}
 }

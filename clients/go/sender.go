@@ -77,52 +77,90 @@ func (n *nodes) submit(r *request) {
 	if it := r.route.node; it.queue.add(r) {
 		go func() {
 			for batch := []*request{r}; batch != nil; {
-				batch = it.queue.nextOrExit(n.runSender(it, batch))
+				batch = it.queue.nextOrExit(n.runSender(batch))
 			}
 		}()
 	}
 }
 
-// runSender sends batches until one fails or none follows, and returns the lane whose work it has yet to end. If the
-// pool may hold unchecked connections, it keeps to one of them, which go-redis never replaces, so that one INFO covers
-// all these batches.
-func (n *nodes) runSender(it *node, batch []*request) (unended lane) {
-	var via processor = it.redis
-	// At MaxActiveConns, the application's commands fail instead of waiting. In go-redis 9.20, a Conn cannot use
-	// streaming credentials.
-	options := it.redis.Options()
-	keepsConnection := batch[0].route.isPoolUnchecked && options.MaxActiveConns == 0 &&
-		options.StreamingCredentialsProvider == nil
-	if keepsConnection {
-		connection := it.redis.Conn()
-		defer connection.Close()
-		via = connection
-	}
-	idle, inbox := time.NewTimer(senderIdleMax), make(chan []*request, 1)
-	var checkedFor context.Context // A change of the pin replaces the route's usable.
-	for start := time.Now(); ; {
-		route, lane := batch[0].route, batch[0].lane
-		err := n.send(batch, via, !route.isPoolUnchecked || checkedFor == route.usable)
+// runSender sends batches until one fails, none follows, or senderAgeMax has passed. It returns the last batch, unless
+// the queue already knows that it was sent.
+func (n *nodes) runSender(batch []*request) (sent []*request) {
+	connection := connectionFor(batch[0].route)
+	defer connection.release()
+	waiter := idleWaiter{batch[0].route.node.queue, time.NewTimer(senderIdleMax), make(chan []*request, 1)}
+	for start := time.Now(); batch != nil; batch = waiter.next(batch) {
+		route := batch[0].route
+		err := n.send(batch, connection.via, connection.isCheckedFor(route))
 		for _, r := range batch {
 			r.finish(nil, err)
 		}
 		if err != nil || time.Since(start) >= senderAgeMax {
-			return lane
+			return batch
 		}
-		if keepsConnection {
-			checkedFor = route.usable
+		connection.noteChecked(route)
+	}
+	return nil
+}
+
+// senderConnection is what a sender sends through. If the pool may hold unchecked connections, it keeps to one of them,
+// which go-redis never replaces, so that one INFO covers all its batches. Otherwise it is the pool.
+type senderConnection struct {
+	via  processor
+	kept *redis.Conn
+	// checkedFor is the usable of the route for which kept has passed the check. A change of the pin replaces that.
+	checkedFor context.Context
+}
+
+func connectionFor(route route) senderConnection {
+	pool := route.node.redis
+	// At MaxActiveConns, the application's commands fail instead of waiting. In go-redis 9.20, a Conn cannot use
+	// streaming credentials.
+	options := pool.Options()
+	if !route.isPoolUnchecked || options.MaxActiveConns != 0 || options.StreamingCredentialsProvider != nil {
+		return senderConnection{via: pool}
+	}
+	kept := pool.Conn()
+	return senderConnection{via: kept, kept: kept}
+}
+
+// isCheckedFor reports whether a batch may go without an INFO that checks the node's identity.
+func (c *senderConnection) isCheckedFor(route route) bool {
+	return !route.isPoolUnchecked || c.checkedFor == route.usable
+}
+
+func (c *senderConnection) noteChecked(route route) {
+	if c.kept != nil {
+		c.checkedFor = route.usable
+	}
+}
+
+func (c *senderConnection) release() {
+	if c.kept != nil {
+		c.kept.Close()
+	}
+}
+
+// idleWaiter gets a sender's next batch from the queue.
+type idleWaiter struct {
+	queue *sendQueue
+	timer *time.Timer
+	inbox chan []*request
+}
+
+// next reports a batch as sent, and returns the next one. It returns nil if none arrives within senderIdleMax.
+func (w idleWaiter) next(sent []*request) []*request {
+	if batch := w.queue.next(sent, w.inbox); batch != nil {
+		return batch
+	}
+	w.timer.Reset(senderIdleMax)
+	select {
+	case batch := <-w.inbox:
+		return batch
+	case <-w.timer.C:
+		if w.queue.endIdle(w.inbox) {
+			return nil
 		}
-		if batch = it.queue.next(lane, inbox); batch != nil {
-			continue
-		}
-		idle.Reset(senderIdleMax)
-		select {
-		case batch = <-inbox:
-		case <-idle.C:
-			if it.queue.endIdle(inbox) {
-				return 0
-			}
-			batch = <-inbox
-		}
+		return <-w.inbox
 	}
 }
