@@ -58,8 +58,6 @@ type batchPoll[ID FeedID, Row any] struct {
 	// The cursors of the movable readers can move, now that their marks are raised.
 	movable, unmoved []*deviceReader[ID, Row]
 	failedRaiseCount int
-	// hasRest is true if an id that may have news was not asked about, raised or read.
-	hasRest bool
 }
 
 func (b *batchPoll[ID, Row]) run(cursors iter.Seq2[ID, string]) error {
@@ -73,34 +71,41 @@ func (b *batchPoll[ID, Row]) run(cursors iter.Seq2[ID, string]) error {
 	}
 	// With a fixed start, busy ids at the front would fill every call.
 	start := rand.N(max(1, len(all)))
-	selected, err := b.choose(slices.Concat(all[start:], all[:start]))
-	if err == nil {
-		b.read(selected)
+	hasUnasked, err := b.askAndRaise(slices.Concat(all[start:], all[:start]))
+	if err != nil {
+		return err
 	}
-	return cmp.Or(err, context.Cause(b.ctx))
+	hasMoved, hasUnread := b.read(b.choose())
+	b.result.More = hasMoved && (hasUnasked || hasUnread)
+	return context.Cause(b.ctx)
 }
 
-// choose returns the readers that are worth a query, beginning with those whose cursors can move.
-func (b *batchPoll[ID, Row]) choose(cursors []idCursor[ID]) ([]*deviceReader[ID, Row], error) {
+// askAndRaise asks for stable numbers and raises marks, until the call has enough ids to read. It reports whether it
+// skipped an id that may have news.
+func (b *batchPoll[ID, Row]) askAndRaise(cursors []idCursor[ID]) (hasRest bool, err error) {
 	for group := range slices.Chunk(cursors, questionsMax) {
 		if b.hasEnough() {
-			break
+			return true, nil
 		}
 		withNews, outage := b.ask(group)
 		if outage != nil && len(b.movable) == 0 {
-			return nil, outage
+			return false, outage
 		}
 		if outage != nil {
-			b.hasRest = true // Further questions would wait as long.
-			break
+			return true, nil // Further questions would wait as long.
 		}
 		for batch := range slices.Chunk(withNews, readIDsMax) {
 			if b.hasEnough() {
-				break
+				return true, nil
 			}
 			b.raise(batch)
 		}
 	}
+	return false, nil
+}
+
+// choose returns the readers that are worth a query, beginning with those whose cursors can move.
+func (b *batchPoll[ID, Row]) choose() []*deviceReader[ID, Row] {
 	selected := b.movable
 	for _, d := range b.unmoved {
 		if d.isEarly && !d.isIdle() {
@@ -109,15 +114,13 @@ func (b *batchPoll[ID, Row]) choose(cursors []idCursor[ID]) ([]*deviceReader[ID,
 	}
 	at := slices.IndexFunc(b.unmoved, (*deviceReader[ID, Row]).isIdle)
 	if len(selected) == 0 && at >= 0 && b.feed.check.samples.take(sampleEvery) {
-		return b.unmoved[at : at+1], nil
+		return b.unmoved[at : at+1]
 	}
-	return selected, nil
+	return selected
 }
 
-// hasEnough is called before each further question or raise, which it then notes as left out.
 func (b *batchPoll[ID, Row]) hasEnough() bool {
-	b.hasRest = len(b.movable)+b.failedRaiseCount >= readIDsMax || b.ctx.Err() != nil
-	return b.hasRest
+	return len(b.movable)+b.failedRaiseCount >= readIDsMax || b.ctx.Err() != nil
 }
 
 // ask returns the readers whose stable numbers are above their cursors. outage is set if seqsvr has answered none.
@@ -179,22 +182,22 @@ func (b *batchPoll[ID, Row]) raise(readers []*deviceReader[ID, Row]) {
 }
 
 // read reads one id at a time, so that a call takes one slot, and the caller's context serves one query at a time.
-func (b *batchPoll[ID, Row]) read(selected []*deviceReader[ID, Row]) {
-	startedAt, rowCount, hasMoved := time.Now(), 0, false
+// hasRest is true if an id was not read, or its page has left out rows.
+func (b *batchPoll[ID, Row]) read(selected []*deviceReader[ID, Row]) (hasMoved, hasRest bool) {
+	startedAt, rowCount := time.Now(), 0
 	for readCount, d := range selected {
 		isLate := time.Since(startedAt)/readTimeoutsMax >= b.feed.options.Timeout || b.ctx.Err() != nil
 		if readCount == readIDsMax || rowCount >= b.feed.options.PageSize || isLate {
-			b.hasRest = true
-			break
+			return hasMoved, true
 		}
 		before := d.cursor
 		if page, err := d.read(); b.succeeded(d.id, err) && (len(page.Rows) > 0 || d.cursor > before) {
 			b.result.Pages = append(b.result.Pages, IDPage[ID, Row]{d.id, page})
 			rowCount += len(page.Rows)
-			hasMoved, b.hasRest = hasMoved || d.cursor > before, b.hasRest || page.More
+			hasMoved, hasRest = hasMoved || d.cursor > before, hasRest || page.More
 		}
 	}
-	b.result.More = hasMoved && b.hasRest
+	return hasMoved, hasRest
 }
 
 // succeeded records the error of an id, if there is one.

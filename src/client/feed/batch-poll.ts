@@ -40,6 +40,12 @@ interface BatchPollOptions<Row, Id> {
   readonly readerOf: (id: Id, cursor: unknown) => DeviceReader<Row, Id>;
 }
 
+/** What a phase of the call returns. */
+interface PhaseResult {
+  /** Whether the phase skipped an id that may have news. */
+  readonly hasRest: boolean;
+}
+
 /** Serves one call of syncMany(). It takes each id through the steps of sync(), and decides which ids are read. */
 export class BatchPoll<Row, Id> {
   readonly #feed: FeedParts<Row, Id>;
@@ -47,10 +53,9 @@ export class BatchPoll<Row, Id> {
   readonly #readers: DeviceReader<Row, Id>[] = [];
   /** The readers whose cursors can move, now that their marks are raised. */
   readonly #movable: DeviceReader<Row, Id>[] = [];
+  readonly #unmoved: DeviceReader<Row, Id>[] = [];
   readonly #errors: IdFailure<Id>[] = [];
   #failedRaiseCount = 0;
-  /** Whether an id that may have news was not asked about, raised or read. */
-  #hasRest = false;
 
   constructor(feed: FeedParts<Row, Id>, options: BatchPollOptions<Row, Id>) {
     this.#feed = feed;
@@ -65,39 +70,32 @@ export class BatchPoll<Row, Id> {
       this.#checkRunning();
       // With a fixed start, busy ids at the front would fill every call.
       const start = Math.floor(fraction(random) * cursors.length);
-      return await this.#read(await this.#select([...cursors.slice(start), ...cursors.slice(0, start)]));
+      const asked = await this.#askAndRaise([...cursors.slice(start), ...cursors.slice(0, start)]);
+      const selected = this.#select();
+      const read = await this.#read(selected);
+      const isAnyLeft = asked.hasRest || read.hasRest || read.pages.some(({ more }) => more);
+      return { pages: read.pages, errors: this.#errors, more: isAnyLeft && selected.some((reader) => reader.hasMoved) };
     } finally {
       detach();
       endReaders();
     }
   }
 
-  /** Returns the readers that are worth a query, beginning with those whose cursors can move. */
-  async #select(cursors: readonly IdCursor<Id>[]): Promise<DeviceReader<Row, Id>[]> {
-    const { early, check } = this.#feed;
-    const unmoved: DeviceReader<Row, Id>[] = [];
-    for (const group of this.#groupsOf(cursors, BATCH_ITEMS_MAX)) {
-      const answered = await this.#ask(group);
-      if (answered === undefined) break;
-      const withNews = answered.filter((reader) => reader.hasStableNews);
-      for (const batch of this.#groupsOf(withNews, READ_IDS_MAX)) {
-        const raised = await this.#each(batch, (reader) => reader.raise());
-        this.#failedRaiseCount += batch.length - raised.length;
-        for (const reader of raised) (reader.canMove ? this.#movable : unmoved).push(reader);
-      }
-      unmoved.push(...answered.filter((reader) => !reader.hasStableNews));
+  /** Asks for stable numbers and raises marks, until the call has enough ids to read. */
+  async #askAndRaise(cursors: readonly IdCursor<Id>[]): Promise<PhaseResult> {
+    for (let at = 0; at < cursors.length; at += BATCH_ITEMS_MAX) {
+      if (this.#hasEnough()) return { hasRest: true };
+      const answered = await this.#ask(cursors.slice(at, at + BATCH_ITEMS_MAX));
+      if (answered === undefined) return { hasRest: true };
+      const raised = await this.#raise(answered.filter((reader) => reader.hasStableNews));
+      this.#unmoved.push(...answered.filter((reader) => !reader.hasStableNews));
+      if (raised.hasRest) return raised;
     }
-    const selected = [...this.#movable, ...unmoved.filter((reader) => early && !reader.isIdle)];
-    const sample = selected.length === 0 ? unmoved.find((reader) => reader.isIdle) : undefined;
-    return sample !== undefined && check.takeSample() ? [sample] : selected;
+    return { hasRest: false };
   }
 
-  /** Yields groups of items until the call has enough ids to read. */
-  *#groupsOf<Item>(items: readonly Item[], size: number): Generator<Item[]> {
-    let at = 0;
-    for (; at < items.length && this.#movable.length + this.#failedRaiseCount < READ_IDS_MAX; at += size)
-      yield items.slice(at, at + size);
-    this.#hasRest ||= at < items.length;
+  #hasEnough(): boolean {
+    return this.#movable.length + this.#failedRaiseCount >= READ_IDS_MAX;
   }
 
   /**
@@ -121,29 +119,45 @@ export class BatchPoll<Row, Id> {
     const [outage] = failures;
     if (outage === undefined || answered.length > 0 || failures.some(({ argument }) => argument)) return answered;
     if (this.#movable.length === 0) throw outage.error;
-    this.#hasRest = true;
     return undefined;
   }
 
+  async #raise(readers: readonly DeviceReader<Row, Id>[]): Promise<PhaseResult> {
+    for (let at = 0; at < readers.length; at += READ_IDS_MAX) {
+      if (this.#hasEnough()) return { hasRest: true };
+      const batch = readers.slice(at, at + READ_IDS_MAX);
+      const raised = await this.#each(batch, (reader) => reader.raise());
+      this.#failedRaiseCount += batch.length - raised.length;
+      for (const reader of raised) (reader.canMove ? this.#movable : this.#unmoved).push(reader);
+    }
+    return { hasRest: false };
+  }
+
+  /** Returns the readers that are worth a query, beginning with those whose cursors can move. */
+  #select(): DeviceReader<Row, Id>[] {
+    const { early, check } = this.#feed;
+    const selected = [...this.#movable, ...this.#unmoved.filter((reader) => early && !reader.isIdle)];
+    const sample = selected.length === 0 ? this.#unmoved.find((reader) => reader.isIdle) : undefined;
+    return sample !== undefined && check.takeSample() ? [sample] : selected;
+  }
+
   /** Reads one id at a time, so that a call takes one slot, and the caller's context serves one query at a time. */
-  async #read(selected: readonly DeviceReader<Row, Id>[]): Promise<SyncManyResult<Row, Id>> {
+  async #read(
+    selected: readonly DeviceReader<Row, Id>[],
+  ): Promise<PhaseResult & { readonly pages: IdPage<Row, Id>[] }> {
     const { clock, pageSize, timeoutMs } = this.#feed;
     const endMs = clock.nowMs() + READ_TIMEOUTS_MAX * timeoutMs;
     const pages: IdPage<Row, Id>[] = [];
     let rowCount = 0;
     for (const [readCount, reader] of selected.entries()) {
-      if (readCount === READ_IDS_MAX || rowCount >= pageSize || clock.nowMs() >= endMs) {
-        this.#hasRest = true;
-        break;
-      }
+      if (readCount === READ_IDS_MAX || rowCount >= pageSize || clock.nowMs() >= endMs) return { pages, hasRest: true };
       await this.#each([reader], async () => {
         const page = await reader.read();
         if (page.rows.length > 0 || reader.hasMoved) pages.push({ id: reader.id, ...page });
         rowCount += page.rows.length;
       });
     }
-    const isAnyLeft = this.#hasRest || pages.some(({ more }) => more);
-    return { pages, errors: this.#errors, more: isAnyLeft && selected.some((reader) => reader.hasMoved) };
+    return { pages, hasRest: false };
   }
 
   /** Runs a step of all readers at once. Returns those that have passed it, and records the errors of the others. */

@@ -149,7 +149,7 @@ export class Marks<Id> {
     if (busy.listeners.size > 0) busy.wantedAtMs = clock.nowMs();
     if (clock.nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) busy.upTo = busy.mark;
     if (busy.mark >= busy.upTo) {
-      // The entry outlasts its pause, which also applies if the counter becomes busy again.
+      // Keep the entry until its pause ends, so that a new raise still waits.
       if (clock.nowMs() >= busy.dueAtMs) this.#busy.delete(busy.key);
       return;
     }

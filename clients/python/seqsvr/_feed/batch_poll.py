@@ -13,7 +13,6 @@ from typing import Any
 from .._errors import ArgumentError, ClosedError, SeqError, checking, name_argument
 from .._subscriptions import input_error
 from .._transport.commands import Counter
-from .._transport.io import T
 from .device_reader import DeviceReader, check_caller
 from .owners import QUESTIONS_MAX
 from .results import IdFailure, IdPage, SyncManyResult
@@ -39,7 +38,6 @@ class BatchPoll:
         self._unmoved: list[DeviceReader] = []
         self._errors: list[IdFailure] = []
         self._failed_raise_count = 0
-        self._has_rest = False  # An id that may have news was not asked about, raised or read.
 
     async def run(self, cursors: Cursors) -> SyncManyResult:
         with checking("cursor"):
@@ -48,21 +46,33 @@ class BatchPoll:
         self._table.check_open()
         # With a fixed start, busy ids at the front would fill every call.
         start = random.randrange(len(pairs) or 1)
-        for group in self._groups_of(pairs[start:] + pairs[:start], QUESTIONS_MAX):
-            with_news = await self._ask(self._readers_of(group, is_test=is_test))
-            if with_news is None:
-                break
-            for batch in self._groups_of(with_news, READ_IDS_MAX):
-                await self._raise(batch)
-        return await self._read(self._select())
+        has_unasked = await self._ask_and_raise(pairs[start:] + pairs[:start], is_test=is_test)
+        selected = self._select()
+        pages, has_unread = await self._read(selected)
+        is_any_left = has_unasked or has_unread or any(it.more for it in pages)
+        more = is_any_left and any(it.has_moved for it in selected)
+        return SyncManyResult(pages=pages, errors=self._errors, more=more)
 
-    def _groups_of(self, items: list[T], size: int) -> Iterator[list[T]]:
-        """Yields groups of items until the call has enough ids to read."""
-        for at in range(0, len(items), size):
-            if len(self._movable) + self._failed_raise_count >= READ_IDS_MAX:
-                self._has_rest = True
-                return
-            yield items[at : at + size]
+    async def _ask_and_raise(self, pairs: list[tuple[Id, Cursor]], *, is_test: bool) -> bool:
+        """Asks for stable numbers and raises marks, until the call has enough ids to read.
+
+        Returns whether it skipped an id that may have news.
+        """
+        for at in range(0, len(pairs), QUESTIONS_MAX):
+            if self._has_enough():
+                return True
+            readers = self._readers_of(pairs[at : at + QUESTIONS_MAX], is_test=is_test)
+            with_news = await self._ask(readers)
+            if with_news is None:
+                return True
+            for first in range(0, len(with_news), READ_IDS_MAX):
+                if self._has_enough():
+                    return True
+                await self._raise(with_news[first : first + READ_IDS_MAX])
+        return False
+
+    def _has_enough(self) -> bool:
+        return len(self._movable) + self._failed_raise_count >= READ_IDS_MAX
 
     def _readers_of(self, group: list[tuple[Id, Cursor]], *, is_test: bool) -> list[DeviceReader]:
         readers = []
@@ -97,7 +107,6 @@ class BatchPoll:
             return with_news
         if not self._movable:
             raise outages[0]
-        self._has_rest = True
         return None
 
     async def _raise(self, readers: list[DeviceReader]) -> None:
@@ -131,24 +140,24 @@ class BatchPoll:
         sample = next((it for it in self._unmoved if it.is_idle), None)
         return [sample] if sample and self._table.check.take_sample() else []
 
-    async def _read(self, selected: list[DeviceReader]) -> SyncManyResult:
-        """Reads one id at a time, because a caller's session serves only one query at a time."""
+    async def _read(self, selected: list[DeviceReader]) -> tuple[list[IdPage], bool]:
+        """Returns the pages, and whether an id was not read.
+
+        It reads one id at a time, because a caller's session serves only one query at a time.
+        """
         end = time.monotonic() + READ_TIMEOUTS_MAX * self._table.timeout_s
         pages: list[IdPage] = []
         row_count = 0
         for read_count, reader in enumerate(selected):
             is_full = read_count == READ_IDS_MAX or row_count >= self._table.page_size
             if is_full or time.monotonic() >= end:
-                self._has_rest = True
-                break
+                return pages, True
             with self._recording_failure(reader.id):
                 page = await reader.read()
                 if page.rows or reader.has_moved:
                     pages.append(IdPage(id=reader.id, **page))
                 row_count += len(page.rows)
-        is_any_left = self._has_rest or any(it.more for it in pages)
-        more = is_any_left and any(it.has_moved for it in selected)
-        return SyncManyResult(pages=pages, errors=self._errors, more=more)
+        return pages, False
 
     @contextlib.contextmanager
     def _recording_failure(self, id: Id) -> Iterator[None]:

@@ -486,7 +486,7 @@ describe('limiters of a gRPC server', () => {
       frame({ type: TYPES.rstStream, stream, payload: Buffer.from([0, 0, 0, constants.NGHTTP2_CANCEL]) }),
     ]);
     socket.write(Buffer.concat([frame({ type: TYPES.settings }), ...takenBack]));
-    // This one is not: once it is here, so were they.
+    // This stream stays open. Its arrival proves that the reset ones arrived.
     socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
     await untilTrue(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
     expect(server.stats.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });

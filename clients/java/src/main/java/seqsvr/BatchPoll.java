@@ -31,6 +31,9 @@ final class BatchPoll<Id, Row> {
   /** No read starts once the reads have taken this many of the feed's timeouts. */
   private static final int READ_TIMEOUTS_MAX = 3;
 
+  /** With hasRest, an id was not read, or its page has left out rows. */
+  private record Reads<Id, Row>(List<IdPage<Id, Row>> pages, boolean hasMoved, boolean hasRest) {}
+
   private final Feed<Id, Row> feed;
   private final FeedRuntime<Row> runtime;
 
@@ -43,9 +46,6 @@ final class BatchPoll<Id, Row> {
   private final List<Poll<Id, Row>> unmoved = new ArrayList<>();
   private final List<IdFailure<Id>> errors = new ArrayList<>();
   private int failedRaiseCount;
-
-  /** Whether an id that may have news was not asked about, raised or read. */
-  private boolean hasRest;
 
   BatchPoll(Feed<Id, Row> feed) {
     this.feed = feed;
@@ -64,23 +64,35 @@ final class BatchPoll<Id, Row> {
     try {
       // From here on, close() ends the call.
       onLoop(() -> completedFuture(runtime.waiting.add(ended)));
-      for (int at = 0; at < all.size() && !hasEnough(); at += Owners.QUESTIONS_MAX) {
-        var withNews = ask(groupOf(all, at, Owners.QUESTIONS_MAX));
-        if (withNews == null) break;
-        for (int first = 0; first < withNews.size() && !hasEnough(); first += READ_IDS_MAX)
-          raise(groupOf(withNews, first, READ_IDS_MAX));
-      }
-      return read(select());
+      boolean hasRest = askAndRaise(all);
+      Reads<Id, Row> reads = read(select());
+      boolean more = reads.hasMoved() && (hasRest || reads.hasRest());
+      return new SyncManyResult<>(reads.pages(), errors, more);
     } finally {
       ended.cancel(false);
       runtime.loop.execute(() -> runtime.waiting.remove(ended));
     }
   }
 
-  /** Is called before each further question or raise, which it then notes as left out. */
+  /**
+   * Asks for stable numbers and raises marks, until the call has enough ids to read. Returns
+   * whether it skipped an id that may have news.
+   */
+  private boolean askAndRaise(List<Map.Entry<? extends Id, ?>> all) throws InterruptedException {
+    for (int at = 0; at < all.size(); at += Owners.QUESTIONS_MAX) {
+      if (hasEnough()) return true;
+      var withNews = ask(groupOf(all, at, Owners.QUESTIONS_MAX));
+      if (withNews == null) return true;
+      for (int first = 0; first < withNews.size(); first += READ_IDS_MAX) {
+        if (hasEnough()) return true;
+        raise(groupOf(withNews, first, READ_IDS_MAX));
+      }
+    }
+    return false;
+  }
+
   private boolean hasEnough() {
-    hasRest = movable.size() + failedRaiseCount >= READ_IDS_MAX;
-    return hasRest;
+    return movable.size() + failedRaiseCount >= READ_IDS_MAX;
   }
 
   /**
@@ -115,7 +127,6 @@ final class BatchPoll<Id, Row> {
     if (polls.isEmpty() || !answers.values().stream().allMatch(BatchPoll::isOutage))
       return withNews;
     if (movable.isEmpty()) throw answers.get(questions.get(0)).error();
-    hasRest = true;
     return null;
   }
 
@@ -145,17 +156,16 @@ final class BatchPoll<Id, Row> {
   }
 
   /** Reads one id at a time, because unshared reads run on this thread. */
-  private SyncManyResult<Id, Row> read(List<Poll<Id, Row>> selected) throws InterruptedException {
+  private Reads<Id, Row> read(List<Poll<Id, Row>> selected) throws InterruptedException {
     Deadline end = Deadline.inMs(READ_TIMEOUTS_MAX * feed.timeoutMs);
     var pages = new ArrayList<IdPage<Id, Row>>();
     int readCount = 0;
     int rowCount = 0;
     boolean hasMoved = false;
+    boolean hasRest = false;
     for (var poll : selected) {
-      if (readCount++ == READ_IDS_MAX || rowCount >= feed.pageSize || end.hasPassed()) {
-        hasRest = true;
-        break;
-      }
+      if (readCount++ == READ_IDS_MAX || rowCount >= feed.pageSize || end.hasPassed())
+        return new Reads<>(pages, hasMoved, true);
       long before = poll.paging.cursor;
       endWithCall(poll.ended);
       try {
@@ -169,7 +179,7 @@ final class BatchPoll<Id, Row> {
         fail(poll, error);
       }
     }
-    return new SyncManyResult<>(pages, errors, hasMoved && hasRest);
+    return new Reads<>(pages, hasMoved, hasRest);
   }
 
   private void fail(Poll<Id, Row> poll, RuntimeException error) {
