@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { systemClock } from '../../src/base/clock.js';
 import { SeqClient } from '../../src/client/client.js';
 import type { SectionId } from '../../src/model/ids.js';
+import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
@@ -21,10 +22,13 @@ const UIDS_EACH = 2;
 const CLIENTS = 3;
 const MOVES = 200;
 /**
- * The goal for a section's downtime during a move is 50 ms at the 99th percentile, and the test prints the measured
- * value. The limit is far higher, so that a busy machine does not fail the test.
+ * The goal for a section's downtime during a move is 50 ms at the 99th percentile. Other processes can delay a few
+ * moves, so the test holds the median to the goal. Neither limit grows enough to allow a wait for the lease.
  */
-const UNAVAILABLE_MAX_MS = scaled(5_000);
+const DOWNTIME_MAX_MS = {
+  median: scaled(50),
+  p99: scaled(500, { atMostMs: DEFAULT_LEASE_TERMS.leaseMs / 2 }),
+};
 const QUIET_MS = 3_000;
 const STRICT_CALLERS = 32;
 const STRICT_ROUNDS = 4;
@@ -99,7 +103,8 @@ describe('planned operations on a real cluster under load', function () {
     );
     expect(failed).to.deep.equal([]);
     expect(jumps).to.deep.equal([]);
-    expect(moved.p99).to.be.below(UNAVAILABLE_MAX_MS);
+    expect(moved.median).to.be.below(DOWNTIME_MAX_MS.median);
+    expect(moved.p99).to.be.below(DOWNTIME_MAX_MS.p99);
   });
 
   it('moves a section back and forth 20 times without a failed call or a jump', async () => {
