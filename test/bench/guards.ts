@@ -65,6 +65,9 @@ const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, turn: 2 };
 /** The longest turn of a background task on a fast processor, unless it includes a full garbage collection. */
 export const CHORE_TURN_MAX_MS = 8;
 
+/** The longest delivery during a graceful restart on a fast processor. The restart saturates two cores. */
+const RESTART_DELIVERY_MAX_MS = 1_000;
+
 const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> = {
   rest: [atMost('Idle: CPU relative to etcd', 5.5, ratio('corePercent', 'rest', [three, etcd]))],
   '1x1': [atMost('1 × 1: server CPU relative to the `node:http2` echo', 2.9, cpu('1 × 1', [one, http2]))],
@@ -110,10 +113,11 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
       turnGuard(phase, { figure: 'longestWithoutGcMs' }),
     ]),
   ],
-  // These events saturate two cores, so their delivery times are only reported. A missed record fails the measurement.
-  'online-turns': ['Node', 'Go'].flatMap((library) =>
-    ['restart', 'crash'].flatMap((event) => onlineGuards(onlineLoad(library, DEVICE_COUNTS[1], event))),
-  ),
+  // After a crash, deliveries wait for the lease, so their times are only reported. A missed record fails the run.
+  'online-turns': ['Node', 'Go'].flatMap((library) => [
+    ...['restart', 'crash'].flatMap((event) => onlineGuards(onlineLoad(library, DEVICE_COUNTS[1], event))),
+    deliveryGuard(onlineLoad(library, DEVICE_COUNTS[1], 'restart')),
+  ]),
   connections: [
     atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
     atMost('10,000 idle HTTP connections, MB', IDLE_HTTP_MAX_MB, bytes(['idle connections', 'HTTP'], 1e6)),
@@ -208,6 +212,11 @@ function onlineGuards(load: string): Guard[] {
     atMost(`${load}: longest turn less GC relative to ${BUILDS[1]}`, PREVIOUS_BOUNDS.turn, turn),
     atMost(`${load}: lost leases and extra elections`, 0.5, { figure: 'lapseCount', cell: [load, own], per: 1 }),
   ];
+}
+
+function deliveryGuard(load: string): Guard {
+  const quantity = { figure: 'deliveryMs', cell: [load, turnsOf(BUILDS[0])], per: SLOWDOWN.wall } as const;
+  return atMost(`${load}: longest delivery, ms of a fast processor`, RESTART_DELIVERY_MAX_MS, quantity);
 }
 
 /** One collection decides such a short turn, so a ratio of two turns would vary widely. The calibration is steadier. */
