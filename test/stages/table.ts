@@ -8,9 +8,7 @@ const SUITES_WITH_UNITS = ['compat', 'conformance', 'linearizability', 'security
 const TEXT_UNITS = [
   files(
     'units that read pages and sources',
-    ...['docs', 'docs-commands', 'version', 'layers', 'line-width', 'console/overview', 'raft/tla-trace'].map(
-      (name) => `unit/${name}`,
-    ),
+    ...['docs', 'docs-commands', 'version', 'layers', 'line-width', 'console/overview'].map((name) => `unit/${name}`),
     'harness/layers',
     'harness/interfaces/shape',
     'compat/unit/formats',

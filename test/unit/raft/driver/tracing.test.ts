@@ -1,3 +1,5 @@
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { context, trace } from '@opentelemetry/api';
 import {
   AlwaysOnSampler,
@@ -8,6 +10,7 @@ import {
 import { expect } from 'chai';
 import { ProposalSpans } from '../../../../src/raft/driver/tracing.js';
 import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
+import { projectRoot } from '../../../harness/project-root.js';
 import { DriverFixture } from './fixture.js';
 
 describe('ProposalSpans', () => {
@@ -96,4 +99,16 @@ describe('ProposalSpans', () => {
     const spans = exporter.getFinishedSpans().filter(({ name }) => name === 'raft.append');
     return spans.map(({ status }) => status.message ?? '');
   }
+});
+
+describe('the trace hook of the Raft core', () => {
+  it('is guarded at every call, so that no argument is evaluated without a listener', () => {
+    const folder = join(projectRoot, 'src', 'raft');
+    const calls = readdirSync(folder)
+      .filter((name) => name.endsWith('.ts'))
+      .flatMap((name) => readFileSync(join(folder, name), 'utf8').split('\n'))
+      .filter((line) => /\btrace\b.*\(/.test(line) && !/^\s*(\*|\/\*|\/\/)|import|=>/.test(line));
+    expect(calls.length).to.be.above(9);
+    expect(calls.filter((line) => !/options\.trace(\?\.\(| !== undefined)/.test(line))).to.deep.equal([]);
+  });
 });
