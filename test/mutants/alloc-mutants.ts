@@ -230,7 +230,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('counter-wraps', {
-    rule: 'H21, F28: a counter ends at 2^63-1 and never wraps',
+    rule: 'a counter ends at 2^63-1 and never wraps',
     file: 'alloc/counters/counters.ts',
     from: 'if (needed > SEQ_MAX) { throw',
     to: 'if (false) { throw',
@@ -270,7 +270,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     test: ['alloc/counters/counters.test.ts', 'reports exact: true only for a uid that was used since base'],
   }),
   mutant('frame-floor-ignored', {
-    rule: 'rule 25, H6: no answer is at or below the floor of its operation',
+    rule: 'rule 25: no answer is at or below the floor of its operation',
     file: 'alloc/counters/hot-counters.ts',
     from: 'if (current < floor || last > this.limit)',
     to: 'if (last > this.limit)',
@@ -362,7 +362,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('memory-of-a-former-epoch', {
-    rule: 'rule 12, H14, F32: losing the epoch destroys its memory (A -> B -> A)',
+    rule: 'rule 12: losing the epoch destroys its memory (A -> B -> A)',
     file: 'alloc/counters/owned-sections.ts',
     from: 'if (range?.epoch === allocator.epoch) {',
     to: 'if (range !== undefined) {',
@@ -458,14 +458,14 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('wide-counters-as-numbers', {
-    rule: 'H20, F27: counters more than 2^53 above their default keep every digit on their way',
+    rule: 'counters more than 2^53 above their default keep every digit on their way',
     file: 'alloc/counters/page.ts',
     from: 'Number(distance & 0xffffffffn)',
     to: 'Number(distance) % 2 ** 32',
     test: ['alloc/counters/page.test.ts', 'round-trips boundary values from 0 to SEQ_MAX'],
   }),
   mutant('number-before-its-raise', {
-    rule: 'H16, invariant 2: a number leaves only after the raise that covers it is committed',
+    rule: 'invariant 2: a number leaves only after the raise that covers it is committed',
     file: 'alloc/counters/section-allocator.ts',
     from: 'this.#isInFlight = this.#raisingTo !== undefined;',
     to:
@@ -475,7 +475,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('failed-raise-counts', {
-    rule: 'H16: a raise whose outcome is unknown is not assumed',
+    rule: 'a raise whose outcome is unknown is not assumed',
     file: 'alloc/counters/section-allocator.ts',
     from: 'raiseFailed() {',
     to: 'raiseFailed() { if (this.#raisingTo !== undefined) this.#counters.raiseTo(this.#raisingTo);',
@@ -493,7 +493,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('two-raises-in-flight', {
-    rule: 'H26: one raise in flight per section',
+    rule: 'one raise in flight per section',
     file: 'alloc/counters/section-allocator.ts',
     from: "this.#state !== 'open' || this.#isHeld || this.#isInFlight",
     to: "this.#state !== 'open' || this.#isHeld",
@@ -557,7 +557,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     test: ['alloc/handoff/counters-file.test.ts', 'rejects a file with any changed or missing byte'],
   }),
   mutant('saved-without-sync', {
-    rule: 'H17: the file of counters is synced',
+    rule: 'the file of counters is synced',
     file: 'base/durable-file.ts',
     from: 'await syncFile(file);',
     to: '',
@@ -615,7 +615,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     test: ['alloc/handoff/handoff.test.ts', 'refuses a pull from an AllocSvr that is not the successor'],
   }),
   mutant('lease-flag-by-timer', {
-    rule: 'rule 19, F1, H2: the lease is computed from the clock with each request; no timer sets a flag',
+    rule: 'rule 19: the lease is computed from the clock with each request; no timer sets a flag',
     file: 'alloc/lease/lease-keeper.ts',
     from: 'isValidAt(now) { return this.leftMsAt(now) > 0; }',
     to: 'isValidAt(now) { return this.#isHeld; }',
@@ -633,7 +633,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('lease-from-the-reply', {
-    rule: 'rule 18, H7, F7: the lease counts from when the renewal was sent',
+    rule: 'rule 18: the lease counts from when the renewal was sent',
     file: 'alloc/lease/lease-keeper.ts',
     from: 'this.#renewed({ attempt, sentAt, renewal })',
     to: 'this.#renewed({ attempt, sentAt: this.#clock.now(), renewal })',
@@ -701,7 +701,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('waited-and-not-asked-again', {
-    rule: 'rule 19, H8: after a wait for the window lease, epoch and seal are asked again',
+    rule: 'rule 19: after a wait for the window lease, epoch and seal are asked again',
     file: 'alloc/node.ts',
     from: 'const result = this.tryServe(operation, this.#clock.now(), confirmed);',
     to:
@@ -711,7 +711,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('floor-ignored', {
-    rule: 'rule 25, H6: no answer is at or below the floor of its call',
+    rule: 'rule 25: no answer is at or below the floor of its call',
     file: 'alloc/executor.ts',
     from: 'if (floor <= current) return;',
     to: 'if (true) return;',
@@ -739,7 +739,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     test: ['alloc/node.test.ts', 'are ignored unless they are newer than all earlier ones'],
   }),
   mutant('goes-on-in-another-generation', {
-    rule: 'rule 8, H18: an incarnation that sees a higher generation ends',
+    rule: 'rule 8: an incarnation that sees a higher generation ends',
     file: 'alloc/ownership.ts',
     from: 'if (before !== undefined && table.version.generation > before.generation) {',
     to: 'if (false) {',
@@ -777,7 +777,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     test: ['daemon/arbiter.test.ts', 'view ignores a death reported under another name if the incarnation is current'],
   }),
   mutant('pause-unnoticed', {
-    rule: 'rule 31, H27, F37: a clock jump ends the lease until a renewal that was sent after it is answered',
+    rule: 'rule 31: a clock jump ends the lease until a renewal that was sent after it is answered',
     file: 'alloc/lease/serving-guard.ts',
     from: 'onJump: () => lease.requireFresh(),',
     to: 'onJump: () => undefined,',

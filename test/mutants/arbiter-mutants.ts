@@ -3,7 +3,7 @@ import { type Mutant, mutant } from './mutant.js';
 /** Seeded bugs in src/arbiter. */
 export const ARBITER_MUTANTS: readonly Mutant[] = [
   mutant('a-reign-that-never-ends', {
-    rule: 'rule 22, H11: nothing of a former term counts in a later one',
+    rule: 'rule 22: nothing of a former term counts in a later one',
     file: 'arbiter/arbiter.ts',
     from: 'this.#term?.end(); this.#term = new ArbiterTerm(this.#options);',
     to: 'this.#term ??= new ArbiterTerm(this.#options);',
@@ -17,14 +17,14 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     test: ['arbiter/arbiter.test.ts', 'also after that AllocSvr has lost its sections'],
   }),
   mutant('deposed-arbiter-answers', {
-    rule: 'rule 17, F8: whoever no longer leads answers no renewal',
+    rule: 'rule 17: whoever no longer leads answers no renewal',
     file: 'arbiter/arbiter.ts',
     from: 'return this.#term?.mayRenew(incarnation) ?? false;',
     to: 'return this.#term?.mayRenew(incarnation) ?? true;',
     test: ['arbiter/arbiter.test.ts', 'refuses renewals, makes no decisions and leaves no timer after stop()'],
   }),
   mutant('silent-is-as-good-as-over', {
-    rule: 'rule 21, H13: a section is given away only when its lease is surely over',
+    rule: 'rule 21: a section is given away only when its lease is surely over',
     file: 'arbiter/leader-term.ts',
     from: 'view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0',
     to: 'view.dead.has(incarnation) || liveness.isSilent(incarnation, now, view.lease)',
@@ -98,7 +98,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     test: ['arbiter/arbiter.test.ts', 'resets its backoff after a successful decision'],
   }),
   mutant('new-leader-does-not-wait', {
-    rule: 'rule 21, H10, F9: a new leader counts every lease from becoming leader',
+    rule: 'rule 21: a new leader counts every lease from becoming leader',
     file: 'arbiter/liveness.ts',
     from: 'wait = new LeaseWait(this.#leadingSince);',
     to: 'wait = new LeaseWait({ monoMs: -1e12, wallMs: -1e15, uptimeMs: -1e12 });',
@@ -114,7 +114,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('no-brake', {
-    rule: 'H31: when too many are silent at once nothing is taken from them',
+    rule: 'when too many are silent at once nothing is taken from them',
     file: 'arbiter/liveness.ts',
     from: 'if (missing.length < 2 ||',
     to: 'if (true ||',

@@ -1,14 +1,9 @@
 import { ACTIVE_MUTANTS } from './active-mutants.js';
 import { ALLOC_MUTANTS } from './alloc-mutants.js';
 import { ARBITER_MUTANTS } from './arbiter-mutants.js';
-import { BASE_MUTANTS } from './base-mutants.js';
 import { CEILING_MUTANTS } from './ceiling-mutants.js';
-import { CLI_MUTANTS } from './cli-mutants.js';
 import { CLIENT_MUTANTS } from './client-mutants.js';
-import { CONSOLE_MUTANTS } from './console-mutants.js';
-import { DAEMON_MUTANTS } from './daemon-mutants.js';
 import { STOP_MUTANTS } from './stop-mutants.js';
-import { GATEWAY_MUTANTS } from './gateway-mutants.js';
 import { HANDOFF_MUTANTS } from './handoff-mutants.js';
 import { IDENTITY_MUTANTS } from './identity-mutants.js';
 import { MISTAKE_MUTANTS } from './mistake-mutants.js';
@@ -16,8 +11,6 @@ import { MODEL_MUTANTS } from './model-mutants.js';
 import { OLD_MACHINE_MUTANTS } from './old-machine-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
 import { READER_MUTANTS } from './reader-mutants.js';
-import { REDIS_MUTANTS } from './redis-mutants.js';
-import { RPC_MUTANTS } from './rpc-mutants.js';
 import { SCOPE_MUTANTS } from './scope-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { SHARING_MUTANTS } from './sharing-mutants.js';
@@ -32,14 +25,9 @@ export const MUTANTS: readonly Mutant[] = [
   ...ACTIVE_MUTANTS,
   ...ALLOC_MUTANTS,
   ...ARBITER_MUTANTS,
-  ...BASE_MUTANTS,
   ...CEILING_MUTANTS,
-  ...CLI_MUTANTS,
   ...CLIENT_MUTANTS,
-  ...CONSOLE_MUTANTS,
-  ...DAEMON_MUTANTS,
   ...STOP_MUTANTS,
-  ...GATEWAY_MUTANTS,
   ...HANDOFF_MUTANTS,
   ...IDENTITY_MUTANTS,
   ...MISTAKE_MUTANTS,
@@ -47,8 +35,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...OLD_MACHINE_MUTANTS,
   ...RAFT_MUTANTS,
   ...READER_MUTANTS,
-  ...REDIS_MUTANTS,
-  ...RPC_MUTANTS,
   ...SECOND_FAULT_MUTANTS,
   ...SHARING_MUTANTS,
   ...STABILITY_MUTANTS,

@@ -3,28 +3,28 @@ import { type Mutant, mutant } from './mutant.js';
 /** Seeded bugs in src/model. */
 export const MODEL_MUTANTS: readonly Mutant[] = [
   mutant('clock-jump-unnoticed', {
-    rule: 'rule 31, F3, H4: a clock that jumps ends the lease until a renewal that was sent after it is answered',
+    rule: 'rule 31: a clock that jumps ends the lease until a renewal that was sent after it is answered',
     file: 'model/clock-jump.ts',
     from: 'export function clockJumps(',
     to: 'export function clockJumps() { return []; } function unused(',
     test: ['alloc/lease/clock-anomalies.test.ts', 'reports clock jumps from both check() and record()'],
   }),
   mutant('uid-as-a-number', {
-    rule: 'H20, F27: a uid above 2^53 finds its very own slot',
+    rule: 'a uid above 2^53 finds its very own slot',
     file: 'model/geometry.ts',
     from: 'if (offset <= 9007199254740991n)',
     to: 'if (true)',
     test: ['model/geometry.test.ts', 'locate loses no precision for 64-bit uids'],
   }),
   mutant('unsafe-number-is-a-uid', {
-    rule: 'H20, F27: a number that is not exact is no uid',
+    rule: 'a number that is not exact is no uid',
     file: 'model/ids.ts',
     from: 'return Number.isSafeInteger(value) ? BigInt(value) : undefined;',
     to: 'return Number.isInteger(value) ? BigInt(value) : undefined;',
     test: ['model/ids.test.ts', 'parseUid rejects invalid input with the value and the rule in the message'],
   }),
   mutant('lease-by-the-monotonic-clock-alone', {
-    rule: 'rule 20, H3, H4, F5: for the holder the lease is over as soon as any clock says so',
+    rule: 'rule 20: for the holder the lease is over as soon as any clock says so',
     file: 'model/lease.ts',
     from: 'return Math.max(to.monoMs - from.monoMs, to.wallMs - from.wallMs, to.uptimeMs - from.uptimeMs);',
     to: 'return to.monoMs - from.monoMs;',
@@ -40,7 +40,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('wait-without-drift', {
-    rule: 'rule 21, H12, F4: the wait outlasts every lease that clocks within the drift bound can make of it',
+    rule: 'rule 21: the wait outlasts every lease that clocks within the drift bound can make of it',
     file: 'model/lease.ts',
     from: 'Math.ceil((leaseMs * (1 + drift)) / (1 - drift) + marginMs)',
     to: 'Math.ceil(leaseMs)',
@@ -95,7 +95,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     test: ['store/state/settings.test.ts', 'a moved range'],
   }),
   mutant('generation-ignored', {
-    rule: 'rule 7, H18: versions compare as (generation, value)',
+    rule: 'rule 7: versions compare as (generation, value)',
     file: 'model/version.ts',
     from: 'one.generation > other.generation || (one.generation === other.generation && one.value > other.value)',
     to: 'one.value > other.value',

@@ -1,3 +1,5 @@
+import { posix } from 'node:path';
+
 /** Some text of a built file, and what takes its place. */
 export interface Edit {
   /** Of the code as it is built: TypeScript without its types. Any white space stands for any other. */
@@ -5,7 +7,7 @@ export interface Edit {
   readonly to: string;
 }
 
-/** A test below test/unit that must fail. */
+/** A test that must fail. */
 export interface Detector {
   readonly file: string;
   /** A part of its full title. */
@@ -15,10 +17,7 @@ export interface Detector {
 /** One seeded bug: some rule taken out of a copy of the built code, and the test that must notice. */
 export interface Mutant {
   readonly name: string;
-  /**
-   * What is broken. `rule N` is in rules.md and `hazard N` in raft-hazards.md of docs/internals;
-   * H and F are numbers of our lists of hazards and failures.
-   */
+  /** What is broken. `rule N` and `invariant N` are in docs/internals/rules.md, and `hazard N` in raft-hazards.md. */
   readonly rule: string;
   /** Below src. */
   readonly file: string;
@@ -31,7 +30,7 @@ export interface Mutant {
 interface Written extends Omit<Mutant, 'name' | 'edits' | 'test' | 'isForSim'>, Edit {
   /** More edits of the same file. */
   readonly also?: readonly Edit[];
-  /** A file below test/unit, and a part of the test's full title. */
+  /** A path relative to test/unit, and a part of the test's full title. */
   readonly test: readonly [file: string, name: string];
   readonly isForSim?: true;
 }
@@ -42,7 +41,7 @@ export function mutant(name: string, { from, to, also = [], test: [file, title],
     name,
     ...rest,
     edits: [{ from, to }, ...also],
-    test: { file: `test/unit/${file}`, name: title },
+    test: { file: posix.join('test/unit', file), name: title },
     isForSim: isForSim === true,
   };
 }

@@ -24,7 +24,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     test: ['raft/learners.test.ts', 'does not campaign on an election timeout or on campaign()'],
   }),
   mutant('vote-before-disk', {
-    rule: 'hazard 1, F11: a vote is spoken only once it is on disk',
+    rule: 'hazard 1: a vote is spoken only once it is on disk',
     file: 'raft/state.ts',
     from: 'const awaitsWrite = vouchesForDisk(body) ||',
     to: "const awaitsWrite = (vouchesForDisk(body) && (to === this.id || body.type !== 'voteReply')) ||",
@@ -40,7 +40,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('counts-itself-before-disk', {
-    rule: 'hazard 19, H23: a leader counts itself only once its own disk has the entry',
+    rule: 'hazard 19: a leader counts itself only once its own disk has the entry',
     file: 'raft/state.ts',
     from: "return type === 'appendReply' || type === 'voteReply' || type === 'preVoteReply';",
     to: "return type === 'voteReply' || type === 'preVoteReply';",
@@ -68,7 +68,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     test: ['raft/pre-vote.test.ts', 'a pre-candidate forgets the leader, so it can grant other pre-votes'],
   }),
   mutant('no-check-quorum', {
-    rule: 'hazard 7, F8: a leader that a majority has not answered for an election timeout steps down',
+    rule: 'hazard 7: a leader that a majority has not answered for an election timeout steps down',
     file: 'raft/core.ts',
     from: "if (jointVoteResult(this.voters, isActive) !== 'won')",
     to: 'if (false)',
@@ -76,7 +76,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('hung-disk-keeps-leading', {
-    rule: 'hazard 11, F33: a leader whose disk hangs hands over',
+    rule: 'hazard 11: a leader whose disk hangs hands over',
     file: 'raft/driver/driver.ts',
     from: 'this.#handover?.tick(this.#writer.stalledMs);',
     to: 'this.#handover?.tick(0);',
@@ -214,7 +214,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('write-goes-on-after-an-error', {
-    rule: 'hazard 38, F10, F11: nothing is written or acknowledged after the first storage error',
+    rule: 'hazard 38: nothing is written or acknowledged after the first storage error',
     file: 'raft/driver/writer.ts',
     from: 'this.halt(); this.#options.onFatal(error);',
     to: 'this.#options.onFatal(error);',
@@ -258,7 +258,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     test: ['raft/pre-vote.test.ts', 'ignores a grant from an earlier round'],
   }),
   mutant('old-snapshot-taken', {
-    rule: 'hazard 31, F19: a snapshot that says less than the log takes nothing back',
+    rule: 'hazard 31: a snapshot that says less than the log takes nothing back',
     file: 'raft/follower.ts',
     from: 'if (index <= log.commitIndex) return false;',
     to: '',
@@ -272,14 +272,14 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     test: ['raft/follower.test.ts', 'drops an append with a gap'],
   }),
   mutant('two-changes-at-once', {
-    rule: 'hazard 22, H22, F17: one membership change at a time',
+    rule: 'hazard 22: one membership change at a time',
     file: 'raft/leader.ts',
     from: 'raft.pendingConfIndex <= raft.log.appliedIndex &&',
     to: '',
     test: ['raft/membership.test.ts', 'while another change is not yet applied'],
   }),
   mutant('joint-left-when-there-is-none', {
-    rule: 'hazard 23, H22: a joint configuration is left only where there is one, and nothing else is proposed in it',
+    rule: 'hazard 23: a joint configuration is left only where there is one, and nothing else is proposed in it',
     file: 'raft/leader.ts',
     from: 'isJoint === (change.steps.length === 0) &&',
     to: '',
@@ -308,7 +308,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     test: ['raft/reads.test.ts', 'starts its round only after the leader has committed an entry of its own term'],
   }),
   mutant('read-without-a-round', {
-    rule: 'rule 17, H9: a read is confirmed by a quorum that answers after it was asked',
+    rule: 'rule 17: a read is confirmed by a quorum that answers after it was asked',
     file: 'raft/leader.ts',
     from: 'if (isAlone || hasLease)',
     to: 'if (true)',
@@ -352,7 +352,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     test: ['raft/follower.test.ts', 'only up to the last entry that the append matched'],
   }),
   mutant('every-append-truncates', {
-    rule: 'hazard 15, F20: an old append that was overtaken cuts nothing off',
+    rule: 'hazard 15: an old append that was overtaken cuts nothing off',
     file: 'raft/log.ts',
     from: 'entries.find((entry) => !this.has(entry))',
     to: 'entries.find((entry) => entry.index > this.commitIndex)',
@@ -360,7 +360,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('entries-matched-by-index-only', {
-    rule: 'hazards 16, 18, F20: what is held is named by index and term, not by the index alone',
+    rule: 'hazards 16, 18: what is held is named by index and term, not by the index alone',
     file: 'raft/log.ts',
     from: 'return this.termAt(index) === term;',
     to: 'return this.termAt(index) !== undefined;',

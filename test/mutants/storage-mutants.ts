@@ -13,16 +13,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('recovery-without-a-bump', {
-    rule: 'rule 8, H18, F15: a recovery begins above everything that was handed out',
+    rule: 'rule 8: a recovery begins above everything that was handed out',
     file: 'store/snapshot/restart-state.ts',
     from: 'return toSeq(ceiling + bump);',
     to: 'return toSeq(ceiling);',
     test: ['store/snapshot/restart-state.test.ts', 'raises every section above its old ceiling'],
   }),
   mutant('recovery-bump-below-one-raise', {
-    rule:
-      'rule 8, H18: a forced recovery begins above raises that this store has missed, ' +
-      'however busy their sections were',
+    rule: 'rule 8: a forced recovery begins above raises that this store has missed, however busy their sections were',
     file: 'store/snapshot/restart-state.ts',
     from: 'return RECOVERY_RAISES * largest(raiseBy, RAISE_AHEAD_MAX);',
     to: 'return RECOVERY_RAISES * raiseBy;',
@@ -32,7 +30,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('restore-in-the-old-cluster', {
-    rule: 'section 5: a restored cluster has an id of its own',
+    rule: 'a restored cluster has an id of its own',
     file: 'store/snapshot/restart-state.ts',
     from: '{ ...cluster, clusterId, sets,',
     to: '{ ...cluster, sets,',
@@ -42,7 +40,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('recovery-keeps-runs', {
-    rule: 'rule 8, H19: a recovery retires every run',
+    rule: 'rule 8: a recovery retires every run',
     file: 'store/snapshot/restart-state.ts',
     from: "incarnation: NO_INCARNATION, former: [alloc.incarnation, ...alloc.former], state: 'gone',",
     to: '',
@@ -83,14 +81,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: ['store/state/records.test.ts', 'fail to load with UnknownLevelError if their cluster level is too new'],
   }),
   mutant('unknown-entry-skipped', {
-    rule: 'rule 28, H38, F16: an entry that this program does not know stops it',
+    rule: 'rule 28: an entry that this program does not know stops it',
     file: 'store/state/replica.ts',
     from: 'const command = decodeCommand(entry.data);',
     to: "let command; try { command = decodeCommand(entry.data); } catch { return { type: 'done' }; }",
     test: ['store/state/replica.test.ts', 'stops at an entry from a newer version'],
   }),
   mutant('raise-of-a-former-epoch', {
-    rule: 'rule 2, H1: a raise counts only in the epoch of the section',
+    rule: 'rule 2: a raise counts only in the epoch of the section',
     file: 'store/state/state-machine.ts',
     from: 'if (!isOwner || section.epoch !== epoch)',
     to: 'if (!isOwner)',
@@ -98,7 +96,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('raise-of-anybody', {
-    rule: 'rule 2, H1: a raise counts only with the owner and its run',
+    rule: 'rule 2: a raise counts only with the owner and its run',
     file: 'store/state/state-machine.ts',
     from: 'if (!isOwner || section.epoch !== epoch)',
     to: 'if (section.epoch !== epoch)',
@@ -165,7 +163,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('assign-of-a-deposed-arbiter', {
-    rule: 'rule 5, H11: a decision counts only in the term of the leader that made it',
+    rule: 'rule 5: a decision counts only in the term of the leader that made it',
     file: 'store/state/state-machine.ts',
     from: "if (arbiterTerm !== entryTerm) return refuse('UNAVAILABLE', `decided",
     to: "if (false) return refuse('UNAVAILABLE', `decided",
@@ -173,7 +171,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('assign-on-an-old-table', {
-    rule: 'rule 5, H11: a decision counts only on the version that it was made on',
+    rule: 'rule 5: a decision counts only on the version that it was made on',
     file: 'store/state/state-machine.ts',
     from: 'if (!isSame(basedOn, state.version))',
     to: 'if (false)',
@@ -300,7 +298,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('missing-database-made-anew', {
-    rule: 'H15: a database that is missing is damage, not an empty one',
+    rule: 'a database that is missing is damage, not an empty one',
     file: 'store/storage/classic-level.ts',
     from: 'const options = { createIfMissing, compression: false };',
     to: 'const options = { createIfMissing: true, compression: false };',
@@ -310,7 +308,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('chunk-not-checked', {
-    rule: 'hazard 36, F13: every flipped bit of a chunk shows, by its crc and by its hash',
+    rule: 'hazard 36: every flipped bit of a chunk shows, by its crc and by its hash',
     file: 'store/storage/log-chunk.ts',
     from: 'if (crc !== wantedCrc)',
     to: 'if (false)',
@@ -340,7 +338,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: ['store/storage/marker.test.ts', 'falls back to the previous mark if any bit of the newest slot is flipped'],
   }),
   mutant('snapshot-in-two-writes', {
-    rule: 'hazard 31, F19: a snapshot goes in as one batch',
+    rule: 'hazard 31: a snapshot goes in as one batch',
     file: 'store/storage/raft-storage.ts',
     from: 'await this.#database.batch(operations, { sync: true });',
     to:
@@ -349,7 +347,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: ['store/storage/open.test.ts', 'is atomic wherever a crash occurs'],
   }),
   mutant('unsynced-writes', {
-    rule: 'hazards 34, 35, H17: every write of the log is synced',
+    rule: 'hazards 34, 35: every write of the log is synced',
     file: 'store/storage/raft-storage.ts',
     from: 'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);',
     to: 'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: false })]);',
@@ -385,7 +383,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: ['store/storage/raft-storage.test.ts', 'syncs the rewound marker before it truncates the log'],
   }),
   mutant('lost-end-not-told', {
-    rule: 'hazard 36, F13: a log that is shorter than its marker is damage',
+    rule: 'hazard 36: a log that is shorter than its marker is damage',
     file: 'store/storage/raft-storage.ts',
     from: 'if (mark.lastIndex > log.lastIndex)',
     to: 'if (false)',
@@ -396,14 +394,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('lost-vote-not-told', {
-    rule: 'hazard 36, F13: a vote that the marker knows and the database does not is damage',
+    rule: 'hazard 36: a vote that the marker knows and the database does not is damage',
     file: 'store/storage/raft-storage.ts',
     from: 'if (mark.term > term || (mark.term === term && mark.votedFor !== undefined && mark.votedFor !== votedFor))',
     to: 'if (false)',
     test: ['store/storage/raft-storage.test.ts', 'when the stored vote is missing or changed'],
   }),
   mutant('log-cut-at-the-first-bad-chunk', {
-    rule: 'hazard 37, F13: a chunk that is not as written is damage, not the end of the log',
+    rule: 'hazard 37: a chunk that is not as written is damage, not the end of the log',
     file: 'store/storage/raft-storage.ts',
     from: 'log.load(Number(key.slice(LOG.length)), value);',
     to: '{ try { log.load(Number(key.slice(LOG.length)), value); } catch { break; } }',

@@ -3,7 +3,7 @@ import { type Mutant, mutant } from './mutant.js';
 /** Seeded bugs in the node, the services, the peers and the client of src/store. */
 export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('renewal-without-a-quorum', {
-    rule: 'rule 17, H9: a renewal is confirmed by a quorum round that began after it came',
+    rule: 'rule 17: a renewal is confirmed by a quorum round that began after it came',
     file: 'store/api/store-service.ts',
     from: 'requireRenewable(authority, caller); await node.confirmLeadership();',
     to: 'requireRenewable(authority, caller);',
@@ -33,7 +33,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('wiped-member-founds', {
-    rule: 'hazard 29, H35, F14: a cluster is founded only when every member was heard',
+    rule: 'hazard 29: a cluster is founded only when every member was heard',
     file: 'store/bootstrap.ts',
     from: 'if (nodeUuid === undefined) return undefined;',
     to: "if (nodeUuid === undefined) { members.push({ ...member, nodeUuid: '0'.repeat(32) }); continue; }",
@@ -88,7 +88,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     test: ['store/peer/handshake.test.ts', 'the certificate'],
   }),
   mutant('any-directory-is-the-member', {
-    rule: 'hazard 29, H34, F36: a member is the data directory that the cluster knows',
+    rule: 'hazard 29: a member is the data directory that the cluster knows',
     file: 'store/peer/handshake.ts',
     from: 'if (known === undefined || known === nodeUuid)',
     to: 'if (true)',
@@ -126,7 +126,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     test: ['store/peer/handshake.test.ts', 'rejects a peer that is too old for the cluster level with oldProgram'],
   }),
   mutant('snapshot-believed-without-its-sha', {
-    rule: 'F19: a snapshot is taken only as it was offered',
+    rule: 'a snapshot is taken only as it was offered',
     file: 'store/peer/snapshot-receiver.ts',
     from: 'if (!partial.hash.digest().equals(offer.sha256))',
     to: 'if (false)',
