@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { skip } from '../harness/skip.js';
 import { machineLimits, NEMESES } from './nemesis/all.js';
 import { runOnce } from './run.js';
+import { showCounts } from './workload.js';
 
 const SECONDS = 4;
 
@@ -40,10 +41,7 @@ describe('live runs', function () {
       });
       for (const { nemesis, what, proof } of report.strikes)
         console.log(`      ${nemesis}: ${what} (${proof ?? 'nothing happened'})`);
-      console.log(
-        `      ${report.operations} operations, ${report.answered} answered, ` +
-          `${report.unknown} of unknown outcome; ${report.setMapCalls} compare-and-set calls`,
-      );
+      console.log(`      ${showCounts(report)}`);
       expect(report.problems, `${report.problems.join('\n')}\n${report.out ?? ''}`).to.deep.equal([]);
       expect(report.verdict).to.equal('valid');
     });

@@ -4,9 +4,10 @@ import { messageOf } from '../../src/base/errors.js';
 import { closingLineOf, printFinding } from '../harness/counts.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { parseShard } from '../harness/shard.js';
-import { machineLimits, NEMESES } from './nemesis/all.js';
+import { machineLimits, NEMESES, STORE_NEMESES } from './nemesis/all.js';
 import type { Nemesis } from './nemesis/nemesis.js';
 import { runOnce, type RunReport } from './run.js';
+import { showCounts } from './workload.js';
 
 const USAGE = `npm run jepsen -- [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] \
 [--combined] [--loopback] [--out DIR]
@@ -17,6 +18,7 @@ A run that fails, or proves nothing, makes the exit code 1.
   --seconds    how long faults go on in each run. Default 30
   --nemesis    names with commas between, or 'all': ${NEMESES.map(({ name }) => name).join(', ')}. Default all
   --shard K/N  only every Nth run of the campaign, from the Kth on
+  --allocs     0 runs only stores, and checks that their sections and routing are linearizable. Default 2 to 4
   --combined   store-N and alloc-N share a process
   --loopback   no network namespaces, but proxies on loopback
   --help       this
@@ -106,12 +108,15 @@ function parse(args: readonly string[]) {
     const text = values[name];
     return text === undefined ? undefined : whole(name, text, range);
   };
+  const allocs = optional('allocs', [0, 8]);
+  if (allocs === 0 && values.combined) throw new Error('--combined needs AllocSvrs');
+  const known = allocs === 0 ? STORE_NEMESES : NEMESES;
   const nemeses =
     values.nemesis === 'all'
-      ? NEMESES
+      ? known
       : values.nemesis.split(',').map((name) => {
-          const found = NEMESES.find((nemesis) => nemesis.name === name);
-          if (found === undefined) throw new Error(`no nemesis is called ${name}`);
+          const found = known.find((nemesis) => nemesis.name === name);
+          if (found === undefined) throw new Error(`no nemesis for this cluster is called ${name}`);
           return found;
         });
   return {
@@ -121,7 +126,7 @@ function parse(args: readonly string[]) {
     isCampaign: values.campaign !== undefined,
     runs: whole('campaign', values.campaign ?? '1', [1, 100_000]),
     stores: optional('stores', [1, 5]),
-    allocs: optional('allocs', [1, 8]),
+    allocs,
     isInShard: parseShard(values.shard),
     isCombined: values.combined,
     isLoopback: values.loopback,
@@ -132,29 +137,13 @@ function parse(args: readonly string[]) {
 
 /** Summarises one run in one line. */
 function lineOf(report: RunReport): string {
-  const {
-    verdict,
-    seed,
-    nemeses,
-    stores,
-    allocs,
-    operations,
-    answered,
-    unknown,
-    redisAnswered,
-    gatewayAnswered,
-    setMapCalls,
-    strikes,
-    endings,
-  } = report;
+  const { verdict, seed, nemeses, stores, allocs, strikes, endings } = report;
   const proven = strikes.filter(({ proof }) => proof !== undefined).length;
   return (
     `${verdict === 'valid' ? 'ok' : verdict.toUpperCase()} seed ${seed} ` +
     `${nemeses.length > 3 ? 'mixed' : nemeses.join(',')} ${stores}S+${allocs}A` +
     `${report.combined ? ' combined' : ''}: ` +
-    `${operations} operations (${answered} answered, ` +
-    `${redisAnswered} of them in Redis' protocol and ${gatewayAnswered} by the gateway; ` +
-    `${unknown} unknown), ${setMapCalls} compare-and-set calls, ` +
+    `${showCounts(report)}; ` +
     `${proven} of ${strikes.length} faults proven, ` +
     `${endings.length} ended by themselves${report.out === undefined ? '' : `, ${report.out}`}`
   );
@@ -176,7 +165,7 @@ function tableOf(reports: readonly RunReport[]): string {
   const proven = [...rows.values()].reduce((sum, row) => sum + row.proven, 0);
   const faults = [...rows.values()].reduce((sum, row) => sum + row.faults, 0);
   const all = [
-    ['nemesis', 'runs', 'operations', 'cas calls', 'faults proven', 'valid', 'violation', 'invalid'],
+    ['nemesis', 'runs', 'operations', 'faults proven', 'valid', 'violation', 'invalid'],
     ...cells,
     ['all', ...sums(reports, proven, faults)],
   ];
@@ -193,11 +182,9 @@ function tableOf(reports: readonly RunReport[]): string {
 function sums(runs: readonly RunReport[], proven: number, faults: number): readonly string[] {
   const count = (of: RunReport['verdict']): string => String(runs.filter(({ verdict }) => verdict === of).length);
   const operations = runs.reduce((sum, run) => sum + run.operations, 0);
-  const calls = runs.reduce((sum, run) => sum + run.setMapCalls, 0);
   return [
     String(runs.length),
     String(operations),
-    String(calls),
     `${proven}/${faults}`,
     count('valid'),
     count('violation'),

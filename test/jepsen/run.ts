@@ -1,31 +1,15 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { messageOf, SeqError } from '../../src/base/errors.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { RecordedOperation } from '../../src/verify/history.js';
-import { timelineHtml } from '../../src/verify/timeline.js';
+import { messageOf } from '../../src/base/errors.js';
 import { SeededRandom } from '../harness/seeded-random.js';
-import { History } from '../harness/history/history.js';
-import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js';
-import { RedisLoad } from './redis-load.js';
-import { SetMapLoad } from './set-map-load.js';
 import { pause, until } from '../harness/until.js';
-import { CallLoad, CONTENDED, gatewayWorkerOf } from '../harness/load/call-load.js';
 import { violation } from '../harness/violation.js';
-import { withLostAttempts } from '../harness/history/lost-attempts.js';
-import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
+import { CounterWorkload } from './counter-workload.js';
+import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js';
+import { SectionWorkload } from './section-workload.js';
+import type { Workload, WorkloadCounts } from './workload.js';
+import { type Ending, World } from './world.js';
 
-/** This many operations must be answered before the first fault, to prove that the load is running. */
-const FLOW_COUNT_MIN = 200;
-const FLOW_LIMIT_MS = 60_000;
-const WORKERS = 6;
-const KEYS = 6;
-const VIOLATIONS_SHOWN = 5;
-const STRICT_PERCENT = 15;
-const ADVANCE_PERCENT = 3;
-const SET_MAP_WORKERS = 3;
-/** After all faults are healed, the final call on each uid must succeed within this time. */
-const LAST_CALL_LIMIT_MS = 30_000;
 const AGREE_LIMIT_MS = 30_000;
 
 export interface RunOptions {
@@ -33,6 +17,7 @@ export interface RunOptions {
   readonly seconds: number;
   readonly nemeses: readonly Nemesis[];
   readonly stores: number;
+  /** With 0, the run checks the stores' sections instead of the counters. */
   readonly allocs: number;
   /** Whether store-N and alloc-N share a process. */
   readonly combined: boolean;
@@ -53,7 +38,7 @@ export interface RunOptions {
  */
 export type Verdict = 'valid' | 'violation' | 'invalid';
 
-export interface RunReport {
+export interface RunReport extends WorkloadCounts {
   readonly verdict: Verdict;
   readonly seed: number;
   readonly nemeses: readonly string[];
@@ -61,15 +46,6 @@ export interface RunReport {
   readonly allocs: number;
   readonly combined: boolean;
   readonly wires: 'namespaces' | 'loopback';
-  readonly operations: number;
-  readonly answered: number;
-  readonly unknown: number;
-  /** How many of the answered operations used the Redis protocol, and how many used the gateway in any protocol. */
-  readonly redisAnswered: number;
-  readonly gatewayAnswered: number;
-  /** The number of compare-and-set calls on the stores, and how many of them succeeded. */
-  readonly setMapCalls: number;
-  readonly setMapDone: number;
   readonly strikes: readonly (Strike & { readonly nemesis: string; readonly fromMs: number; readonly toMs: number })[];
   readonly endings: readonly Ending[];
   /** The problems that were found. The list is empty when the verdict is valid. */
@@ -93,37 +69,34 @@ export async function runOnce(options: RunOptions): Promise<RunReport> {
 class Run {
   readonly #options: RunOptions;
   readonly #world: World;
-  readonly #history = new History();
-  readonly #uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
-    BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)),
-  );
+  readonly #workload: Workload;
   readonly #strikes: (Strike & { nemesis: string; fromMs: number; toMs: number })[] = [];
   readonly #invalid: string[] = [];
   readonly #violations: string[] = [];
-  #workload: CallLoad | undefined;
-  #redisLoad: RedisLoad | undefined;
-  #setMap: SetMapLoad | undefined;
   #isKept = false;
 
   constructor(options: RunOptions, world: World) {
     this.#options = options;
     this.#world = world;
+    this.#workload = new (options.allocs === 0 ? SectionWorkload : CounterWorkload)(world, options.seed);
   }
 
   /** Runs all phases. It records failures for the report instead of throwing them. */
   async play(): Promise<void> {
     try {
-      await this.#begin();
+      await this.#workload.start();
       await this.#strikeAll();
-      await this.#heal();
-      await this.#checkStores();
+      await this.#world.wires.heal();
+      await this.#world.untilWhole();
+      await this.#workload.finish();
+      await this.#checkReplicas();
     } catch (error) {
       (error instanceof BrokenGuarantee ? this.#violations : this.#invalid).push(messageOf(error));
     }
-    await this.#setMap?.stop();
-    await this.#workload?.stop();
-    await this.#redisLoad?.stop();
-    this.#checkHistories();
+    await this.#workload.stop();
+    const { violations, invalid } = this.#workload.check();
+    this.#violations.push(...violations);
+    this.#invalid.push(...invalid);
   }
 
   report(): RunReport {
@@ -135,8 +108,6 @@ class Run {
     const verdict = violations.length > 0 ? 'violation' : this.#invalid.length > 0 ? 'invalid' : 'valid';
     this.#isKept = verdict !== 'valid';
     const out = this.#options.out ?? (this.#isKept ? this.#world.cluster.path('report') : undefined);
-    const outcomes = this.#history.all.map(({ outcome }) => outcome.type);
-    const answered = this.#history.all.filter(isAnswered);
     const report: RunReport = {
       verdict,
       seed,
@@ -145,13 +116,7 @@ class Run {
       allocs,
       combined,
       wires: this.#world.wires.kind,
-      operations: outcomes.length,
-      answered: answered.length,
-      unknown: outcomes.filter((type) => type === 'unknown').length,
-      redisAnswered: answered.filter(({ client }) => client.startsWith('redis-')).length,
-      gatewayAnswered: answered.filter(({ client }) => client.includes('-at-gateway-')).length,
-      setMapCalls: this.#setMap?.calls.length ?? 0,
-      setMapDone: this.#setMap?.setCount ?? 0,
+      ...this.#workload.counts(),
       strikes: this.#strikes,
       endings: this.#world.endings,
       problems: [...violations.map(violation), ...this.#invalid],
@@ -162,75 +127,8 @@ class Run {
   }
 
   async close(): Promise<void> {
-    await this.#workload?.close();
+    await this.#workload.close();
     await this.#world.dispose({ keep: this.#isKept });
-  }
-
-  async #begin(): Promise<void> {
-    const { seed } = this.#options;
-    const { cluster } = this.#world;
-    const [uids, history] = [this.#uids, this.#history];
-    this.#workload = await CallLoad.start({
-      pattern: CONTENDED,
-      endpoints: cluster.endpoints,
-      uids,
-      history,
-      clients: WORKERS,
-      gateways: this.#world.gateways.map((name) => cluster.addressOf(name)),
-      seed,
-      strictPercent: STRICT_PERCENT,
-      advancePercent: ADVANCE_PERCENT,
-    });
-    this.#redisLoad = new RedisLoad({
-      addresses: this.#redisAddresses(),
-      counters: [
-        ...uids.filter((_, at) => at % 4 === 0).map((uid) => ({ uid })),
-        ...Array.from({ length: KEYS }, (_, at) => ({ key: `key/${at}` })),
-      ],
-      history,
-      seed,
-    });
-    this.#setMap = new SetMapLoad({
-      clusterId: cluster.clusterId,
-      endpoints: () => this.#world.stores.map((name) => cluster.addressOf(name)),
-      uids: { first: 0n, last: BigInt(SECTIONS * UIDS_PER_SECTION - 1) },
-      nowNs: () => history.nowNs(),
-      workers: SET_MAP_WORKERS,
-      seed,
-    });
-    await until(
-      `${FLOW_COUNT_MIN} operations are answered before the first fault`,
-      FLOW_LIMIT_MS,
-      () => this.#answered().length >= FLOW_COUNT_MIN || undefined,
-    );
-    await this.#untilAllPathsServe('before the first fault');
-    this.#workload.expectFaults();
-  }
-
-  /**
-   * Returns each Redis caller's address. One caller uses an AllocSvr, which owns only some of the counters, and each
-   * gateway has one caller.
-   */
-  #redisAddresses(): ReadonlyMap<string, string> {
-    const { allocs, gateways, cluster } = this.#world;
-    return new Map(
-      [...allocs.slice(0, 1), ...gateways].map((name) => [`redis-at-${name}`, cluster.addressOf(name, 'redisListen')]),
-    );
-  }
-
-  /** Waits until every caller of a Redis port or a gateway has an answer to a new call. */
-  async #untilAllPathsServe(when: string): Promise<void> {
-    const fromNs = this.#history.nowNs();
-    for (const name of [
-      ...this.#redisAddresses().keys(),
-      ...this.#world.gateways.map((_, at) => gatewayWorkerOf(at)),
-    ]) {
-      await until(`${name} is answered ${when}`, FLOW_LIMIT_MS, () =>
-        this.#history.operations.findLast(
-          (operation) => operation.client === name && operation.invokedNs > fromNs && isAnswered(operation),
-        ),
-      );
-    }
   }
 
   /**
@@ -261,45 +159,9 @@ class Run {
       this.#invalid.push(`no fault really happened: ${silent.map(({ what }) => what).join('; ')}`);
   }
 
-  async #heal(): Promise<void> {
-    await this.#world.wires.heal();
-    await this.#world.untilWhole();
-    const last = await Promise.all(
-      this.#uids.map(async (uid) => ({ uid, seq: await this.#workload?.next(uid, LAST_CALL_LIMIT_MS) })),
-    );
-    const failed = last.filter(({ seq }) => typeof seq !== 'bigint');
-    if (failed.length > 0) {
-      const [{ uid, seq }] = failed as [(typeof failed)[number]];
-      this.#invalid.push(
-        `after healing, the last call on ${failed.length} uids failed; ` +
-          `on ${uid}: ${SeqError.is(seq) ? seq.message : String(seq)}`,
-      );
-    }
-    await this.#untilAllPathsServe('after healing');
-    await this.#setMap?.stop();
-    await this.#workload?.stop();
-    await this.#redisLoad?.stop();
-  }
-
-  /**
-   * Checks that the committed ceilings cover every allocated number (invariant 2), and that all stores have the same
-   * state (invariant 6).
-   */
-  async #checkStores(): Promise<void> {
+  /** Checks that all stores have the same state (invariant 6). */
+  async #checkReplicas(): Promise<void> {
     const { cluster } = this.#world;
-    const listed = JSON.parse(await this.#world.seqctl('section', 'list')) as {
-      sections: { firstSection: number; lastSection: number; maxSeq: string }[];
-    };
-    for (const { firstSection, lastSection, maxSeq } of listed.sections) {
-      const above = this.#answered().find(({ uid, outcome }) => {
-        const section = Number(uid / BigInt(UIDS_PER_SECTION));
-        return section >= firstSection && section <= lastSection && highest(outcome) > BigInt(maxSeq);
-      });
-      if (above !== undefined)
-        this.#violations.push(
-          `uid ${above.uid} got ${highest(above.outcome)}, above the committed maxSeq ${maxSeq} of its section`,
-        );
-    }
     await until('all stores are at the same index', AGREE_LIMIT_MS, async () => {
       const statuses = await Promise.all(this.#world.stores.map((name) => cluster.storeStatus(name)));
       const byIndex = new Map<bigint, Set<string>>();
@@ -311,20 +173,6 @@ class Run {
     });
   }
 
-  #checkHistories(): void {
-    const { violations } = checkHistory(withLostAttempts(this.#history.all));
-    if (violations.length > 0) this.#violations.push(`${violations.length} violations:\n${showViolations(violations)}`);
-    this.#violations.push(...(this.#redisLoad?.violations.slice(0, VIOLATIONS_SHOWN) ?? []));
-    if (this.#history.openCount > 0) this.#invalid.push(`${this.#history.openCount} operations never ended`);
-    const verdict = this.#setMap?.verdict();
-    if (verdict?.type === 'illegal')
-      this.#violations.push(
-        'compare-and-set on the stores is not linearizable: ' +
-          `stuck at ${JSON.stringify(this.#setMap?.calls[verdict.stuckAt])}`,
-      );
-    if (verdict?.type === 'unknown') this.#invalid.push(`compare-and-set on the stores: ${verdict.why}`);
-  }
-
   #save(out: string, report: RunReport): void {
     mkdirSync(out, { recursive: true });
     const faults = this.#strikes.map(({ nemesis, what, fromMs, toMs }) => ({
@@ -332,34 +180,11 @@ class Run {
       fromNs: fromMs * 1e6,
       toNs: toMs * 1e6,
     }));
-    const operations = this.#history.all;
-    this.#history.save(join(out, 'history.jsonl'), faults);
-    const { violations } = checkHistory(operations);
-    if (violations.length > 0)
-      writeFileSync(
-        join(out, 'timeline.html'),
-        timelineHtml({ title: `seed ${report.seed}`, violations, operations, faults }),
-      );
-    writeFileSync(
-      join(out, 'set-map.jsonl'),
-      (this.#setMap?.calls ?? []).map((call) => `${JSON.stringify(call)}\n`).join(''),
-    );
+    this.#workload.save(out, faults);
     writeFileSync(join(out, 'report.json'), JSON.stringify(report, undefined, 2));
   }
 
-  #answered(): readonly RecordedOperation[] {
-    return this.#history.operations.filter(isAnswered);
-  }
-
   #nowMs(): number {
-    return Math.round(this.#history.nowNs() / 1e6);
+    return Math.round(this.#workload.nowNs() / 1e6);
   }
-}
-
-function isAnswered({ outcome }: Pick<RecordedOperation, 'outcome'>): boolean {
-  return outcome.type === 'numbers' || outcome.type === 'value';
-}
-
-function highest(outcome: RecordedOperation['outcome']): bigint {
-  return outcome.type === 'numbers' ? outcome.last : outcome.type === 'value' ? outcome.seq : 0n;
 }

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.js';
 import type { SeededRandom } from '../harness/seeded-random.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
+import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
 import { buildShim, FaultyDisk } from './faulty-disk.js';
 import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.js';
 import { pause, until } from '../harness/until.js';
@@ -16,6 +16,8 @@ export const SECTIONS = 12;
 export const UIDS_PER_SECTION = 100;
 /** This many key slots make four sections of keys. */
 const KEY_SLOTS = 64;
+/** The size of the first window of each epoch. */
+export const RAISE_BY = 2_000;
 const WHOLE_LIMIT_MS = 60_000;
 const LOOK_EVERY_MS = 200;
 const LINES_LOOKED_AT = 20;
@@ -35,6 +37,7 @@ export interface Ending {
 
 export interface WorldOptions {
   readonly stores: number;
+  /** With 0, the world has only stores, and the workload must own the sections. */
   readonly allocs: number;
   readonly combined?: boolean;
   readonly needs: ReadonlySet<Need>;
@@ -81,11 +84,11 @@ export class World {
       ? new NamespaceWires({ isProxied: needs.has('proxy') })
       : new LoopbackWires(() => pids());
     try {
-      const cluster = await TestCluster.start({
+      const options: ClusterOptions = {
         stores,
         allocs,
         combined,
-        gateways: 1,
+        gateways: allocs === 0 ? 0 : 1,
         extraPorts: ['redisListen'],
         placeOf: (name, dataDir) => {
           const parts = [needs.has('faketime') ? clockEnv(folder, name) : {}];
@@ -100,11 +103,12 @@ export class World {
         storeConfig: {
           geometry: { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION },
           keySlots: KEY_SLOTS,
-          raiseBy: 2_000,
+          raiseBy: RAISE_BY,
           ...TIMES,
         },
         allocConfig: { renewEvery: RENEW_EVERY },
-      });
+      };
+      const cluster = await (allocs === 0 ? TestCluster.startStores(options) : TestCluster.start(options));
       pids = () => cluster.pids;
       return new World({ cluster, wires, folder, disks });
     } catch (error) {

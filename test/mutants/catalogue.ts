@@ -6,6 +6,7 @@ import { CLIENT_MUTANTS } from './client-mutants.js';
 import { STOP_MUTANTS } from './stop-mutants.js';
 import { HANDOFF_MUTANTS } from './handoff-mutants.js';
 import { IDENTITY_MUTANTS } from './identity-mutants.js';
+import { LINEARIZABILITY_MUTANTS } from './linearizability-mutants.js';
 import { MISTAKE_MUTANTS } from './mistake-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
 import { OLD_MACHINE_MUTANTS } from './old-machine-mutants.js';
@@ -30,6 +31,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...STOP_MUTANTS,
   ...HANDOFF_MUTANTS,
   ...IDENTITY_MUTANTS,
+  ...LINEARIZABILITY_MUTANTS,
   ...MISTAKE_MUTANTS,
   ...MODEL_MUTANTS,
   ...OLD_MACHINE_MUTANTS,

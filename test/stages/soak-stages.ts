@@ -111,8 +111,9 @@ const STAGES: readonly Stage[] = [
     name: 'jepsen',
     usesBundle: true,
     serial: [
-      ...shards('jepsen --campaign 23', 4, { seed: JEPSEN_SEED, minutes: 4.5 }),
-      ...shards('jepsen --campaign 23 --combined --seconds 10', 2, { seed: JEPSEN_SEED, minutes: 5 }),
+      ...shards('jepsen --campaign 24', 4, { seed: JEPSEN_SEED, minutes: 4.5 }),
+      ...shards('jepsen --campaign 24 --combined --seconds 10', 2, { seed: JEPSEN_SEED, minutes: 5 }),
+      ...shards('jepsen --campaign 20 --allocs 0', 4, { seed: JEPSEN_SEED, minutes: 4 }),
     ],
   },
   {

@@ -52,6 +52,7 @@ const GUARANTEES: Stage = {
   serial: [
     files('jepsen/allocation'),
     files('jepsen/membership'),
+    files('jepsen/sections'),
     files('jepsen/moves'),
     files('jepsen/keys'),
     files('jepsen/readers'),

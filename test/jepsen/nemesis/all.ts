@@ -12,7 +12,7 @@ import { cpuLimit, cpuQuota, fileLimit } from './limits.js';
 import type { Nemesis } from './nemesis.js';
 import { blockedInbound, cutConnections, delay, loss, partition } from './network.js';
 import { drain, leaderTransfer, membership } from './operators.js';
-import { kill, pauseNodes, rollingRestart } from './processes.js';
+import { kill, pausedLeader, pauseNodes, rollingRestart } from './processes.js';
 
 /** All nemeses (fault injectors), in the order in which a campaign runs them. */
 export const NEMESES: readonly Nemesis[] = [
@@ -39,7 +39,11 @@ export const NEMESES: readonly Nemesis[] = [
   slowDisks,
   cpuLimit,
   blockedInbound,
+  pausedLeader,
 ];
+
+/** The nemeses that can strike a world without AllocSvrs. */
+export const STORE_NEMESES = NEMESES.filter((nemesis) => ![clock, drain, cpuLimit, blockedInbound].includes(nemesis));
 
 /** Returns a function that says why this machine cannot meet a need, or undefined if it can. It caches results. */
 export function machineLimits(): (need: Need) => string | undefined {

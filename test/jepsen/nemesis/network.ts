@@ -13,7 +13,7 @@ export const partition: Nemesis = {
   name: 'partition',
   needs: ['proxy'],
   async strike(world, random) {
-    const shape = random.pick(SHAPES);
+    const shape = random.pick(SHAPES.filter(({ needsAllocs }) => !needsAllocs || world.allocs.length > 0));
     const pairs = shape
       .pairs(world, random)
       .map(([one, other]): Pair => [world.cluster.machineOf(one), world.cluster.machineOf(other)])
@@ -119,6 +119,7 @@ export const cutConnections: Nemesis = {
 
 interface Shape {
   readonly name: string;
+  readonly needsAllocs?: true;
   pairs(world: World, random: SeededRandom): readonly Pair[];
   isOneWay?(world: World): boolean | undefined;
 }
@@ -151,11 +152,13 @@ const SHAPES: readonly Shape[] = [
   },
   {
     name: 'AllocSvrs from stores',
+    needsAllocs: true,
     pairs: ({ stores, allocs }, random) =>
       some(allocs, random).flatMap((alloc) => stores.map((store): Pair => [alloc, store])),
   },
   {
     name: 'clients from AllocSvrs',
+    needsAllocs: true,
     pairs: ({ allocs }, random) => some(allocs, random).map((alloc): Pair => [OUTSIDE, alloc]),
   },
 ];

@@ -1,9 +1,14 @@
 import { readFileSync } from 'node:fs';
 import type { SeededRandom } from '../../harness/seeded-random.js';
-import { pause } from '../../harness/until.js';
+import { pause, until } from '../../harness/until.js';
 import { LEASE_MS, type World } from '../world.js';
 import type { Nemesis } from './nemesis.js';
 import { isAlive } from '../../harness/processes/is-alive.js';
+
+const ELECTION_LIMIT_MS = 20_000;
+/** The new leader commits for this long, so that the calls which wait at the former one began after its commits. */
+const BEHIND_MS = 1_500;
+const AWAKE_ALONE_MS = 500;
 
 /** Sends SIGKILL to one node, to a minority of the stores and some AllocSvrs, or to all nodes, and restarts them. */
 export const kill: Nemesis = {
@@ -33,7 +38,7 @@ export const pauseNodes: Nemesis = {
   async strike(world, random) {
     const victims = [
       ...new Set([
-        random.chance(0.6) ? random.pick(world.allocs) : await world.anyStore(random),
+        world.allocs.length > 0 && random.chance(0.6) ? random.pick(world.allocs) : await world.anyStore(random),
         random.pick(world.nodes),
       ]),
     ].slice(0, 1 + random.below(2));
@@ -53,6 +58,35 @@ export const pauseNodes: Nemesis = {
 };
 
 /**
+ * Pauses the leader until another store has replaced it, and wakes it before its peers' messages can reach it. It then
+ * finds its callers' requests, and nothing that says that it was deposed. After a plain pause, that is a race.
+ */
+export const pausedLeader: Nemesis = {
+  name: 'paused-leader',
+  needs: ['proxy'],
+  async strike({ cluster, stores, wires }) {
+    const leader = await cluster.leader();
+    const peers = stores.filter((name) => name !== leader);
+    if (peers.length < 2) return { what: `no majority can replace ${leader}`, proof: undefined };
+    let successor: string;
+    cluster.signal(leader, 'SIGSTOP');
+    try {
+      await wires.cut(peers.map((peer) => ({ from: peer, to: leader })));
+      successor = await until(`a peer replaces ${leader}`, ELECTION_LIMIT_MS, async () => {
+        const statuses = await Promise.all(peers.map((name) => cluster.storeStatus(name)));
+        return peers.find((_, at) => statuses[at]?.raftRole === 'leader');
+      });
+      await pause(BEHIND_MS);
+    } finally {
+      cluster.signal(leader, 'SIGCONT');
+      await pause(AWAKE_ALONE_MS);
+      await wires.heal();
+    }
+    return { what: `SIGSTOP ${leader}, which wakes cut off from its peers`, proof: `${successor} led meanwhile` };
+  },
+};
+
+/**
  * Restarts either all stores, or all AllocSvrs and gateways, one at a time with SIGTERM. After each restart it waits
  * until the cluster is healthy.
  */
@@ -60,7 +94,8 @@ export const rollingRestart: Nemesis = {
   name: 'rolling-restart',
   needs: [],
   async strike(world, random) {
-    const names = world.processesOf(random.chance(0.5) ? [...world.allocs, ...world.gateways] : world.stores);
+    const isOfAllocs = world.allocs.length > 0 && random.chance(0.5);
+    const names = world.processesOf(isOfAllocs ? [...world.allocs, ...world.gateways] : world.stores);
     const ends: (number | string | null)[] = [];
     for (const name of names) {
       await world.holding([name], async () => {
@@ -78,6 +113,7 @@ export const rollingRestart: Nemesis = {
 
 async function victimsOf(world: World, random: SeededRandom): Promise<readonly string[]> {
   const draw = random.below(10);
+  if (world.allocs.length === 0) return draw < 8 ? [await world.anyStore(random)] : world.nodes;
   if (draw < 4) return [random.pick(world.allocs), ...world.gateways.filter(() => random.chance(0.3))];
   if (draw < 7) return [await world.anyStore(random)];
   if (draw < 9) return [await world.anyStore(random), random.pick(world.allocs)];

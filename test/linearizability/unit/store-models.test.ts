@@ -1,7 +1,15 @@
 import { expect } from 'chai';
 import type { Call } from '../../harness/history/model.js';
-import { type SectionInput, type SectionOutput, type SectionRecord, sectionRecord } from '../section-record.js';
+import { findStaleRead } from '../../harness/history/routing-reads.js';
 import { search } from '../../harness/history/search.js';
+import {
+  NEW_SECTION,
+  type SectionInput,
+  type SectionOutput,
+  type SectionRecord,
+  sectionRecord,
+  withGrants,
+} from '../../harness/history/section-record.js';
 import {
   type VersionedInput,
   type VersionedOutput,
@@ -50,9 +58,55 @@ describe('sectionRecord', () => {
   it('accepts one release that lowers maxSeq to trueMax, and flags a trueMax below base', () => {
     const release = { type: 'release', epoch: 3, trueMax: 150n } as const;
     expect(
-      verdict([release, { type: 'done' }], [release, refused], [read, record({ maxSeq: 150n, isOwned: false })]),
+      verdict(
+        [release, { type: 'done' }],
+        [release, refused],
+        [read, record({ base: 150n, maxSeq: 150n, isOwned: false })],
+      ),
     ).to.equal('ok');
     expect(verdict([{ ...release, trueMax: 99n }, { type: 'done' }])).to.equal('illegal');
+  });
+
+  describe('with the grants that a history implies', () => {
+    const implied = (...steps: readonly Step<SectionInput, SectionOutput>[]) =>
+      search(sectionRecord(NEW_SECTION), withGrants(inTurn(steps), 50n)).type;
+    const first = record({ epoch: 1, base: 0n, maxSeq: 50n });
+    const third = record({ epoch: 3, base: 130n, maxSeq: 180n });
+
+    it('accepts epochs that no call saw', () => {
+      expect(implied([read, first], [raise(1, 80n), raised(80n)], [read, third])).to.equal('ok');
+    });
+
+    it('flags a grant below an acknowledged raise', () => {
+      expect(implied([read, first], [raise(1, 90n), raised(90n)], [read, third])).to.equal('illegal');
+    });
+
+    it('flags a read of a former epoch', () => {
+      expect(implied([read, record({ epoch: 2, base: 50n, maxSeq: 100n })], [read, first])).to.equal('illegal');
+    });
+
+    it('flags a refusal that only a grant after the last read could explain', () => {
+      expect(implied([raise(1, 80n), refused], [read, first], [raise(1, 90n), refused])).to.equal('illegal');
+    });
+  });
+});
+
+describe('findStaleRead', () => {
+  const read = (value: number, [invokedAt, returnedAt]: readonly [number, number], isConfirmed = true) => ({
+    method: 'GetRoute',
+    version: { generation: 1, value },
+    isConfirmed,
+    invokedAt,
+    returnedAt,
+  });
+
+  it('flags a confirmed read of an older version than any earlier read returned', () => {
+    const [newer, stale] = [read(8, [0, 1], false), read(7, [4, 5])];
+    expect(findStaleRead([stale, read(7, [2, 3], false), newer])).to.deep.equal({ stale, newer });
+  });
+
+  it('accepts an older version from an overlapping or an unconfirmed read', () => {
+    expect(findStaleRead([read(8, [0, 2]), read(7, [2, 3]), read(6, [4, 5], false)])).to.equal(undefined);
   });
 });
 

@@ -1,9 +1,9 @@
-import { unreachable } from '../../src/base/assert.js';
-import type { Model } from '../harness/history/model.js';
+import { unreachable } from '../../../src/base/assert.js';
+import type { Call, Model } from './model.js';
 
 /**
- * What a StoreSvr keeps of one section. An epoch has one owner, so it stands for owner and incarnation too. `isOwned`
- * false: it was released.
+ * The committed record of one section. An epoch has one owner, so it also stands for the owner and its incarnation.
+ * `isOwned` is false before the first grant and after a release.
  */
 export interface SectionRecord {
   readonly epoch: number;
@@ -16,22 +16,22 @@ export type SectionInput =
   | { readonly type: 'read' }
   | { readonly type: 'raise'; readonly epoch: number; readonly to: bigint }
   | { readonly type: 'release'; readonly epoch: number; readonly trueMax: bigint }
-  /**
-   * The arbiter's. Nobody who records sees one happen: put it down with an unknown outcome from when it could happen.
-   */
+  /** Only the arbiter grants, so no caller can record this call. withGrants() adds it to a history. */
   | { readonly type: 'grant'; readonly epoch: number; readonly raiseBy: bigint };
 
-/** `refused`: by the fence, as the epoch is over. Any other refusal that is definite is no call at all. */
+/** `refused` is the state machine's refusal. A call that fails definitely for another reason is not recorded. */
 export type SectionOutput =
   | { readonly type: 'record'; readonly record: SectionRecord }
   | { readonly type: 'raised'; readonly maxSeq: bigint }
   | { readonly type: 'done' }
   | { readonly type: 'refused' };
 
-/**
- * The StoreSvr API as one section sees it (fence, grant, release). Use one for each section. The state is the record as
- * text.
- */
+export type SectionCall = Call<SectionInput, SectionOutput>;
+
+/** The record of a section that has never had an owner. */
+export const NEW_SECTION: SectionRecord = { epoch: 0, base: 0n, maxSeq: 0n, isOwned: false };
+
+/** Models the raises, releases, grants and reads of one section. The state is the record as text. */
 export function sectionRecord(initial: SectionRecord): Model<string, SectionInput, SectionOutput> {
   return {
     initial: textOf(initial),
@@ -51,7 +51,31 @@ export function sectionRecord(initial: SectionRecord): Model<string, SectionInpu
   };
 }
 
-/** Undefined: refused. */
+/**
+ * Adds a grant for each epoch up to the highest that was read. A grant has an unknown outcome, and begins with the last
+ * call that saw an earlier epoch, because it cannot have taken effect before that call.
+ */
+export function withGrants(calls: readonly SectionCall[], raiseBy: bigint): SectionCall[] {
+  const lastSeenAt: (number | undefined)[] = [];
+  for (const call of calls) {
+    const epoch = epochSeenBy(call);
+    if (epoch !== undefined) lastSeenAt[epoch] = Math.max(lastSeenAt[epoch] ?? 0, call.invokedAt);
+  }
+  const grants: SectionCall[] = [];
+  for (let epoch = 1, invokedAt = 0; epoch < lastSeenAt.length; epoch += 1) {
+    invokedAt = Math.max(invokedAt, lastSeenAt[epoch - 1] ?? 0);
+    grants.push({ input: { type: 'grant', epoch, raiseBy }, output: undefined, invokedAt, returnedAt: invokedAt });
+  }
+  return [...calls, ...grants];
+}
+
+function epochSeenBy({ input, output }: SectionCall): number | undefined {
+  if (output === undefined || output.type === 'refused') return undefined;
+  if (output.type === 'record') return output.record.epoch;
+  return input.type === 'read' ? undefined : input.epoch;
+}
+
+/** Returns undefined if the state machine must refuse the call. */
 function applied(
   before: SectionRecord,
   input: Exclude<SectionInput, { readonly type: 'read' }>,
@@ -64,7 +88,7 @@ function applied(
         : undefined;
     case 'release': {
       const isFitting = isOwned && input.epoch === epoch && base <= input.trueMax && input.trueMax <= maxSeq;
-      return isFitting ? { ...before, maxSeq: input.trueMax, isOwned: false } : undefined;
+      return isFitting ? { epoch, base: input.trueMax, maxSeq: input.trueMax, isOwned: false } : undefined;
     }
     case 'grant':
       return input.epoch === epoch + 1

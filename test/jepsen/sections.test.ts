@@ -1,0 +1,40 @@
+import { expect } from 'chai';
+import { skip } from '../harness/skip.js';
+import { machineLimits } from './nemesis/all.js';
+import { pausedLeader } from './nemesis/processes.js';
+import { runOnce, type RunReport } from './run.js';
+import { showCounts } from './workload.js';
+
+/** This is time for two or three faults. `npm run jepsen -- --allocs 0` runs for longer, and with all others. */
+const SECONDS = 6;
+
+describe('stores whose leader is paused, and wakes before its peers can reach it', function () {
+  this.timeout(180_000);
+  let report: RunReport;
+
+  before(async function () {
+    const whyNot = machineLimits();
+    const missing = whyNot('proxy');
+    if (missing !== undefined) skip(this, missing);
+    report = await runOnce({
+      seed: 21,
+      seconds: SECONDS,
+      nemeses: [pausedLeader],
+      stores: 3,
+      allocs: 0,
+      combined: false,
+      inNamespaces: whyNot('namespaces') === undefined,
+      out: undefined,
+    });
+    console.log(`      ${report.strikes.length} faults, ${showCounts(report)}`);
+  });
+
+  // Mutants name this test, so it must not fail for a run that is merely invalid.
+  it('keep their sections and routing linearizable', () => {
+    expect(report.verdict, report.problems.join('\n')).to.not.equal('violation');
+  });
+
+  it('serve every kind of call before and after the faults', () => {
+    expect(report.problems).to.deep.equal([]);
+  });
+});
