@@ -10,6 +10,8 @@ import (
 const (
 	// sampleEvery is how often a feed reads for an idle poll. Rows above their counter would otherwise never be seen.
 	sampleEvery = time.Minute
+	// followIdleAfter is how long a new follow must have had no news before it counts as an idle poll.
+	followIdleAfter = time.Second
 	// confirmEvery is how often a feed asks the owner about a row, and how long that row may wait for the answer.
 	confirmEvery = time.Second
 )

@@ -31,6 +31,8 @@ type deviceReader[ID FeedID, Row any] struct {
 	latest int64
 	// hasHint is true if a row may have been committed since the last read began.
 	hasHint bool
+	// isSample is true if a follow must read once without news, in case its rows are above the counter.
+	isSample bool
 	// news has only the newest range, so a slow device costs no memory.
 	news chan Range
 	// markChanged is nil unless the counter is busy.
@@ -65,27 +67,35 @@ func (d *deviceReader[ID, Row]) sync(wait time.Duration) (page Page[Row], err er
 }
 
 func (d *deviceReader[ID, Row]) follow(deliver func(Page[Row]) error) error {
-	for {
-		if !d.hasRest {
-			if err := d.await(nil); err != nil {
-				return err
-			}
-		}
+	err := d.awaitNewsOrSample()
+	for err == nil {
 		after := d.cursor
-		page, err := d.nextPage()
-		if err == nil && (len(page.Rows) > 0 || d.cursor > after) {
+		var page Page[Row]
+		if page, err = d.nextPage(); err == nil && (len(page.Rows) > 0 || d.cursor > after) {
 			err = deliver(page)
 		}
-		if err != nil {
-			return err
+		if err == nil && !d.hasRest {
+			err = d.await(nil)
 		}
 	}
+	return err
+}
+
+// awaitNewsOrSample competes for the feed's samples until this follow gets one, or has news and so reads anyway.
+func (d *deviceReader[ID, Row]) awaitNewsOrSample() error {
+	for wait := followIdleAfter; !d.isSample; wait = sampleEvery {
+		if err := d.await(time.After(wait)); err != nil || d.hasHint {
+			return err
+		}
+		d.isSample = d.feed.check.samples.take(sampleEvery)
+	}
+	return nil
 }
 
 // nextPage retries failed callbacks. Its page is empty if there is nothing to read.
 func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 	for backoff := backoffMin; d.ctx.Err() == nil; backoff = min(2*backoff, backoffMax) {
-		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest) {
+		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest || d.isSample) {
 			page, err = d.read()
 		}
 		if err == nil || Code(err) == "INVALID_ARGUMENT" {
@@ -153,7 +163,7 @@ func (d *deviceReader[ID, Row]) awaitRaise(queued *raise) error {
 
 func (d *deviceReader[ID, Row]) read() (Page[Row], error) {
 	page, err := d.page(d.safe, d.scan)
-	d.hasHint = err != nil
+	d.hasHint, d.isSample = err != nil, false
 	return page, err
 }
 

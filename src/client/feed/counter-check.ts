@@ -5,6 +5,8 @@ import { showTarget, type Target } from '../routing/table.js';
 
 /** How often a feed reads for an idle poll, although the owner says that there is nothing new. */
 export const SAMPLE_EVERY_MS = 60_000;
+/** How long a new follow must have had no news before it counts as an idle poll. */
+export const FOLLOW_IDLE_AFTER_MS = 1_000;
 /** How often a feed asks the owner about a row, and how long that row may wait for the answer. */
 export const CONFIRM_EVERY_MS = 1_000;
 

@@ -7,7 +7,7 @@ import type { Reader } from '../reading/reader.js';
 import type { SharedWatches, WatchReader } from '../reading/shared-watches.js';
 import { higherOf } from '../reading/stable-tracker.js';
 import type { Target } from '../routing/table.js';
-import type { CounterCheck } from './counter-check.js';
+import { type CounterCheck, FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from './counter-check.js';
 import type { Marks } from './marks.js';
 import { withArgument } from './options.js';
 import { type Page, Paging, type PagingOptions } from './paging.js';
@@ -64,6 +64,9 @@ export class DeviceReader<Row, Id> implements WatchReader {
   /** Something has happened since the last raise began. */
   #isDue = false;
   #resume: (() => void) | undefined;
+  /** This follow must read once without news, in case its rows are above the counter. */
+  #isSample = false;
+  #cancelSample: (() => void) | undefined;
   /** The error that ends a follow, until next() has thrown it. */
   #failure: unknown;
 
@@ -126,14 +129,17 @@ export class DeviceReader<Row, Id> implements WatchReader {
   /** Returns the next page of a follow, or `undefined` once that has ended. Calls must not overlap. */
   async next(): Promise<Page<Row> | undefined> {
     const { clock, random, report } = this.#feed;
-    if (this.#detach === undefined && !this.#ended.aborted) this.#attach(() => this.end());
+    if (this.#detach === undefined && !this.#ended.aborted) {
+      this.#offerSample(FOLLOW_IDLE_AFTER_MS);
+      this.#attach(() => this.end());
+    }
     this.#listen({ isChecked: false });
     for (let attempt = 0; !this.#ended.aborted; ) {
       try {
         if (attempt === 0 && !this.#paging.hasRest) await this.#untilDue();
         await this.raise();
         const after = this.#paging.cursor;
-        if (this.#safe > after || this.#expectsEarlyRows || this.#paging.hasRest) {
+        if (this.#safe > after || this.#expectsEarlyRows || this.#paging.hasRest || this.#isSample) {
           const page = await this.read();
           if (page.rows.length > 0 || this.#paging.cursor > after) return page;
         }
@@ -156,6 +162,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
   end(reason?: unknown): void {
     this.#ended.abort(reason);
     this.#detach?.();
+    this.#cancelSample?.();
     this.#feed.marks?.removeListener(this.#device.key, this.#wake);
     this.#leaveWatch?.();
     this.#wake();
@@ -166,6 +173,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
     this.#upTo = higherOf(this.#upTo, upTo);
     this.#latest = higherOf(this.#latest, latest);
     this.#hasHint = true;
+    this.#cancelSample?.();
     this.#wake();
   }
 
@@ -180,6 +188,15 @@ export class DeviceReader<Row, Id> implements WatchReader {
 
   get #expectsEarlyRows(): boolean {
     return this.#hasHint && this.#paging.acceptsEarlyRows;
+  }
+
+  /** Competes for the feed's samples until this follow gets one, or has news and so reads anyway. */
+  #offerSample(afterMs: number): void {
+    this.#cancelSample = this.#feed.clock.after(afterMs, () => {
+      this.#isSample = this.#feed.check.takeSample();
+      if (this.#isSample) this.#wake();
+      else this.#offerSample(SAMPLE_EVERY_MS);
+    });
   }
 
   /** A closed feed is an error for a follow too, so that its endpoint can send the device to another process. */
@@ -243,6 +260,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
 
   async read(): Promise<Page<Row>> {
     this.#hasHint = false;
+    this.#isSample = false;
     for (;;) {
       const scan = this.#paging.newScan(this.#safe);
       let state;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { ABANDONED_MAX } from '../../../src/client/feed/callback-queue.js';
-import { CONFIRM_EVERY_MS } from '../../../src/client/feed/counter-check.js';
+import { CONFIRM_EVERY_MS, FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
 import { violation } from '../violation.js';
 import { Copy, failDatabase, Gate, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
 
@@ -113,6 +113,47 @@ const WRONG_COUNTERS: Scenarios = {
       expect(feed.warnings[0], call).to.match(new RegExp(`${a}.* ${seq}\\b.* (key|uid) .* ${cursor}\\b`));
       expect(feed.reported).to.deep.equal([]);
     }
+  },
+
+  async 'follow samples a counter without news, and warns of rows above it'({ a, b, table, open, write, until }) {
+    const cursor = await write(b, 'right');
+    for (const id of [a, b]) (await table.begin(id, 1_234_567n, ['seeded']))!();
+    for (const [id, from, settings] of [
+      [a, '0', {}],
+      [a, '0', { shared: true }],
+      [a, '0', { early: false }],
+      [b, cursor, {}],
+    ] as const) {
+      const feed = await open(settings);
+      const warningCount = feed.warnings.length;
+      const copy = Copy.following(feed.follow(id, from));
+      await until(() => feed.warnings.length > warningCount);
+      expect(feed.warnings.at(-1)).to.match(new RegExp(`${id}.* 1234567\\b`));
+      if (!('early' in settings)) await until(() => copy.arrivals.includes('seeded'));
+    }
+  },
+
+  async 'makes one query for many follows of an empty inbox, which still get its first row'(scene) {
+    const { a, table, write, until, pause } = scene;
+    const feed = await scene.open();
+    const copies = times(20, () => Copy.following(feed.follow(a, '0')));
+    await until(() => table.reads.length > 0);
+    await pause(2 * FOLLOW_IDLE_AFTER_MS);
+    expect(table.reads).to.have.length(1);
+    await write(a, 'first');
+    await until(() => copies.every(({ arrivals }) => arrivals.join() === 'first'));
+  },
+
+  async 'gives a later sample to a follow that found the first one taken (long)'(scene) {
+    const { a, b, table, until, pause } = scene;
+    (await table.begin(b, 1_234_567n, ['seeded']))!();
+    const feed = await scene.open();
+    Copy.following(feed.follow(a, '0'));
+    await until(() => table.reads.length === 1);
+    const copy = Copy.following(feed.follow(b, '0'));
+    await pause(SAMPLE_EVERY_MS);
+    await until(() => copy.arrivals.includes('seeded'));
+    expect(table.reads.map(({ id }) => id)).to.deep.equal([a, b]);
   },
 
   async 'asks the owner about such rows at most once a second'({ a, table, open, pause, nowMs }) {

@@ -9,6 +9,8 @@ from .owners import Owners
 
 SAMPLE_EVERY_S = 60
 """How often a feed reads for an idle poll, although the owner says that there is nothing new."""
+FOLLOW_IDLE_AFTER_S = 1
+"""How long a new follow must have had no news before it counts as an idle poll."""
 CONFIRM_EVERY_S = 1
 """How often a feed asks the owner about a row, and how long that row may wait for the answer."""
 

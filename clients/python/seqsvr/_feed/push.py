@@ -5,7 +5,8 @@ import random
 import time
 
 from .._errors import SeqError
-from .device_reader import DeviceReader, ReadMode
+from .counter_check import FOLLOW_IDLE_AFTER_S, SAMPLE_EVERY_S
+from .device_reader import DeviceReader, Heard, ReadMode
 from .paging import Page
 
 BACKOFF_MIN_S = 0.2
@@ -16,6 +17,7 @@ class Push(DeviceReader):
     _unshared_mode = ReadMode.AFTER_REQUEST
     _backoff_s: float = BACKOFF_MIN_S
     _retry_at = 0.0
+    _sample_at: float | None = None
 
     async def next(self) -> Page | None:
         """Returns the next page, or None once the follow has ended. It may be cancelled."""
@@ -24,18 +26,35 @@ class Push(DeviceReader):
             try:
                 await self.advance()
                 after = paging.cursor
-                if self._safe > after or self._expects_early_rows or paging.has_rest:
+                is_sample, sample_in_s = self._offer_sample()
+                if self._safe > after or self._expects_early_rows or paging.has_rest or is_sample:
                     page = await self.read()
                     self._backoff_s = BACKOFF_MIN_S
                     if page.rows or paging.cursor > after:
                         return page
                 else:
-                    await self._wait_any(math.inf, self._news, self._mark_changed)
+                    await self._wait_any(sample_in_s, self._news, self._mark_changed)
             except Exception as error:
                 await self.fail(error)
         if self._ended.value:
             raise self._ended.value
         return None
+
+    def _offer_sample(self) -> tuple[bool, float]:
+        """Returns whether to read now as the feed's sample, and the time until the next offer.
+
+        A follow competes for the samples until it gets one, or has news and so reads anyway.
+        """
+        now = time.monotonic()
+        if self._sample_at is None:
+            self._sample_at = now + FOLLOW_IDLE_AFTER_S
+        is_sample = False
+        if self._heard is Heard.HINT:
+            self._sample_at = math.inf
+        elif now >= self._sample_at:
+            is_sample = self._table.check.take_sample()
+            self._sample_at = math.inf if is_sample else now + SAMPLE_EVERY_S
+        return is_sample, self._sample_at - now
 
     async def is_ready(self) -> bool:
         """Waits for the end of a backoff. Returns False once the follow has ended."""

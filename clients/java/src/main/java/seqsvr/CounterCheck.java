@@ -9,7 +9,10 @@ import java.util.concurrent.CompletableFuture;
 /** Notices a feed whose rows got their numbers from another counter than the one it follows. */
 final class CounterCheck {
   /** How often a feed reads for an idle poll, although the owner says that nothing is new. */
-  private static final long SAMPLE_EVERY_MS = 60_000;
+  static final long SAMPLE_EVERY_MS = 60_000;
+
+  /** How long a new follow must have had no news before it counts as an idle poll. */
+  static final long FOLLOW_IDLE_AFTER_MS = 1_000;
 
   /** How often a feed asks the owner about a row, and how long the row may wait for the answer. */
   private static final long CONFIRM_EVERY_MS = 1_000;

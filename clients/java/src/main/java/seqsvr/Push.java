@@ -4,6 +4,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static seqsvr.FeedRuntime.errorOf;
 
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
@@ -25,6 +26,11 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   private Feed.Page<Row> unsent;
 
   private long backoffMs = BACKOFF_MIN_MS;
+
+  /** Whether this follow must read once without news, in case its rows are above the counter. */
+  private boolean isSample;
+
+  private Future<?> sampleTimer = completedFuture(null);
 
   Push(
       Feed<Id, Row> feed,
@@ -79,6 +85,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   @Override
   void onEnd(Throwable error) {
     unsent = null;
+    sampleTimer.cancel(false);
     delivery.thenRun(
         () -> {
           slot.complete(null);
@@ -89,7 +96,24 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   private void begin() {
     runtime.waiting.add(ended);
     listen();
+    offerSample(CounterCheck.FOLLOW_IDLE_AFTER_MS);
     awaitNews();
+  }
+
+  /** Competes for the feed's samples until this follow gets one, or has news and reads anyway. */
+  private void offerSample(long afterMs) {
+    sampleTimer = runtime.loop.at(Deadline.inMs(afterMs), this::takeSample);
+  }
+
+  private void takeSample() {
+    if (hasHint) return;
+    isSample = runtime.check.takeSample();
+    if (isSample) {
+      latest = Math.max(latest, paging.cursor); // Without news, the counter stands at the cursor.
+      due.complete(null);
+    } else {
+      offerSample(CounterCheck.SAMPLE_EVERY_MS);
+    }
   }
 
   private void awaitNews() {
@@ -111,7 +135,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
    * because that would split the devices of one message into several reads.
    */
   private void readIfDue() {
-    if (safe == paging.cursor && !expectsEarlyRows() && !paging.hasRest) awaitNews();
+    if (safe == paging.cursor && !expectsEarlyRows() && !paging.hasRest && !isSample) awaitNews();
     else if (isShared) readNews(() -> takeSlot(this::send));
     else takeSlot(() -> readNews(this::send));
   }
@@ -124,6 +148,8 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   }
 
   private void readNews(Runnable next) {
+    isSample = false;
+    sampleTimer.cancel(false);
     long after = paging.cursor;
     read(
         page -> {
