@@ -5,6 +5,8 @@ import { syncFile } from '../base/durable-file.js';
 import { hasCode } from '../base/errors.js';
 
 export const SYNC_PROBE_EVERY_MS = 5_000;
+/** It has no extension, so that nodemon and Jest ignore it if a developer keeps the data inside a project. */
+export const SYNC_PROBE_FILE = 'sync-probe';
 
 interface SyncProbeOptions {
   readonly clock: Clock;
@@ -20,6 +22,7 @@ export class SyncProbe {
   /** `undefined` between two syncs. */
   #startedMs: number | undefined;
   #lastMs = 0;
+  #hasFile = false;
 
   constructor({ clock, dataDir, onFatal }: SyncProbeOptions, sync = touchAndSync) {
     this.#clock = clock;
@@ -27,7 +30,9 @@ export class SyncProbe {
       if (this.#startedMs !== undefined) return;
       const startedMs = clock.nowMs();
       this.#startedMs = startedMs;
-      void sync(join(dataDir, 'identity.json'), clock.wallMs() / 1_000)
+      // The file is created only once, so that it does not return to a directory that an operator has emptied.
+      void sync(join(dataDir, SYNC_PROBE_FILE), this.#hasFile ? 'r+' : 'a', clock.wallMs() / 1_000)
+        .then(() => (this.#hasFile = true))
         .catch((error: unknown) => {
           // Other errors, such as a deleted file or a lack of file descriptors, say nothing about the disk.
           if (hasCode(error, 'EIO', 'EROFS')) onFatal(error);
@@ -45,9 +50,9 @@ export class SyncProbe {
   }
 }
 
-/** New timestamps give the file system something to write, and leave the content alone. */
-async function touchAndSync(path: string, unixSeconds: number): Promise<void> {
-  const file = await open(path, 'r+');
+/** New timestamps give the file system something to write, and need no free space. */
+async function touchAndSync(path: string, flags: 'a' | 'r+', unixSeconds: number): Promise<void> {
+  const file = await open(path, flags);
   try {
     // Only the file's owner may set its timestamps. The sync is still worth trying without them.
     await file.utimes(unixSeconds, unixSeconds).catch((error: unknown) => {

@@ -1,5 +1,9 @@
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import { SYNC_PROBE_EVERY_MS, SyncProbe } from '../../../src/daemon/sync-probe.js';
+import { eventually } from '../../harness/until.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('SyncProbe', () => {
@@ -16,6 +20,28 @@ describe('SyncProbe', () => {
     pending[1]!();
     await clock.elapse(1);
     expect(probe.syncMs).to.be.at.most(1);
+  });
+
+  it('touches a file without an extension, and does not create it again in an emptied directory', async () => {
+    const [clock, dataDir] = [new VirtualClock(), mkdtempSync(join(tmpdir(), 'seqsvr-probe-'))];
+    const probe = new SyncProbe({ clock, dataDir, onFatal: () => expect.fail() });
+    // The age of a running sync grows with the clock, and the duration of a finished one does not.
+    const namesAfterSync = async (): Promise<string[]> => {
+      await clock.elapse(SYNC_PROBE_EVERY_MS);
+      await eventually('the sync has ended', async () => {
+        const before = probe.syncMs;
+        await clock.elapse(1);
+        expect(probe.syncMs).to.equal(before);
+      });
+      return readdirSync(dataDir);
+    };
+    try {
+      expect(await namesAfterSync()).to.deep.equal(['sync-probe']);
+      rmSync(join(dataDir, 'sync-probe'));
+      expect(await namesAfterSync()).to.deep.equal([]);
+    } finally {
+      rmSync(dataDir, { recursive: true });
+    }
   });
 
   for (const [code, fatalCount] of [
