@@ -58,6 +58,8 @@ export interface AllocServerOptions {
   readonly hostAddresses?: readonly string[] | undefined;
   /** Asks at the advertised address for another process with this name, before it registers. Defaults to false. */
   readonly mayHaveNamesake?: boolean;
+  /** Runs before each attempt to register. If it rejects with a retryable error, that attempt fails. */
+  readonly beforeRegistering?: (() => Promise<void>) | undefined;
   /** Chosen by the supervisor that spawned this process. Defaults to a random one. */
   readonly incarnation?: Incarnation;
   /** Interval between lease renewals, at most a quarter of the lease. */
@@ -307,9 +309,10 @@ function createNode(
     standbyRenewEveryMs: options.standbyRenewEveryMs,
     probe: probe && ((address) => probe(address, clock)),
     reached,
-    checkName: options.mayHaveNamesake
-      ? (address, call) => requireNoNamesake({ id, address, store, clock, wire }, call)
-      : undefined,
+    checkName: async (address, call) => {
+      await options.beforeRegistering?.();
+      if (options.mayHaveNamesake) await requireNoNamesake({ id, address, store, clock, wire }, call);
+    },
     pull: pullOver(peers, { allocId: id, incarnation }),
     ...optional('saved', saved),
     ...optional('limits', options.limits),

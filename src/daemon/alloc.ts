@@ -60,9 +60,9 @@ export const ALLOC_LEVELS = {
 export interface AllocContext extends ProcessContext {
   /**
    * Present if the process also runs a store, so that it must outlive an incarnation. A stop calls `onDrained` once the
-   * sections have left, before the gateways close.
+   * sections have left, before the gateways close. Each attempt to register awaits `requireMember` first.
    */
-  readonly besideStore?: { readonly onDrained: () => void };
+  readonly besideStore?: { readonly onDrained: () => void; readonly requireMember: () => Promise<void> };
 }
 
 /** The composition root of an AllocSvr: wires it to the clock, randomness and log of the process. */
@@ -179,6 +179,7 @@ async function startAlloc(
     clock: context.clock,
     random: context.random,
     observe: observeAll(...observers),
+    beforeRegistering: context.besideStore?.requireMember,
     onFatal: (error) => context.fail(error),
     version: programVersion(),
   };

@@ -1,6 +1,6 @@
 import { DrainDeadline } from '../alloc/drain-deadline.js';
-import { every, sleep } from '../base/clock.js';
-import { refusalOf } from '../base/errors.js';
+import { type Clock, every, sleep } from '../base/clock.js';
+import { refusalOf, SeqError } from '../base/errors.js';
 import type { StoreNode } from '../store/node.js';
 import type { AllocContext } from './alloc.js';
 import {
@@ -17,6 +17,9 @@ import type { StoreContext } from './store.js';
 /** Processes that are told to stop within this time of each other count as stopping together. */
 const STOP_SKEW_MS = 1_000;
 const DRAIN_POLL_EVERY_MS = 100;
+/** How long a starting AllocSvr waits for a peer to accept the store beside it. After that, it registers anyway. */
+export const PEER_WAIT_MS = 10_000;
+const PEER_POLL_EVERY_MS = 10;
 
 /** Starts each role with the given context. */
 interface CombinedRoles {
@@ -73,13 +76,31 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
         handOver(own, context).catch(fail);
     });
   }
-  // The store stops while the gateways close, so that callers who stay long cannot use up its time.
-  const alloc = roles.alloc({ ...context, besideStore: { onDrained: () => void stopStore().catch(fail) } });
+  const peerWaitEndMs = clock.nowMs() + PEER_WAIT_MS;
+  const besideStore = {
+    // The store stops while the gateways close, so that callers who stay long cannot use up its time.
+    onDrained: () => void stopStore().catch(fail),
+    requireMember: async () => own && requireMember(own.node, { clock, endMs: peerWaitEndMs }),
+  };
+  const alloc = roles.alloc({ ...context, besideStore });
   const ready = alloc.then(({ address }) => {
     startingAlloc = undefined;
     return address;
   });
   return { address: store.address, ready, stop };
+}
+
+/**
+ * A machine that was replaced while it was off learns that from the first peer that it reaches, and then exits. If its
+ * AllocSvr had registered by then, the cluster would wait for it to come back. Throws UNAVAILABLE for a removed store.
+ */
+async function requireMember(node: StoreNode, { clock, endMs }: { clock: Clock; endMs: number }): Promise<void> {
+  const isAccepted = (): boolean => {
+    const peers = node.state.members.filter(({ id }) => id !== node.identity.nodeId);
+    return peers.length === 0 || peers.some(({ id }) => node.transport.isConnected(id));
+  };
+  while (!node.isRemoved && clock.nowMs() < endMs && !isAccepted()) await sleep(clock, PEER_POLL_EVERY_MS);
+  if (node.isRemoved) throw new SeqError('UNAVAILABLE', 'the store of this machine was removed', { definite: true });
 }
 
 /**

@@ -123,6 +123,16 @@ describe('machines that return or are cloned', function () {
     await expectRefusal(1, [4, 2, 3], `alloc-1 runs at ${machines.hostOf(4)}`);
   });
 
+  it('ends a machine that was replaced while it was off, before its AllocSvr registers', async () => {
+    const { machines } = cluster;
+    await machines.kill(1);
+    await machines.add(4, '--replaces', machines.addressOf(1), '--yes');
+    expect(await (await machines.start(1)).ended()).to.equal(5);
+    await machines.kill(1);
+    expect((await machines.status([2, 3, 4])).nodes.map(({ name }) => name)).to.not.include('alloc-1');
+    await machines.seqctl('cluster can-stop store-2 alloc-2 --wait');
+  });
+
   it('neither hands over the leadership nor refuses the machine after an ordinary failover', async () => {
     const { active, leader } = await cluster.roles();
     await cluster.machines.kill(active);

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { sleep } from '../../../src/base/clock.js';
-import { serveCombined } from '../../../src/daemon/combined.js';
+import { PEER_WAIT_MS, serveCombined } from '../../../src/daemon/combined.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 import { STOP_LIMIT_MS, stopLimitsOf } from '../../../src/daemon/stop-limits.js';
 import type { StoreContext } from '../../../src/daemon/store.js';
@@ -15,17 +15,28 @@ const ALL_STEPS = ['drained', 'transfer', 'store stopped'];
 
 describe('serveCombined', () => {
   /** Starts fake roles, whose steps take the given times. The store leads three members. */
-  async function start({ startMs = 0, drainMs = 2_000, closeMs = 0, transferMs = 0, otherDrainMs = 0 } = {}) {
+  async function start({
+    startMs = 0,
+    drainMs = 2_000,
+    closeMs = 0,
+    transferMs = 0,
+    otherDrainMs = 0,
+    peerMs = 0,
+  } = {}) {
     const clock = new VirtualClock();
     const steps: string[] = [];
     const drainedAtMs = clock.nowMs() + otherDrainMs;
+    const connectedAtMs = clock.nowMs() + peerMs;
     const node = {
+      identity: { nodeId: 1 },
+      transport: { isConnected: () => clock.nowMs() >= connectedAtMs },
+      isRemoved: false,
       isLeading: true,
       raft: { leaderId: 1 },
       members: { list: () => [] },
       state: {
         allocs: [],
-        members: [1, 2, 3],
+        members: [1, 2, 3].map((id) => ({ id })),
         table: () => ({ allocs: [{ id: 'other' }], runs: [{ alloc: 0, sectionCount: 5 }] }),
         alloc: () => ({ state: clock.nowMs() < drainedAtMs ? 'draining' : 'joined' }),
       },
@@ -36,6 +47,7 @@ describe('serveCombined', () => {
       },
     };
     let onRemoved: StoreContext['onRemoved'];
+    let registration = 'waiting';
     const running = await serveCombined(
       {
         store: async (context) => {
@@ -44,6 +56,10 @@ describe('serveCombined', () => {
           return { address: 'store', stop: async () => void steps.push('store stopped') };
         },
         alloc: async ({ besideStore }) => {
+          besideStore?.requireMember().then(
+            () => (registration = 'allowed'),
+            (error: Error) => (registration = error.message),
+          );
           await sleep(clock, startMs);
           const stop = async (): Promise<void> => {
             await sleep(clock, drainMs);
@@ -67,7 +83,12 @@ describe('serveCombined', () => {
       await clock.elapse(durationMs);
       return steps;
     };
-    return { clock, steps, stopFor, remove: () => onRemoved?.(new RefusedError('removed')) };
+    const remove = (): void => {
+      node.isRemoved = true;
+      onRemoved?.(new RefusedError('removed'));
+    };
+    const registrationAfter = (durationMs: number) => clock.elapse(durationMs).then(() => registration);
+    return { clock, steps, stopFor, remove, registrationAfter };
   }
 
   it('stops the store within the limit although every step uses all of its time', async () => {
@@ -85,6 +106,25 @@ describe('serveCombined', () => {
   it('stops the store although the AllocSvr never starts', async () => {
     const { stopFor } = await start({ startMs: NEVER_MS });
     expect(await stopFor(2_000)).to.deep.equal(['transfer', 'store stopped']);
+  });
+
+  it('lets the AllocSvr register once a peer has accepted the store', async () => {
+    const { registrationAfter } = await start({ peerMs: 500 });
+    expect([await registrationAfter(490), await registrationAfter(30)]).to.deep.equal(['waiting', 'allowed']);
+  });
+
+  it('lets the AllocSvr register after a limit if the store reaches no peer', async () => {
+    const { registrationAfter } = await start({ peerMs: NEVER_MS });
+    expect([await registrationAfter(PEER_WAIT_MS - 20), await registrationAfter(40)]).to.deep.equal([
+      'waiting',
+      'allowed',
+    ]);
+  });
+
+  it('keeps the AllocSvr from registering if a peer says that the store was removed', async () => {
+    const { registrationAfter, remove } = await start({ peerMs: NEVER_MS });
+    remove();
+    expect(await registrationAfter(20)).to.include('was removed');
   });
 
   it('drains the AllocSvr before it exits for a removed store', async () => {
