@@ -10,8 +10,12 @@ def is_visible(counter: str, seq: int) -> bool:
     return messages.filter(inbox=counter.removeprefix("inbox/"), seq__gte=seq).exists()
 
 
+if settings.SEQSVR_URL:
+    seqsvr_redis = redis.Redis.from_url(settings.SEQSVR_URL)
+else:
+    seqsvr_redis = redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT)
 client = seqsvr.Client(
-    redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT),
+    seqsvr_redis,
     nodes=settings.SEQSVR_NODES,
     is_visible=is_visible if settings.SEQSVR_CHECKS_VISIBILITY else None,
 )

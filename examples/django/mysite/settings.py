@@ -30,6 +30,7 @@ LOGGING = {
     "root": {"handlers": ["console"], "level": "WARNING"},
 }
 
+SEQSVR_URL = os.environ.get("SEQSVR_URL")  # It overrides the next two.
 SEQSVR_HOST = os.environ.get("SEQSVR_HOST", "127.0.0.1")
 SEQSVR_PORT = int(os.environ.get("SEQSVR_PORT", "7078"))
 SEQSVR_NODES = os.environ.get("SEQSVR_NODES")
