@@ -280,6 +280,21 @@ def test_mock_works_unless_a_cluster_must_be_checked():
         seqsvr.Client(connection, cluster=A).next("a")
 
 
+def test_double_without_a_socket_is_told_to_use_a_real_node():
+    class FakeConnection(redis.Connection):  # fakeredis replaces the socket in this way.
+        def _connect(self):
+            return Mock(spec=["sendall", "shutdown", "close"])
+
+    pool = redis.ConnectionPool(connection_class=FakeConnection)
+    with pytest.raises(seqsvr.SeqError, match=r"seqsvr serve --port 0.*test double"):
+        seqsvr.Client(redis.Redis(connection_pool=pool)).write("a", lambda _: None)
+
+
+def test_url_in_place_of_a_connection_is_named():
+    with pytest.raises(seqsvr.SeqError, match=r"must be a redis\.Redis, got <class 'str'>"):
+        seqsvr.Client("redis://127.0.0.1:7078").next("a")
+
+
 def test_write_in_time_succeeds_if_its_settle_is_refused(gateway, client, short_refusals):
     assert client.write("a", lambda _: replace(gateway, REDIS)) == 1
     assert gateway.got["SEQ.SETTLE"] == []

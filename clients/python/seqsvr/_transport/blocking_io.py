@@ -39,6 +39,7 @@ from .tls import clear_thread_errors, open_socket
 
 POLL_S = 0.02
 """A connection of redis-py belongs to one thread, which looks for new readers this often."""
+NEEDS_NODE = "the connection must lead to a real node (in tests, run `seqsvr serve --port 0`)"
 
 # Clients of one pool share their connections, so a client for each request stays cheap.
 _by_pool: PerProcess[WeakKeyDictionary[Pool | Target, Connections]] = PerProcess(WeakKeyDictionary)
@@ -87,7 +88,9 @@ class BlockingIo:
 
     def _real_client(self) -> redis.Redis | None:
         """A proxy, such as Flask's or Django's, hands out the methods of the real client."""
-        client = getattr(self._get_redis().execute_command, "__self__", None)
+        if not hasattr(given := self._get_redis(), "execute_command"):
+            raise UsageError(f"connection must be a redis.Redis, got {type(given)}")
+        client = getattr(given.execute_command, "__self__", None)
         return client if isinstance(client, or_valkey(redis.Redis)) else None
 
     def _call(self, pool: Pool, limit_s: float) -> Call:
@@ -108,6 +111,8 @@ class BlockingIo:
 
         def open_limited() -> object:
             inner = open_socket(pool, connection)
+            if not hasattr(inner, "settimeout"):
+                raise UsageError(f"{NEEDS_NODE}, got a {type(inner).__name__} of a test double")
             return inner if is_link else _DeadlineSocket(inner, end, self.target)
 
         connection._connect = open_limited
