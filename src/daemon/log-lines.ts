@@ -98,6 +98,16 @@ export const LINE_DOCS = {
       fields: ['perSecond', 'jumpRate', 'advice'],
     },
     timeNotSaved: { level: 'warn', when: '`serve` could not save its time.', fields: ['error'] },
+    portFromVariable: {
+      level: 'info',
+      when: '`serve` took its gRPC port from `SEQSVR_PORT`.',
+      fields: ['grpc', 'redis', 'advice'],
+    },
+    portVariableDoubted: {
+      level: 'warn',
+      when: '`SEQSVR_PORT` has put gRPC on 7078, where applications expect the Redis port.',
+      fields: ['grpc', 'redis', 'advice'],
+    },
     clusterCreated: {
       level: 'warn',
       when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',
@@ -135,7 +145,11 @@ export const LINE_DOCS = {
       fields: ['name', 'waitMs'],
     },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },
-    processStopping: { level: 'info', when: 'A signal or the supervisor asked the node to stop.', fields: ['signal'] },
+    processStopping: {
+      level: 'info',
+      when: 'A signal, the supervisor or a closed stdin asked the node to stop.',
+      fields: ['signal'],
+    },
     allocRestarting: {
       level: 'warn',
       when: 'The AllocSvr of a combined process has ended or could not start again. The store keeps running.',

@@ -72,6 +72,8 @@ interface ProcessOptions extends Pick<ProcessContext, 'isSingleNode'> {
   readonly serve: (context: ProcessContext) => Promise<Running>;
   /** Other nodes need this node for their own graceful stop, as AllocSvrs need a store to release their sections. */
   readonly isNeededByOthers?: boolean;
+  /** Resolves with a reason if the process must stop as after SIGTERM. It never counts as a second signal. */
+  readonly stopRequest?: Promise<string> | undefined;
   /** A second signal within this time is ignored, as a copy that npm or `timeout` forwarded. Default 0. */
   readonly sameSignalMs?: number;
   /** How long a graceful stop may take. Defaults to STOP_LIMIT_MS. */
@@ -116,6 +118,7 @@ export async function runProcess({
   serve,
   isNeededByOthers = false,
   isSingleNode = false,
+  stopRequest,
   sameSignalMs = 0,
   stopLimitMs = STOP_LIMIT_MS,
 }: ProcessOptions): Promise<never> {
@@ -152,6 +155,7 @@ export async function runProcess({
   // A supervised process ignores repeated stop requests, which come from a signal to the whole process group.
   const stopOnce = (reason: string): void => (stoppingSinceMs === undefined ? stop(reason) : undefined);
   listenForStop({ host, clock, log, isNeededByOthers }, { stop, stopOnce });
+  void stopRequest?.then(stopOnce);
 
   const { incarnation } = host;
   const started = await serve({ clock, random, log, logThreshold, fail, stopLimitMs, incarnation, isSingleNode });

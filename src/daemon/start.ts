@@ -25,6 +25,7 @@ import { dependencyFindings, http2DefectOf, requireDependencies } from './depend
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo, localRoutesOf } from './own-address.js';
+import { explainPortVariable } from './port-variable.js';
 import { type ProcessContext, type Running, runProcess, systemProcess } from './process.js';
 import { SAME_PRESS_MS } from './signals.js';
 import type { SingleNodeConfig } from './single-node.js';
@@ -35,6 +36,8 @@ interface RunOptions {
   readonly logLevel: LogLevel;
   /** The default depends on the roles of the process. */
   readonly stopLimitMs: number | undefined;
+  /** Resolves with a reason if the process must stop without a signal. */
+  readonly stopRequest?: Promise<string> | undefined;
 }
 
 interface StartFlags extends RunOptions {
@@ -80,6 +83,7 @@ export function serve(config: SingleNodeConfig, options: RunOptions): Promise<ne
   requireDependencies();
   return run([{ config: config.store }, { config: config.alloc }], options, async (context) => {
     warnOfHttp2Defect(context.log, [config.gateway]);
+    explainPortVariable(context.log, config.gateway);
     return (await import('./single-node.js')).serveSingleNode(config, context);
   });
 }
@@ -115,7 +119,7 @@ function startCombined(
 /** Sets up the process for its nodes. Lines about the process itself carry the name of the first. */
 function run(
   nodes: readonly [LoadedConfig, ...LoadedConfig[]],
-  { logLevel, stopLimitMs = nodes.length > 1 ? COMBINED_STOP_LIMIT_MS : STOP_LIMIT_MS }: RunOptions,
+  { logLevel, stopRequest, stopLimitMs = nodes.length > 1 ? COMBINED_STOP_LIMIT_MS : STOP_LIMIT_MS }: RunOptions,
   serveNodes: (context: ProcessContext, logOf: (config: NodeConfig) => NodeLog) => Promise<Running>,
 ): Promise<never> {
   quietGrpc();
@@ -148,6 +152,7 @@ function run(
     log,
     logThreshold,
     host: systemProcess,
+    stopRequest,
     isNeededByOthers: nodes.every(({ config }) => config.role === 'store'),
     isSingleNode: nodes.every(({ file }) => file === undefined),
     // Scripts for a single role may rely on two signals in a row.

@@ -1,3 +1,4 @@
+import { Socket } from 'node:net';
 import { invalid, show } from '../../base/errors.js';
 import { setUpHeap } from '../../daemon/heap.js';
 import { parseStopLimitMs } from '../../daemon/stop-limits.js';
@@ -42,6 +43,10 @@ export const serveCommand = defineNoun({
     'tls-cert': { ...TEXT, describe: 'Server certificate (PEM)', hasVariable: true },
     'tls-key': { ...TEXT, describe: 'Private key of the server certificate (PEM)', hasVariable: true },
     'tls-tokens': { ...TEXT, describe: 'Token file for callers without certificates', hasVariable: true },
+    'stop-on-stdin-close': {
+      type: 'boolean',
+      describe: 'Stop when the pipe on stdin closes, as it does when the parent process ends or is killed',
+    },
     ...PROCESS_OPTIONS,
   },
   examples: {
@@ -58,15 +63,33 @@ export const serveCommand = defineNoun({
     const port = parseInteger('--port', args.port);
     const jumpRate = parseInteger('--jump-rate', args.jumpRate);
     const flags = { ...args, port, jumpRate, insecure, requireData, redisIgnoreExpire, tls };
+    const stopRequest = args.stopOnStdinClose ? stdinClosed() : undefined;
     // Set the V8 flags BEFORE the modules of the node are loaded.
     setUpHeap();
     const config = await (await import('../serve-config.js')).singleNodeConfig(flags);
     const picksPort = [port, args.redisPort, args.adminPort, args.httpPort].map(Number).includes(0);
     const onReady = picksPort ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
     const { serve } = await import('../../daemon/start.js');
-    return serve({ ...config, onReady }, { logLevel: args.logLevel, stopLimitMs });
+    return serve({ ...config, onReady }, { logLevel: args.logLevel, stopLimitMs, stopRequest });
   },
 });
+
+/**
+ * Resolves with a reason to stop. The kernel closes the pipe however its writer ends, and wrappers such as npx pass it
+ * on, so this works where watching the parent's pid would not. Throws INVALID_ARGUMENT if stdin is a file.
+ */
+function stdinClosed(): Promise<string> {
+  const { stdin } = process;
+  if (!(stdin instanceof Socket))
+    throw invalid(
+      '--stop-on-stdin-close needs a pipe on stdin that the parent keeps open, got a file or the null device',
+    );
+  return new Promise((resolve) => {
+    for (const event of ['end', 'error']) stdin.on(event, () => resolve('stdin closed'));
+    // A start that fails must still be able to exit.
+    stdin.resume().unref();
+  });
+}
 
 /** The variable arrives as text, in which 'false' must not count as true. */
 function parseSwitch(variable: string, value: boolean | string = false): boolean {

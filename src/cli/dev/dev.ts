@@ -8,6 +8,7 @@ import { messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { requireDependencies } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { isMistakenPortVariable, PORT_VARIABLE_ADVICE } from '../../daemon/port-variable.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
@@ -84,6 +85,7 @@ export async function dev(args: DevOptions, output: Output): Promise<number> {
   quietGrpc();
   requireDependencies();
   checkPort(args.port);
+  if (isMistakenPortVariable(args.port)) output.talk(`warning: ${PORT_VARIABLE_ADVICE}`);
   const options = { ...args, data: checkDataDir(args.data) };
   const pidPath = join(options.data, 'pid');
   // Check for a second instance first. Otherwise the error would only report that the port is in use.
@@ -294,6 +296,9 @@ async function choosePorts(listeners: readonly PortCandidates[]): Promise<Record
  */
 function writeConfigs(record: ClusterRecord, nodes: readonly NodeSpec[], dataDir: string): ChildSpec[] {
   replaceFileSync(join(dataDir, 'cluster.json'), `${JSON.stringify(record, null, 2)}\n`, { isDurable: true });
+  // The default folder is inside the developer's project.
+  const ignoreFile = join(dataDir, '.gitignore');
+  if (!existsSync(ignoreFile)) writeFileSync(ignoreFile, '*\n');
   for (const folder of ['config', 'logs']) mkdirSync(join(dataDir, folder), { recursive: true });
   return nodes.map((node) => {
     const configFile = join(dataDir, 'config', `${node.name}.yaml`);

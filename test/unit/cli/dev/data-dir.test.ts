@@ -28,7 +28,7 @@ describe('data directory of seqsvr dev', () => {
     expect(checkDataDir(join(root, 'a', 'b'))).to.equal(join(root, 'a', 'b'));
     expect(readdirSync(root)).to.deep.equal([]);
     expect(checkDataDir(root)).to.equal(root);
-    for (const name of ['pid', 'pid.77', 'cluster.json.new']) writeFileSync(join(root, name), '');
+    for (const name of ['pid', 'pid.77', 'cluster.json.new', '.gitignore']) writeFileSync(join(root, name), '');
     expect(checkDataDir(root)).to.equal(root);
     for (const name of ['cluster.json', 'notes.txt']) writeFileSync(join(root, name), '');
     expect(checkDataDir(root)).to.equal(root);
