@@ -93,6 +93,7 @@ const CLIENTS: Stage = {
     go: [5, 1],
     'identity --only Go': [3, 0.7],
     stacks: [2.8, 0.7],
+    'sync-clients': [2.5, 0.4],
     transactions: [2.5, 0.4],
     libraries: [2.3, 0.7],
     migrations: [1, 1],
@@ -141,7 +142,7 @@ export const RELEASE: readonly Stage[] = [
   },
   {
     name: 'usage',
-    serial: timed(files, { 'package/': 5, 'console/': 0.8, 'bench/': 0.1 }),
+    serial: timed(files, { 'package/': 7, 'console/': 0.8, 'bench/': 0.1 }),
     waiting: waiting(files, { 'cli/': [2.8, 1], 'plain-grpc/': [2.7, 0.5] }),
   },
   {
