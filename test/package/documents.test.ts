@@ -17,7 +17,7 @@ const USUAL_REDIS_CLI = `redis-cli -p ${DEFAULT_PORT + REDIS_OFFSET}`;
 /** Languages that are run: by a shell, compiled for Node, and by python3. */
 const RUN = ['sh', 'ts', 'python'];
 /** Languages that are only looked at. A block says one, so that none hides from here. */
-const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini', 'sql', 'python'];
+const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini', 'sql', 'python', 'mermaid'];
 /** Pages that speak to who has the repository; all others to who has the package. */
 const IN_REPOSITORY = ['README.md', 'CONTRIBUTING.md'];
 /** The quick start never ends. These tests run the same cluster from the package, and CI runs `npm test`. */
@@ -45,7 +45,9 @@ describe('the code blocks in the documentation', function () {
   });
 
   it('each name their language', () => {
-    const strange = found.filter(({ language }) => ![...RUN, ...SHOWN].includes(language));
+    // tutorial.test.ts runs the tutorial's JavaScript.
+    const others = found.filter(({ page, language }) => page !== 'docs/tutorial.md' || language !== 'js');
+    const strange = others.filter(({ language }) => ![...RUN, ...SHOWN].includes(language));
     expect(strange.map(({ page, line, language }) => `${page}:${line} '${language}'`)).to.deep.equal([]);
   });
 

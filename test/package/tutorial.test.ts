@@ -1,0 +1,96 @@
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
+import { basename, delimiter, dirname, join } from 'node:path';
+import { expect } from 'chai';
+import { DEFAULT_PORT } from '../../src/cli/connection.js';
+import { blocksOf } from '../harness/blocks.js';
+import { freeServePort } from '../harness/cluster/served-node.js';
+import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+import { until } from '../harness/until.js';
+import { packedPackage } from './installation.js';
+import { atEnd, environment, run, strangerFolder } from './project.js';
+
+const PAGE = readFileSync(join(projectRoot, 'docs/tutorial.md'), 'utf8');
+const OUTPUT_LIMIT_MS = 120_000;
+
+describe('the tutorial', function () {
+  this.timeout(600_000);
+
+  it('prints what the page shows at each step, from the packed archive on Node 24', async function () {
+    const findNode = "import('./scripts/node-version.mjs').then(({ nodeOf }) => console.log(nodeOf(24)))";
+    const node = await run(process.execPath, ['-e', findNode], { folder: projectRoot });
+    if (node.code !== 0) skip(this, node.talk);
+    const [folder, port, { file }] = [strangerFolder('tutorial'), await freeServePort(), await packedPackage()];
+    copyFileSync(file, join(folder, basename(file)));
+    const address = `127.0.0.1:${port}`;
+    const env = {
+      ...environment(folder),
+      PATH: `${dirname(node.out.trim().split('\n').at(-1)!)}${delimiter}${process.env['PATH']}`,
+      SEQSVR_PORT: String(port),
+      SEQSVR_ENDPOINTS: address,
+    };
+    expect((await run('sh', ['-c', 'node --version'], { folder, env })).out).to.match(/^v24\./);
+
+    const [server, commands, laptop] = [
+      new Terminal(folder, env),
+      new Terminal(folder, env),
+      new Terminal(folder, env),
+    ];
+    const lines = PAGE.split('\n');
+    for (const block of blocksOf(PAGE)) {
+      const text = block.text.replaceAll(`127.0.0.1:${DEFAULT_PORT}`, address);
+      if (block.language === 'js') {
+        writeFileSync(join(folder, /^\/\/ (\w+\.mjs)\n/.exec(text)![1]!), text);
+        continue;
+      }
+      const number = /^<!-- terminal (\d) -->$/.exec(lines[block.line - 2]!)?.[1];
+      const terminal = [server, commands, laptop][Number(number) - 1] ?? expect.fail(`line ${block.line}: no terminal`);
+      if (block.language === 'sh') terminal.type(text.replace('PID', () => /"pid":(\d+).*\n$/.exec(server.shown)![1]!));
+      else await terminal.expectNext(text);
+    }
+    await Promise.all([commands.close(), laptop.close()]);
+    expect([commands.unread, laptop.unread]).to.deep.equal(['', '']);
+  });
+});
+
+/** A shell that runs the lines typed into it one after another, with stdout and stderr in one stream. */
+class Terminal {
+  /** The output that has matched the page so far. */
+  shown = '';
+  unread = '';
+  readonly #shell: ChildProcessWithoutNullStreams;
+  readonly #closed: Promise<unknown>;
+  #isClosed = false;
+
+  constructor(cwd: string, env: Record<string, string>) {
+    this.#shell = spawn('sh', [], { cwd, env, detached: true });
+    this.#closed = once(this.#shell, 'close');
+    this.#shell.stdout.setEncoding('utf8').on('data', (text: string) => (this.unread += text));
+    this.#shell.stdin.write('exec 2>&1\n');
+    atEnd(() => this.close());
+  }
+
+  type(commands: string): void {
+    this.#shell.stdin.write(`{ ${commands}\n} < /dev/null\n`);
+  }
+
+  /** Waits until the unread output begins with these lines. `…` stands for any text, and alone for any lines. */
+  async expectNext(expected: string): Promise<void> {
+    const literal = (text: string): string => text.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&');
+    const lines = expected.split('\n').map((line) => (line === '…' ? '(?:.*\n)*?' : `${literal(line)}\n`));
+    const pattern = new RegExp(`^${lines.join('').replaceAll('…', '.*')}`);
+    const [match] = await until(`the terminal shows\n${expected}\n`, OUTPUT_LIMIT_MS, () => {
+      return pattern.exec(this.unread) ?? expect.fail(`it shows\n${this.unread}`);
+    });
+    this.shown += match;
+    this.unread = this.unread.slice(match.length);
+  }
+
+  async close(): Promise<void> {
+    if (!this.#isClosed) process.kill(-this.#shell.pid!, 'SIGKILL');
+    this.#isClosed = true;
+    await this.#closed;
+  }
+}
