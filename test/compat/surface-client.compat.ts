@@ -32,6 +32,7 @@ const PROGRAMS = [
   { name: 'user-program-transactions', since: '0.7.0' },
   { name: 'user-program-feeds', since: '0.8.0' },
   { name: 'user-program-sharing', since: '0.9.0' },
+  { name: 'user-program-many', since: '0.10.0' },
   { name: 'user-program-batches', since: '0.3.0' },
 ];
 /** The last of them, with the client from the package `seqsvr-client`. */

@@ -37,6 +37,7 @@ const FROZEN = [
   { since: '0.7.0', go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
   { since: '0.8.0', go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
   { since: '0.9.0', go: 'program/sharing', python: 'sharing.py', java: 'Sharing' },
+  { since: '0.10.0', go: 'program/many', python: 'many.py', java: 'Many' },
 ];
 
 function programsOf(release: Release, language: 'go' | 'python' | 'java'): string[] {

@@ -113,6 +113,14 @@ export const RELEASES: readonly Release[] = [
     transcript: 'cli',
     shapeFolder: 'harness/interfaces',
   },
+  {
+    version: '0.10.0',
+    commit: '304daec06469d1cbac929ff55e084d582a373d5d',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes', 'test/harness/interfaces/commands'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
+  },
 ];
 
 export const NEWEST_RELEASE = RELEASES.at(-1)!.version;
