@@ -402,7 +402,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
         this.#operations = this.#emptyClaim();
       }
       if (typeof outcome === 'string') this.#pipeline.addReply(outcome);
-      else this.#pipeline.addCall(outcome);
+      else this.#pipeline.addCall(outcome, { isInMulti: this.#executing !== undefined });
     } catch (error) {
       this.#reject(this.replyTo(error));
     }

@@ -25,6 +25,10 @@ export interface GeneralCall {
   readonly targets: readonly Target[];
   /** A blocking read. The connection takes no further command until it is answered. */
   readonly isBlocking?: boolean;
+  /** A poll has no effect, so no later command waits for it. */
+  readonly isPoll?: boolean;
+  /** The id of an independent reservation. Its commands wait only for each other. */
+  readonly unorderedId?: string | undefined;
   readonly run: () => Promise<Reply>;
 }
 
@@ -66,8 +70,9 @@ interface Task {
 type TaskResult = Reply | bigint | { readonly error: unknown };
 
 /**
- * Keeps the commands of one connection in order. Replies leave in the order of the commands. A counter has ONE request
- * in flight, because the client retries each request separately: through a takeover, a later one could overtake it.
+ * Keeps the commands of one connection in order. Replies leave in the order of the commands. A counter has ONE ordered
+ * request in flight, because the client retries each separately: through a takeover, a later one could overtake it.
+ * Polls and independent reservations do not need that order, and overlap.
  */
 export class Pipeline {
   /** The calls whose replies cannot be sent yet. */
@@ -75,8 +80,10 @@ export class Pipeline {
   /** The size of the replies that wait behind an unanswered call. */
   heldBytes = 0;
   readonly #host: PipelineHost;
-  /** The newest unfinished task of each counter. Created on demand, because most connections are idle. */
+  /** The newest unfinished ordered task of each counter. Created on demand, because most connections are idle. */
   #lastTasks: Map<Target, Task> | undefined;
+  /** The newest unfinished task of each independent reservation. */
+  #lastTasksById: Map<string, Task> | undefined;
   #first: PipelineSlot | undefined;
   #last: PipelineSlot | undefined;
   #ready: Reply = '';
@@ -94,9 +101,9 @@ export class Pipeline {
     return call !== undefined && isBlocking(call);
   }
 
-  /** Whether an earlier command on the counter is unfinished, so that a new one must not be served at once. */
-  isBusy(target: Target): boolean {
-    return this.#lastTasks?.has(target) === true;
+  /** Whether a command on the counter, or with the reservation's id, may have to wait for an unfinished one. */
+  isBusy(target: Target, id?: string): boolean {
+    return this.#lastTasks?.has(target) === true || (id !== undefined && this.#lastTasksById?.has(id) === true);
   }
 
   /** Adds the reply of a command that was answered at once. */
@@ -109,8 +116,11 @@ export class Pipeline {
     }
   }
 
-  /** Starts a call as soon as all earlier calls on its counters have ended. Call flush() in the same turn. */
-  addCall(call: RedisCall): void {
+  /**
+   * Starts a call as soon as the earlier calls that it must follow have ended. All calls of a MULTI are ordered. Call
+   * flush() in the same turn.
+   */
+  addCall(call: RedisCall, { isInMulti }: { readonly isInMulti: boolean }): void {
     const slot: PipelineSlot = {
       call,
       isJoined: this.#hasNewCall && 'target' in call,
@@ -127,7 +137,7 @@ export class Pipeline {
     if ('target' in call && this.#tryMerge(slot, call)) return;
     const task: Task = { slots: [slot], count: 'target' in call ? call.count : 0, waitCount: 0, dependents: undefined };
     if ('target' in call) this.#enqueue(task, call.target);
-    else for (const target of call.targets) this.#enqueue(task, target);
+    else this.#enqueueGeneral(task, call, isInMulti);
     if (task.waitCount === 0) this.#start(task);
   }
 
@@ -168,14 +178,23 @@ export class Pipeline {
     return true;
   }
 
+  #enqueueGeneral(task: Task, { targets, isPoll, unorderedId }: GeneralCall, isInMulti: boolean): void {
+    if (unorderedId !== undefined) {
+      this.#lastTasksById ??= new Map();
+      waitFor(task, this.#lastTasksById.get(unorderedId));
+      this.#lastTasksById.set(unorderedId, task);
+      if (!isInMulti) return;
+    }
+    for (const target of targets) {
+      if (isPoll === true && !isInMulti) waitFor(task, this.#lastTasks?.get(target));
+      else this.#enqueue(task, target);
+    }
+  }
+
   #enqueue(task: Task, target: Target): void {
     this.#lastTasks ??= new Map();
-    const earlier = this.#lastTasks.get(target);
+    waitFor(task, this.#lastTasks.get(target));
     this.#lastTasks.set(target, task);
-    if (earlier === undefined || earlier === task) return;
-    earlier.dependents ??= [];
-    earlier.dependents.push(task);
-    task.waitCount += 1;
   }
 
   #start(task: Task): void {
@@ -218,12 +237,18 @@ export class Pipeline {
     }
     const { call } = task.slots[0];
     if ('target' in call) this.#dequeue(task, call.target);
-    else for (const target of call.targets) this.#dequeue(task, target);
+    else this.#dequeueGeneral(task, call);
     for (const dependent of task.dependents ?? []) {
       dependent.waitCount -= 1;
       if (dependent.waitCount === 0) this.#start(dependent);
     }
     if (this.#first?.reply !== undefined) this.#collectReady();
+  }
+
+  #dequeueGeneral(task: Task, { targets, unorderedId }: GeneralCall): void {
+    for (const target of targets) this.#dequeue(task, target);
+    if (unorderedId !== undefined && this.#lastTasksById?.get(unorderedId) === task)
+      this.#lastTasksById.delete(unorderedId);
   }
 
   #dequeue(task: Task, target: Target): void {
@@ -241,6 +266,13 @@ export class Pipeline {
     // A write costs more than ten increments, so those that were read together are answered together.
     if (this.#first?.isJoined !== true) this.#host.onReady();
   }
+}
+
+function waitFor(task: Task, earlier: Task | undefined): void {
+  if (earlier === undefined || earlier === task) return;
+  earlier.dependents ??= [];
+  earlier.dependents.push(task);
+  task.waitCount += 1;
 }
 
 function isBlocking(call: RedisCall): boolean {

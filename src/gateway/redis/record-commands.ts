@@ -18,7 +18,7 @@ import type { Words } from './parser.js';
 import type { RedisCall } from './pipeline.js';
 import { array, bulk, errorReply, OK, type Reply } from './reply.js';
 import type { RedisCommand, Session } from './session.js';
-import { formatTicket, parseId, parseTicket, type Ticket } from './ticket.js';
+import { formatTicket, ifUnordered, parseId, parseTicket, type Ticket } from './ticket.js';
 
 /** A cancel by id follows a failed reserve, so its writer must not wait for the same dead owner a second time. */
 const CANCEL_BY_ID_TIMEOUT_MS = 1_000;
@@ -78,7 +78,7 @@ function reserve(words: Words, session: Session, now: Instant): Reply | RedisCal
       definite: true,
     });
   };
-  return { targets, run };
+  return { targets, unorderedId: ifUnordered(ownId), run };
 }
 
 /**
@@ -109,7 +109,7 @@ function settle(words: Words, session: Session, now: Instant): Reply | RedisCall
   if (outcome !== undefined) return array(lateOf(ticket, [outcome], elapsedMs).map(bulk));
   const { call } = session;
   const run = async (): Promise<Reply> => array((await settleTicket(backend, ticket, { elapsedMs, call })).map(bulk));
-  return { targets: [...ticket.seqs.keys()], run };
+  return { targets: [...ticket.seqs.keys()], unorderedId: ifUnordered(ticket.id), run };
 }
 
 /** Settles a ticket at its owners, and returns the counters whose records were late. */
@@ -137,6 +137,7 @@ function cancel(words: Words, session: Session, now: Instant): Reply | RedisCall
   const call = isById ? { ...session.call, timeoutMs: CANCEL_BY_ID_TIMEOUT_MS } : session.call;
   return {
     targets: [...ending.seqs.keys()],
+    unorderedId: ifUnordered(ending.id),
     run: () => endAll(backend, ending, { cancel: true, call }).then(() => OK),
   };
 }
@@ -208,7 +209,7 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
       ? backend.performAll(polls, call)
       : new GatewayPoll(backend, polls, { ...call, waitMs, ending }).known();
   const run = async (): Promise<Reply> => newsOf(polls, await states());
-  return { targets: polls.map(({ counter }) => counter), isBlocking: waitMs > 0, run };
+  return { targets: polls.map(({ counter }) => counter), isBlocking: waitMs > 0, isPoll: waitMs === 0, run };
 }
 
 /** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */

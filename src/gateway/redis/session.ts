@@ -138,10 +138,11 @@ export class Session {
 
   /**
    * Serves an admitted operation at once. Returns `undefined` if it must become a call instead, as it must while an
-   * earlier command on its counter is unfinished.
+   * earlier command on its counter or its reservation is unfinished.
    */
   tryServe<Type extends OperationType>(operation: OperationOf<Type, Target>, now: Instant): Results[Type] | undefined {
-    return this.pipeline.isBusy(operation.counter) ? undefined : this.host.backend?.local?.tryServe(operation, now);
+    const { counter, id } = operation as { readonly counter: Target; readonly id?: string };
+    return this.pipeline.isBusy(counter, id) ? undefined : this.host.backend?.local?.tryServe(operation, now);
   }
 
   /** Throws UNAUTHENTICATED or PERMISSION_DENIED. */

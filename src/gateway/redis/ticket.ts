@@ -5,6 +5,8 @@ import { BATCH_ITEMS_MAX } from '../../model/operation.js';
 import { keyOf } from './arguments.js';
 
 const ID = /^[\w-]{1,128}$/;
+/** A writer begins an id with this if the commands of its reservation need no order among its other commands. */
+const UNORDERED_PREFIX = 'unordered-';
 const HEAD = /^([\w-]{1,128})\.(\d{1,10})$/;
 const COUNTER = /^(\d{1,19})\.(?:u(\d{1,20})|k([\w-]+))$/;
 
@@ -42,6 +44,11 @@ export function parseTicket(text: string): Ticket {
 export function parseId(text: string): string {
   if (ID.test(text)) return text;
   throw invalid(`a reservation's id must have 1 to 128 letters, digits, '_' and '-', got ${show(text)}`);
+}
+
+/** Returns the id if it marks its reservation as independent. */
+export function ifUnordered(id: string | undefined): string | undefined {
+  return id?.startsWith(UNORDERED_PREFIX) === true ? id : undefined;
 }
 
 function notATicket(text: string): Error {
