@@ -7,8 +7,16 @@ import functools
 import inspect
 import multiprocessing
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Generator, Iterator, Reversible
-from itertools import islice
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Generator,
+    Iterator,
+    Reversible,
+)
+from itertools import chain, islice
 from multiprocessing.pool import AsyncResult
 from typing import Any, TypeGuard
 
@@ -19,7 +27,7 @@ NESTING_MAX = 3
 _OTHER_COLLECTIONS = (dict, deque, frozenset, type({0: 0}.values()))
 """These, and a dict's keys, are searched only for work that has started."""
 END_ITEMS_MAX = 1_000
-"""They may be whole tables, so the search needs a future among this many items at either end."""
+"""They may be whole tables, so they are searched only if this many items at an end include work."""
 
 Resolve = Callable[[object, float], Awaitable[object]]
 """Returns the value of a future or the like, and any other object unchanged."""
@@ -137,17 +145,36 @@ def _is_future_class(kind: type) -> bool:
     return hasattr(kind, "_asyncio_future_blocking")  # This is how asyncio.isfuture knows one.
 
 
+@functools.lru_cache
+def _is_work_class(kind: type) -> bool:
+    return _is_future_class(kind) or issubclass(kind, Awaitable | Generator | AsyncGenerator)
+
+
+def _ends_of(items: Collection[object]) -> list[object]:
+    if len(items) <= 2 * END_ITEMS_MAX:
+        return list(items)
+    # Each iterator is created inside `list`, where no other thread can change the collection.
+    backwards = map(reversed, [items]) if isinstance(items, Reversible) else ()
+    return list(chain.from_iterable(map(islice, chain([items], backwards), 2 * [END_ITEMS_MAX])))
+
+
 def _has_futures(items: Collection[object]) -> bool:
-    """Looks only at the ends."""
-    kinds = set(map(type, islice(items, END_ITEMS_MAX)))
-    if len(items) > END_ITEMS_MAX and isinstance(items, Reversible):
-        kinds.update(map(type, islice(reversed(items), END_ITEMS_MAX)))
-    return any(map(_is_future_class, kinds))
+    return any(map(_is_future_class, set(map(type, _ends_of(items)))))
+
+
+def _is_table(items: Collection[object], depth: int) -> bool:
+    """Whether there are many items, and those at both ends contain no work."""
+    if len(items) <= 2 * END_ITEMS_MAX or not isinstance(items, Reversible):
+        return False
+    parts = chain.from_iterable(_parts_of(item, depth) for item in _ends_of(items))
+    return not any(map(_is_work_class, set(map(type, parts))))
 
 
 def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
     if depth < NESTING_MAX and isinstance(result, _OTHER_COLLECTIONS) and _has_futures(result):
         yield from filter(_has_started, list(result))
+    if depth < NESTING_MAX and isinstance(result, dict) and _is_table(result.values(), depth + 1):
+        return
     if depth < NESTING_MAX and isinstance(result, list | tuple | set | dict):
         for item in list(result.values() if isinstance(result, dict) else result):
             yield from _parts_of(item, depth + 1)

@@ -88,6 +88,40 @@ def test_write_does_not_walk_a_large_table_that_its_store_returns(write):
     assert len(visited) <= 2_000
 
 
+@pytest.mark.parametrize("wrap", [lambda it: it, lambda it: {"messages": it}, lambda it: [it]])
+def test_write_searches_only_the_ends_of_a_large_dict_without_work(write, wrap):
+    visited = set()
+
+    class Row(dict):
+        def values(self):
+            visited.add(self["seq"])
+            return super().values()
+
+    table = {at: Row(seq=at) for at in range(20_000)}
+    assert write(lambda seq: wrap(table)) == 1
+    assert visited == {*range(1_000), *range(19_000, 20_000)}
+
+
+@pytest.mark.parametrize("at", [0, 4_999])
+@pytest.mark.parametrize("wrap", [lambda it: it, lambda it: {"saved": [it]}, lambda it: {it: 1}])
+def test_write_searches_all_of_a_large_dict_with_work_at_one_end(write, wrap, at):
+    table, futures = dict.fromkeys(range(5_000)), [ResponseFuture(), ResponseFuture()]
+    table[at], table[2_500] = map(wrap, futures)
+    write(lambda seq: table)
+    assert all(it.has_ended for it in futures)
+
+
+async def test_write_awaits_a_large_dict_of_coroutines(gateway):
+    stored = []
+
+    async def insert(at):
+        stored.append(at)
+
+    async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
+        await client.write("a", lambda seq: {at: insert(at) for at in range(5_000)})
+    assert stored == list(range(5_000))
+
+
 def test_write_waits_for_all_futures_and_then_raises_the_first_failure(gateway, write):
     futures = [ResponseFuture(OSError("refused")), ResponseFuture(KeyError()), ResponseFuture()]
     with pytest.raises(OSError, match="refused"):
