@@ -16,6 +16,11 @@ import (
 
 const (
 	countersMax = 1000
+	// unorderedPrefix lets a node forward the reservations of one connection together. Callers need no order among
+	// them, because they use any connection.
+	unorderedPrefix = "unordered-"
+	// idRandomLength gives an id 110 random bits. An owner remembers short ids at less cost.
+	idRandomLength = 22
 	// groupReserveFor bounds how long one dead owner holds the readers of a group's other counters.
 	groupReserveFor = 5 * time.Second
 	// withdrawFor limits the cancel of a reserve that has failed.
@@ -145,7 +150,7 @@ func checkGroup(counters []Counter) error {
 
 // reserveOnce reserves under one new id, which gives a resend the same numbers.
 func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time.Duration) (*Reservation, error) {
-	words := []any{"ID", rand.Text(), counters[0].kind}
+	words := []any{"ID", unorderedPrefix + rand.Text()[:idRandomLength], counters[0].kind}
 	for _, counter := range counters {
 		words = append(words, counter.name)
 	}

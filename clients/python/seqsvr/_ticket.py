@@ -19,7 +19,9 @@ from ._transport.io import Words, text_of
 from ._visibility import Number, VisibilityCheck
 
 ABANDON_MAX_S = 2
-"""Limits the cancel of a failed reserve. A node answers it within 1 s."""
+"""Limits the cancel of a failed reserve, with its resends. A node answers it within 1 s."""
+UNORDERED_PREFIX = "unordered-"
+"""Lets a node forward the reservations of one connection together. Callers use any connection."""
 _LASTS_MS = re.compile(r"[\w-]+\.(\d+):")
 
 
@@ -48,7 +50,8 @@ class Ticket:
 
     def _begin(self) -> None:
         # The id gives a resend the same numbers.
-        self._words: Words = ("ID", secrets.token_hex(16), self._kind, *self.names)
+        own_id = UNORDERED_PREFIX + secrets.token_urlsafe(16)
+        self._words: Words = ("ID", own_id, self._kind, *self.names)
         self._steady, self._wall = time.monotonic(), time.time()
 
     def elapsed_s(self) -> float:
@@ -70,7 +73,9 @@ class Ticket:
         try:
             await self.commands.retry(self._reserve_once)
         except BaseException as error:
-            if isinstance(error, SeqError) and end - time.monotonic() > ABANDON_MAX_S:
+            # The caller need not wait for a wrong cluster to be refused a second time.
+            may_wait = isinstance(error, SeqError) and not isinstance(error, WrongClusterError)
+            if may_wait and end - time.monotonic() > ABANDON_MAX_S:
                 await io.shield(self._abandon())
             elif not isinstance(error, GeneratorExit | UnicodeError):
                 try:
@@ -101,7 +106,7 @@ class Ticket:
     async def _abandon(self) -> None:
         """Cancels by the id, and takes a new one unless the node certainly did nothing."""
         try:
-            await self.commands.request(("SEQ.CANCEL", *self._words), limit_s=ABANDON_MAX_S)
+            await self.commands.within(ABANDON_MAX_S).send("SEQ.CANCEL", *self._words)
         except SeqError as error:
             log.info("a failed reserve is left to expire: %s", error)
             if error.code == "INVALID_ARGUMENT":  # A node of 0.4.0 does not know this form.

@@ -32,6 +32,8 @@ class Owner:
         """Replaces the first reply for a uid. An Event delays it, and a function precedes it."""
         self.seen = []
         self.is_open = {}
+        self.lost_cancel_count = 0
+        """This many of the next cancels break their connection."""
         self._gateway, self._usual = gateway, gateway.answer
         self._session = threading.local()
         gateway.answer = self._answer
@@ -50,6 +52,11 @@ class Owner:
     def _answer(self, command, words):
         if not command.startswith("SEQ."):
             return self._usual(command, words)
+        if command == "SEQ.CANCEL" and self.lost_cancel_count and not self._session.is_closed:
+            self.lost_cancel_count -= 1
+            return self._hang_up()
+        if command == "SEQ.CANCEL" and self._session.is_closed:
+            return SILENCE
         if command in ("SEQ.SETTLE", "SEQ.CANCEL"):
             self.is_open[words[1] if words[0] == "ID" else words[0].split(".")[0]] = False
             return [] if command == "SEQ.SETTLE" else "OK"
@@ -67,11 +74,12 @@ class Owner:
         if callable(fate):
             fate()
             return reply
-        if fate is HANG_UP:
-            self._session.connection.shutdown(socket.SHUT_WR)
-            self._session.is_closed = True
-            return SILENCE
-        return fate
+        return self._hang_up() if fate is HANG_UP else fate
+
+    def _hang_up(self):
+        self._session.connection.shutdown(socket.SHUT_WR)
+        self._session.is_closed = True
+        return SILENCE
 
 
 @pytest.fixture
@@ -156,6 +164,31 @@ async def test_caller_that_leaves_ends_only_its_own_command(connect, gateway, ow
     assert await patient == 4
     assert await client.next(6) == 6
     assert (owner.seen, len(gateway.sessions)) == ([1, 2, 4, 6], 1)
+
+
+async def test_cancels_of_callers_that_left_are_resent_after_a_broken_pipeline(connect, owner):
+    client, released, owner.lost_cancel_count = connect(1), owner.hold(9), 1
+    await started(client.next(1))
+    writes = await started(*(client.write(uid, str) for uid in range(2, 10)))
+    await eventually(lambda: 9 in owner.seen)
+    for write in writes:
+        write.cancel()
+    released.set()
+    await asyncio.wait(writes)
+    await eventually(lambda: not any(owner.is_open.copy().values()))
+    assert owner.lost_cancel_count == 0
+
+
+def test_blocking_client_resends_the_cancel_of_a_failed_reserve(client, owner):
+    owner.fates["1"], owner.lost_cancel_count = refusal_of(1), 1
+    with pytest.raises(seqsvr.SeqError, match="not 1"):
+        client.write(1, str)
+    assert list(owner.is_open.values()) == [False]
+
+
+def test_reservations_are_marked_as_independent(client, owner):
+    client.write(1, str)
+    assert [it[:10] for it in owner.is_open] == ["unordered-"]
 
 
 async def test_pipeline_outlasts_the_deadline_of_its_first_caller(connect, owner):

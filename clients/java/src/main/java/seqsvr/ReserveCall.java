@@ -4,17 +4,25 @@ import static java.lang.System.Logger.Level.DEBUG;
 import static seqsvr.SeqClient.LOG;
 
 import io.lettuce.core.RedisException;
+import java.security.SecureRandom;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.List;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
+import java.util.function.Supplier;
 import seqsvr.Connection.Command;
 
 /** Obtains a reservation that has time left, and cancels what its failed attempts have reserved. */
 final class ReserveCall {
   private static final long CANCEL_MAX_MS = 2_000;
+
+  /** Lets a node forward the reservations of one connection together. Callers use any connection. */
+  private static final String UNORDERED_PREFIX = "unordered-";
+
+  private static final int ID_RANDOM_BYTES = 16;
+  private static final SecureRandom RANDOM = new SecureRandom();
 
   private final SeqClient client;
   private final List<Counter> counters;
@@ -35,7 +43,8 @@ final class ReserveCall {
     try {
       return Gateway.retry(deadline, this::attempt);
     } catch (RedisException error) {
-      if (words != null) cancel();
+      // The caller need not wait for a wrong cluster to be refused a second time.
+      if (words != null) cancel(error instanceof Errors.WrongCluster ? Deadline.inMs(0) : deadline);
       throw error;
     }
   }
@@ -43,7 +52,7 @@ final class ReserveCall {
   private Reservation attempt() {
     if (words == null) {
       askedAt = client.clock.now();
-      words = new ArrayList<>(List.of("ID", UUID.randomUUID().toString(), counters.get(0).kind()));
+      words = new ArrayList<>(List.of("ID", newId(), counters.get(0).kind()));
       for (Counter counter : counters) words.add(counter.name());
     }
     List<?> reply;
@@ -51,7 +60,7 @@ final class ReserveCall {
       reply = client.gateway.sendOnce(Command.RESERVE, words, deadline, 0);
     } catch (Errors.Loading error) {
       // One dead owner must not hold the readers of the other counters through every resend.
-      if (counters.size() > 1) cancel();
+      if (counters.size() > 1) cancel(deadline);
       throw error;
     }
     var reservation = new Reservation(client, counters, askedAt, reply);
@@ -61,18 +70,29 @@ final class ReserveCall {
     throw new Errors.Failed("TIMEOUT", "the numbers arrived too late to store a record", null);
   }
 
-  /** Cancels by id. The command continues in the background if the caller has no time left. */
-  private void cancel() {
+  /** An owner remembers short ids at less cost, so this is not a UUID. */
+  private static String newId() {
+    byte[] bytes = new byte[ID_RANDOM_BYTES];
+    RANDOM.nextBytes(bytes);
+    return UNORDERED_PREFIX + Base64.getUrlEncoder().withoutPadding().encodeToString(bytes);
+  }
+
+  /** Cancels by id, with resends. They continue in the background after {@code waitEnd}. */
+  private void cancel(Deadline waitEnd) {
     List<String> cancelled = words;
     words = null; // An id that may be cancelled must NEVER be used again.
     Gateway gateway = client.gateway;
     Deadline end = Deadline.inMs(CANCEL_MAX_MS);
-    Executor executor = deadline.leftNs() > end.leftNs() ? Runnable::run : gateway.cancels;
+    Executor executor = waitEnd.leftNs() > end.leftNs() ? Runnable::run : gateway.cancels;
     // In the background, this could restart the health checks of a closed client.
     var chosen = gateway.chosenNode();
-    Runnable send = () -> gateway.sendOnce(chosen, Command.CANCEL, cancelled, end, 0);
+    Supplier<List<?>> attempt =
+        () -> {
+          var node = chosen.thenApply(first -> gateway.nodes.current());
+          return gateway.sendOnce(node, Command.CANCEL, cancelled, end, 0);
+        };
     try {
-      deadline.await(CompletableFuture.runAsync(send, executor));
+      waitEnd.await(CompletableFuture.runAsync(() -> Gateway.retry(end, attempt), executor));
     } catch (CompletionException error) {
       // A node of 0.4.0 refuses this form, so the id still holds its numbers.
       if (error.getCause() instanceof Errors.Refused refusal

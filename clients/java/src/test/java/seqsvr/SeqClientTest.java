@@ -350,6 +350,21 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
+  void lostCancelOfAFailedReserveIsResent() {
+    gateway.script("SEQ.RESERVE", error("REFUSED OUT_OF_RANGE: x"));
+    gateway.script("SEQ.CANCEL", HANG_UP);
+    assertFails(RedisException.class, "OUT_OF_RANGE", () -> client.reserveMany(List.of(A, B)));
+    var reserve = gateway.calls("SEQ.RESERVE").get(0);
+    assertEquals(List.of(reserve, reserve), gateway.calls("SEQ.CANCEL"));
+  }
+
+  @Test
+  void reservationsAreMarkedAsIndependent() throws Exception {
+    client.write(A, stored::add);
+    assertTrue(gateway.calls("SEQ.RESERVE").get(0).get(1).matches("unordered-[\\w-]{22}"));
+  }
+
+  @Test
   void reserveKeepsItsIdAfterALostReplyButNotAfterACancel() {
     gateway.script("SEQ.RESERVE", HANG_UP, error("LOADING UNAVAILABLE: x"));
     client.reserveMany(List.of(A, B));
