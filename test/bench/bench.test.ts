@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { measureIdleTurns } from './chores/turns.js';
 import { closedLoop } from './clients/closed-loop.js';
 import { parseWrk } from './clients/generators.js';
-import { checkGuards, GUARDS, isGuarded } from './guards.js';
+import { checkGuards, type Guard, GUARDS, isGuarded } from './guards.js';
 import { SYSTEMS } from './loads.js';
 import { Inboxes } from './online/inboxes.js';
 import { GUARDED_PARTS, parseOptions, type Part, PARTS } from './options.js';
@@ -66,10 +66,9 @@ describe('bench', () => {
     expect(brokenOf(['http'])).to.have.length(2);
   });
 
-  it('has no guard on a rate or on elapsed time, unless it is calibrated to the machine', () => {
-    const figures = new Set(
-      GUARDS.flatMap(({ figure, measure }) => (measure.includes('fast processor') ? [] : figure)),
-    );
+  it('has no guard on a rate or on elapsed time, unless it is calibrated to the machine or set by a delay', () => {
+    const isPortable = ({ measure }: Guard): boolean => /fast processor|^Forwarded: /.test(measure);
+    const figures = new Set(GUARDS.filter((guard) => !isPortable(guard)).map(({ figure }) => figure));
     for (const figure of ['callsPerSecond', 'deliveryMs', 'writeMs', 'startMs', 'p50Ms', 'p99Ms', 'p999Ms'])
       expect(figures).not.to.include(figure);
   });

@@ -6,7 +6,6 @@ import {
   buildPythonProgram,
   type LibraryBuild,
 } from '../harness/releases/library-programs.js';
-import type { Generator } from './clients/generators.js';
 import { pipelinedCommands } from './clients/pipelined-commands.js';
 import { measureLoads, type Row } from './loads.js';
 import type { Cell } from './results.js';
@@ -19,6 +18,7 @@ import type { Stage } from './stage.js';
 export const CALLER_BUILDS = ['seqsvr', BEFORE_PIPELINES] as const;
 export const CALLER_LOADS = ['next', 'write', 'poll'] as const;
 export const CALLER_COUNTS = [256, 1] as const;
+const COUNTER_COUNT = 2_000;
 export const PIPELINED_LOADS = ['INCR', 'write', 'poll'] as const;
 
 /** `plain` names the clients that send `INCR` to Redis for comparison. */
@@ -47,20 +47,24 @@ export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boo
     if (!stage.options.parts.includes(part)) continue;
     const commands = [];
     for (const { root } of builds) commands.push(await build({ checkout: root, folder: stage.folder }));
-    const rowOf = (cell: Cell, server: Server, options: CallersOptions): Row => ({
-      cell,
-      server: () => Promise.resolve(server),
-      generator: () => callers(stage, server, options),
-    });
     for (const callerCount of CALLER_COUNTS) {
+      const rowOf = (cell: Cell, server: Server, options: Pick<CallersOptions, 'command' | 'load'>): Row => ({
+        cell,
+        server: () => Promise.resolve(server),
+        generator: async () => {
+          const all = { ...options, counterCount: COUNTER_COUNT, prefix: prefixOf(cell) };
+          const { run, pid } = await startCallers(stage, server, all);
+          return { run: (seconds) => run(callerCount, seconds), pids: [pid] };
+        },
+      });
       for (const load of CALLER_LOADS)
         for (const [at, { system, server }] of builds.entries()) {
           const cell: Cell = [callerLoad(library, load, callerCount), system];
-          rows.push(rowOf(cell, server, { command: commands[at]!, load, callerCount, prefix: prefixOf(cell) }));
+          rows.push(rowOf(cell, server, { command: commands[at]!, load }));
         }
       for (const load of plain) {
         const cell: Cell = [callerLoad(library, 'next', callerCount), load];
-        rows.push(rowOf(cell, redis, { command: commands[0]!, load, callerCount, prefix: prefixOf(cell) }));
+        rows.push(rowOf(cell, redis, { command: commands[0]!, load }));
       }
     }
   }
@@ -92,25 +96,33 @@ async function startNode(stage: Stage, system: string): Promise<{ root: string; 
 interface CallersOptions {
   readonly command: Command;
   readonly load: string;
-  readonly callerCount: number;
+  readonly counterCount: number;
   /** Each load has keys of its own, because another's writes would end the idle polls. */
   readonly prefix: string;
 }
 
+export interface Callers {
+  readonly pid: number;
+  /** Returns the number of calls. Each caller makes at least one. */
+  readonly run: (callerCount: number, seconds: number) => Promise<number>;
+  readonly stop: () => Promise<void>;
+}
+
 /**
- * Starts a program that gets ADDRESS, LOAD and PREFIX. For each line `CALLERS MS`, that many callers make calls on
- * 2,000 counters for that long. It answers with the number of calls, and ends if one fails.
+ * Starts a program that gets ADDRESS, LOAD, PREFIX and COUNTERS. For each line `CALLERS MS`, that many callers make
+ * calls on random counters for that long. It answers with the number of calls, and ends if one fails.
  */
-async function callers(stage: Stage, server: Server, options: CallersOptions): Promise<Generator> {
-  const { command, load, callerCount, prefix } = options;
-  const program = new Program(command, { ADDRESS: server.addresses[0]!, LOAD: load, PREFIX: prefix });
-  await stage.keep({ stop: () => program.kill() });
-  const run = async (seconds: number): Promise<number> => {
+export async function startCallers(stage: Stage, server: Server, options: CallersOptions): Promise<Callers> {
+  const { command, load, counterCount, prefix } = options;
+  const env = { ADDRESS: server.addresses[0]!, LOAD: load, PREFIX: prefix, COUNTERS: String(counterCount) };
+  const program = new Program(command, env);
+  const { stop } = await stage.keep({ stop: () => program.kill() });
+  const run = async (callerCount: number, seconds: number): Promise<number> => {
     program.write(`${callerCount} ${Math.round(1_000 * seconds)}`);
     return Number(await program.read());
   };
-  await run(0);
-  return { run, pids: [program.pid] };
+  await run(1, 0);
+  return { run, stop, pid: program.pid };
 }
 
 function prefixOf([load]: Cell): string {

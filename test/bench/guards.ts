@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { SLOWDOWN } from '../harness/slowdown.js';
 import { CALLER_BUILDS, CALLER_LOADS, callerLoad, pipelinedCell } from './callers.js';
+import { FORWARDED_CALLER_COUNTS, FORWARDED_LOADS, type ForwardedLoad, forwardedName } from './forwarded.js';
 import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
 import { DEVICE_COUNTS, onlineLoad, turnsOf } from './online/online.js';
@@ -62,6 +63,9 @@ const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = S
  */
 const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, turn: 2 };
 
+/** Behind a distant gateway, a rate may be lower by these factors than in 0.9.0, and than with fewer callers. */
+const FORWARDED_BOUNDS = { release: 1.3, callers: 2 };
+
 /** The longest turn of a background task on a fast processor, unless it includes a full garbage collection. */
 export const CHORE_TURN_MAX_MS = 8;
 
@@ -104,6 +108,7 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
   ]),
   go: callerGuards('Go', 0.52),
   asyncio: callerGuards('asyncio', 0.55),
+  forwarded: FORWARDED_LOADS.flatMap(forwardedGuards),
   pipelines: [pipelineGuard('write', 12), pipelineGuard('poll', 4)],
   chores: [
     ...['scrape', 'status', 'console', 'backup', 'timers'].map((chore) => turnGuard(chore)),
@@ -198,6 +203,20 @@ function callerGuards(library: string, bound: number): Guard[] {
     guard(callerLoad(library, load, 256), bound),
     guard(callerLoad(library, load, 1), PREVIOUS_BOUNDS.server),
   ]);
+}
+
+/** These compare rates, because commands that wait for each other use no CPU time. */
+function forwardedGuards(load: ForwardedLoad): Guard[] {
+  const [own, released] = CALLER_BUILDS;
+  return FORWARDED_CALLER_COUNTS.flatMap((callerCount, at) => {
+    const name = forwardedName(load, callerCount);
+    const slowdown = ratio('callsPerSecond', name, [released, own]);
+    const beside = atMost(`${name}: time for a call relative to ${released}`, FORWARDED_BOUNDS.release, slowdown);
+    const fewer = FORWARDED_CALLER_COUNTS[at - 1];
+    if (fewer === undefined) return [beside];
+    const loss = { figure: 'callsPerSecond', cell: [forwardedName(load, fewer), own], per: [name, own] } as const;
+    return [beside, atMost(`${name}: time for a call relative to fewer callers`, FORWARDED_BOUNDS.callers, loss)];
+  });
 }
 
 function pipelineGuard(load: string, bound: number): Guard {

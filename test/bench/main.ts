@@ -8,6 +8,7 @@ import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureCallers, measurePipelinedCommands } from './callers.js';
 import { measureTail } from './chores/tail.js';
 import { measureChoreTurns } from './chores/turns.js';
+import { measureBusyCounter, measureForwarded } from './forwarded.js';
 import { measureGrowth } from './growth.js';
 import { checkGuards, isGuarded } from './guards.js';
 import { measureLayouts } from './layouts.js';
@@ -36,6 +37,8 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['previous'], measureBesidePrevious],
   [['go', 'asyncio', 'threads'], (stage) => measureCallers(stage, stage.options.isGuardRun ? isGuarded : () => true)],
+  [['forwarded'], measureForwarded],
+  [['busy-counter'], measureBusyCounter],
   [['pipelines'], measurePipelinedCommands],
   [['notify'], (stage) => measureLoads(stage, notifyLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],

@@ -15,6 +15,8 @@ export const PARTS = [
   'go',
   'asyncio',
   'threads',
+  'forwarded',
+  'busy-counter',
   'pipelines',
   'tls',
   'recommended',
@@ -79,6 +81,7 @@ export const GUARDED_PARTS = [
   'previous',
   'go',
   'asyncio',
+  'forwarded',
   'pipelines',
   'chores',
   'online-turns',
@@ -96,6 +99,8 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      redis, http: those ports, at the owner and through a gateway
                      previous: the CPU time of calls, beside the newest release
                      go, asyncio, threads: those libraries with 256 callers and with one, beside 0.9.0 and Redis
+                     forwarded: the libraries through a gateway that is 5 ms from the owner, beside 0.9.0
+                     busy-counter: bursts for one counter through that gateway, beside 0.9.0 and 0.10.0
                      pipelines: the server's CPU time for a write and an idle poll, beside INCR
                      tls: the Node client and both ports with TLS
                      recommended: rate and latency of init --hosts --tls, beside replicated Redis with TLS

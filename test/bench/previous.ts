@@ -1,5 +1,6 @@
 import { NEWEST_RELEASE } from '../harness/releases/released.js';
 import { Fleet, redisBenchmark, type Shape, wrk } from './clients/generators.js';
+import { pipelinedCommands } from './clients/pipelined-commands.js';
 import { measureLoads, type Row } from './loads.js';
 import { type OurProtocol, serverOf, startCluster } from './servers/seqsvr.js';
 import type { Stage } from './stage.js';
@@ -13,6 +14,8 @@ interface Load {
   /** Present for the Node client, whose CPU time is measured too. */
   readonly shape?: Shape;
   readonly pipeline?: number;
+  /** Present for the commands that the libraries of the Redis port send. */
+  readonly commands?: 'write' | 'poll';
 }
 
 /** One load for each path that a call can take, with empty and with full frames. */
@@ -27,6 +30,8 @@ export const PREVIOUS_LOADS: Readonly<Record<string, Load>> = {
   '`INCR`, `-P 1`': { node: 'alloc-1', protocol: 'redis', pipeline: 1 },
   '`INCR`, `-P 16`': { node: 'alloc-1', protocol: 'redis', pipeline: 16 },
   'Forwarded `INCR`, `-P 16`': { node: 'gateway-1', protocol: 'redis', pipeline: 16 },
+  'A pipelined write': { node: 'alloc-1', protocol: 'redis', commands: 'write' },
+  'A pipelined poll': { node: 'alloc-1', protocol: 'redis', commands: 'poll' },
   'HTTP at the owner': { node: 'alloc-1', protocol: 'http' },
 };
 
@@ -44,11 +49,12 @@ async function start(stage: Stage, build: string): Promise<(name: string, load: 
   const { root, main } = await stage.buildOf(build === NEWEST_RELEASE ? build : undefined);
   const cluster = await startCluster(stage, { stores: 1, allocs: 1, gateways: 1, program: main });
   const fleet = new Fleet(stage);
-  return (name, { node, protocol, shape, pipeline }) => ({
+  return (name, { node, protocol, shape, pipeline, commands }) => ({
     cell: [name, build],
     server: () => Promise.resolve(serverOf(cluster, node, protocol)),
     generator: (server) => {
       if (shape !== undefined) return fleet.generator(server, { ...shape, root });
+      if (commands !== undefined) return pipelinedCommands(stage, server, commands);
       return pipeline === undefined ? wrk(stage, server) : redisBenchmark(stage, server, pipeline);
     },
   });

@@ -10,6 +10,13 @@ import {
 import { CHORES } from './chores/deployment.js';
 import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.js';
 import { CHORE_LAYOUTS } from './chores/turns.js';
+import {
+  BUSY_COUNTER_BUILDS,
+  BUSY_COUNTER_LOADS,
+  FORWARDED_CALLER_COUNTS,
+  FORWARDED_LOADS,
+  forwardedName,
+} from './forwarded.js';
 import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
 import { checkGuards } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
@@ -46,6 +53,8 @@ export function report(results: Results): string {
     ['Through a gateway', gatewayTable(results)],
     ['Calls beside the newest release', previousTable(results)],
     ['The libraries', callerTable(results)],
+    ['The libraries through a distant gateway', forwardedTable(results)],
+    ['A busy counter through a distant gateway', busyCounterTable(results)],
     ['Commands in pipelines', pipelineTable(results)],
     ['Latency', wireTable(results)],
     ['Latency during background tasks', tailTable(results)],
@@ -290,6 +299,35 @@ function callerTable(results: Results): Table {
         CALLER_LOADS.map((load) => row(callerLoad(library, load, callerCount), plain)),
       ),
     ),
+  };
+}
+
+function forwardedTable(results: Results): Table {
+  const [own, released] = CALLER_BUILDS;
+  const ratesOf = (name: string): string => {
+    const rate = showRounded(results.median('callsPerSecond', [name, own]));
+    const ratio = showTimes(results.ratio('callsPerSecond', [name, own], [name, released]));
+    return rate === NOT_MEASURED ? rate : `${rate} (${ratio})`;
+  };
+  return {
+    columns: [`calls/s (relative to ${released})`, 'counters', ...FORWARDED_CALLER_COUNTS.map((it) => `1 × ${it}`)],
+    labelCount: 2,
+    rows: FORWARDED_LOADS.map((load) => [
+      `${load.library}, ${load.load}`,
+      String(load.counterCount),
+      ...FORWARDED_CALLER_COUNTS.map((callerCount) => ratesOf(forwardedName(load, callerCount))),
+    ]),
+  };
+}
+
+function busyCounterTable(results: Results): Table {
+  return {
+    columns: ['load', ...BUSY_COUNTER_BUILDS],
+    labelCount: 1,
+    rows: Object.values(BUSY_COUNTER_LOADS).map((load) => {
+      const figure = load === BUSY_COUNTER_LOADS.writes ? 'callsPerSecond' : 'burstMs';
+      return [load, ...BUSY_COUNTER_BUILDS.map((build) => showRounded(results.median(figure, [load, build])))];
+    }),
   };
 }
 

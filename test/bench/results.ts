@@ -13,6 +13,8 @@ export type Figure =
   | 'p99Ms'
   | 'p999Ms'
   | 'longestMs'
+  /** The time until all calls that began together have ended. */
+  | 'burstMs'
   | 'longestWithoutGcMs'
   | 'longestLessGcMs'
   /** The longest write, and the longest time from its end to a device. */

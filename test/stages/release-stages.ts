@@ -44,6 +44,7 @@ const LIVE: Stage = {
     operators: 0.7,
     'set-life-cycle': 0.5,
     crowd: 0.2,
+    'forwarded-order': 0.5,
     'full-port': 0.3,
   }),
   waiting: waiting(liveJob, {
@@ -119,7 +120,11 @@ export const RELEASE: readonly Stage[] = [
   { name: 'security', serial: shards('test:security', 4, { isResumable: true, minutes: 5 }) },
   {
     name: 'guards',
-    serial: timed(guardsJob, { 'previous --rounds 9 --seconds 1': 4, 'connections,memory': 1 }),
+    serial: timed(guardsJob, {
+      'previous --rounds 9 --seconds 1': 5,
+      'forwarded --seconds 0.5': 7,
+      'connections,memory': 1,
+    }),
     waiting: waiting(guardsJob, { chores: [4, 0.4] }),
   },
   { name: 'jepsen', usesBundle: true, serial: [script('jepsen --campaign 6', { seed: JEPSEN_SEED, minutes: 4.5 })] },

@@ -22,7 +22,7 @@ export async function pipelinedCommands(
   const cursors = new Map<string, bigint>();
 
   async function write(connection: RespClient, some: readonly string[]): Promise<void> {
-    const commands = some.map((key) => `SEQ.RESERVE ID ${randomUUID()} key ${key}`);
+    const commands = some.map((key) => `SEQ.RESERVE ID unordered-${randomUUID().slice(-22)} key ${key}`);
     const reserved = (await send(connection, commands)) as [ticket: string, seq: bigint][];
     for (const [at, [, seq]] of reserved.entries()) cursors.set(some[at]!, seq);
     await send(

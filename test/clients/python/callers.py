@@ -19,7 +19,7 @@ import redis.asyncio
 import seqsvr.asyncio
 
 URL, LOAD = f"redis://{os.environ['ADDRESS']}", os.environ["LOAD"]
-KEYS = [f"{os.environ['PREFIX']}{at}" for at in range(2000)]
+KEYS = [f"{os.environ['PREFIX']}{at}" for at in range(int(os.environ["COUNTERS"]))]
 
 
 def requests() -> Iterator[tuple[int, float]]:
@@ -30,6 +30,7 @@ def requests() -> Iterator[tuple[int, float]]:
 
 
 def indexes_until(end: float) -> Iterator[int]:
+    yield random.randrange(len(KEYS))
     while time.monotonic() < end:
         yield random.randrange(len(KEYS))
 

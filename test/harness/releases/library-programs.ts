@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Command, run } from '../processes/run.js';
 import { projectRoot } from '../project-root.js';
@@ -7,6 +7,8 @@ import { projectRoot } from '../project-root.js';
 export const BEFORE_PIPELINES = '0.9.0';
 
 const PROGRAMS = join(projectRoot, 'test', 'clients');
+
+const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
 
 export interface LibraryBuild {
   /** The checkout whose library the program uses. */
@@ -23,6 +25,18 @@ export async function buildGoProgram(name: string, { checkout, folder }: Library
   const flags = ['-buildvcs=false', `-modfile=${join(output, 'go.mod')}`, '-o', join(output, name)];
   await run(['go', 'build', ...flags, `./${name}`], { cwd, env: { CGO_ENABLED: '0' } });
   return [join(output, name)];
+}
+
+/** Compiles a class of test/clients/java together with the library. All builds use this checkout's Lettuce. */
+export async function buildJavaProgram(name: string, { checkout, folder }: LibraryBuild): Promise<Command> {
+  const [jars, classes] = [join(folder, 'java-jars'), mkdtempSync(join(folder, 'java-'))];
+  const pom = join(PROGRAMS, 'java', 'pom.xml');
+  if (!existsSync(jars)) await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, `-Dmdep.outputFile=${jars}`]);
+  const library = join(checkout, 'clients/java/src/main/java/seqsvr');
+  const sources = [join(PROGRAMS, 'java', `${name}.java`), ...readdirSync(library).map((file) => join(library, file))];
+  const classPath = `${classes}:${readFileSync(jars, 'utf8').trim()}`;
+  await run(['javac', '-cp', classPath, '-d', classes, ...sources]);
+  return ['java', '-cp', classPath, name];
 }
 
 /** Installs redis-py and gevent, and returns the command of a program in test/clients/python. */

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,11 +17,10 @@ import (
 	"seqsvr"
 )
 
-const inboxCount = 2_000
-
 var (
-	ctx     = context.Background()
-	address = os.Getenv("ADDRESS")
+	ctx        = context.Background()
+	address    = os.Getenv("ADDRESS")
+	inboxCount = must(strconv.Atoi(os.Getenv("COUNTERS")))
 )
 
 func main() {
@@ -75,7 +75,8 @@ func callFor(duration time.Duration, callerCount int, call func(at int)) int64 {
 	time.AfterFunc(duration, func() { isOver.Store(true) })
 	for range callerCount {
 		callers.Go(func() {
-			for ; !isOver.Load(); callCount.Add(1) {
+			for isFirst := true; isFirst || !isOver.Load(); isFirst = false {
+				callCount.Add(1)
 				call(rand.N(inboxCount))
 			}
 		})
