@@ -12,8 +12,8 @@ import type { Stage } from './stage.js';
 /** Each way between the gateway and the owner takes this long. */
 const DELAY_MS = 5;
 const WARM_UP_SECONDS = 0.7;
-/** Java's pool of 0.9.0 grows to its full size only while it has no more callers than this. */
-const POOL_SIZE = 60;
+/** Java's pool of 0.9.0 is fastest at its full size, which takes some seconds with no more callers than that. */
+const JAVA_POOL = { size: 60, growthSeconds: 7 };
 const BURSTS_PER_ROUND = 5;
 const WARM_UP_BURSTS = 10;
 
@@ -46,6 +46,11 @@ export const FORWARDED_LOADS: readonly ForwardedLoad[] = Object.keys(FORWARDED_L
   CALLER_LOADS.flatMap((load) => FORWARDED_COUNTER_COUNTS.map((counterCount) => ({ library, load, counterCount }))),
 );
 
+/** In 0.9.0, so many callers in Java shared one connection, and waited for each other until their calls timed out. */
+export function hasBaseline({ library, load, counterCount }: ForwardedLoad, callerCount: number): boolean {
+  return !(library === 'Java' && load !== 'next' && counterCount === 1 && callerCount === 1_000);
+}
+
 export function forwardedName({ library, load, counterCount }: ForwardedLoad, callerCount: number): string {
   return `Forwarded: ${library}, ${load}, ${callerCount} on ${counterCount === 1 ? 'one counter' : 'many counters'}`;
 }
@@ -55,16 +60,18 @@ export async function measureForwarded(stage: Stage): Promise<void> {
   const { longRounds, seconds } = stage.options;
   const builds = await startBuilds(stage, CALLER_BUILDS);
   for (const load of FORWARDED_LOADS) {
-    const programs = await Promise.all(builds.map((build) => build.start(load)));
+    const all = await Promise.all(builds.map((build) => build.start(load)));
     for (const callerCount of FORWARDED_CALLER_COUNTS) {
-      if (callerCount > 1) await Promise.all(programs.map((program) => warmUp(program, callerCount)));
+      const programs = hasBaseline(load, callerCount) ? all : all.slice(0, 1);
+      // More callers need more connections and threads.
+      if (callerCount > 1) await Promise.all(programs.map((program) => program.run(callerCount, WARM_UP_SECONDS)));
       for (let round = 0; round < longRounds; round++)
         for (const [at, program] of programs.entries()) {
           const callsPerSecond = await rateOf(program, callerCount, seconds);
           stage.record([forwardedName(load, callerCount), CALLER_BUILDS[at]!], { callsPerSecond });
         }
     }
-    await Promise.all(programs.map((program) => program.stop()));
+    await Promise.all(all.map((program) => program.stop()));
   }
 }
 
@@ -74,7 +81,6 @@ export async function measureBusyCounter(stage: Stage): Promise<void> {
   const steps: (() => Promise<void>)[] = [];
   for (const { system, server, start } of await startBuilds(stage, BUSY_COUNTER_BUILDS)) {
     const writers = await start({ library: 'Java', load: 'write', counterCount: 1 });
-    await warmUp(writers, 80);
     steps.push(async () => {
       stage.record([BUSY_COUNTER_LOADS.writes, system], { callsPerSecond: await rateOf(writers, 80, seconds) });
     });
@@ -112,9 +118,16 @@ async function startBuilds(stage: Stage, systems: readonly string[]): Promise<Bu
     const commands = new Map<string, Command>();
     for (const [library, build] of Object.entries(FORWARDED_LIBRARIES))
       commands.set(library, await build({ checkout: root, folder: stage.folder }));
-    const start = ({ library, load, counterCount }: ForwardedLoad): Promise<Callers> => {
+    const start = async ({ library, load, counterCount }: ForwardedLoad): Promise<Callers> => {
       const prefix = `${library}/${load}/${counterCount}/`;
-      return startCallers(stage, server, { command: commands.get(library)!, load, counterCount, prefix });
+      const program = await startCallers(stage, server, {
+        command: commands.get(library)!,
+        load,
+        counterCount,
+        prefix,
+      });
+      if (library === 'Java') await program.run(JAVA_POOL.size, JAVA_POOL.growthSeconds);
+      return program;
     };
     builds.push({ system, server, start });
   }
@@ -135,11 +148,6 @@ async function startDistantGateway(stage: Stage, program: string): Promise<Serve
     front: (_name, route) => proxy.open(route),
   });
   return serverOf(cluster, 'gateway-1', 'redis');
-}
-
-/** More callers need more connections and threads, and Java must compile its code. */
-async function warmUp(program: Callers, callerCount: number): Promise<void> {
-  for (const count of [POOL_SIZE, callerCount]) await program.run(count, WARM_UP_SECONDS);
 }
 
 async function rateOf(program: Callers, callerCount: number, seconds: number): Promise<number> {

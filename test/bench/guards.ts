@@ -1,7 +1,13 @@
 import { isDeepStrictEqual } from 'node:util';
 import { SLOWDOWN } from '../harness/slowdown.js';
 import { CALLER_BUILDS, CALLER_LOADS, callerLoad, pipelinedCell } from './callers.js';
-import { FORWARDED_CALLER_COUNTS, FORWARDED_LOADS, type ForwardedLoad, forwardedName } from './forwarded.js';
+import {
+  FORWARDED_CALLER_COUNTS,
+  FORWARDED_LOADS,
+  type ForwardedLoad,
+  forwardedName,
+  hasBaseline,
+} from './forwarded.js';
 import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
 import { DEVICE_COUNTS, onlineLoad, turnsOf } from './online/online.js';
@@ -211,11 +217,13 @@ function forwardedGuards(load: ForwardedLoad): Guard[] {
   return FORWARDED_CALLER_COUNTS.flatMap((callerCount, at) => {
     const name = forwardedName(load, callerCount);
     const slowdown = ratio('callsPerSecond', name, [released, own]);
-    const beside = atMost(`${name}: time for a call relative to ${released}`, FORWARDED_BOUNDS.release, slowdown);
+    const beside = hasBaseline(load, callerCount)
+      ? [atMost(`${name}: time for a call relative to ${released}`, FORWARDED_BOUNDS.release, slowdown)]
+      : [];
     const fewer = FORWARDED_CALLER_COUNTS[at - 1];
-    if (fewer === undefined) return [beside];
+    if (fewer === undefined) return beside;
     const loss = { figure: 'callsPerSecond', cell: [forwardedName(load, fewer), own], per: [name, own] } as const;
-    return [beside, atMost(`${name}: time for a call relative to fewer callers`, FORWARDED_BOUNDS.callers, loss)];
+    return [...beside, atMost(`${name}: time for a call relative to fewer callers`, FORWARDED_BOUNDS.callers, loss)];
   });
 }
 

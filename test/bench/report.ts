@@ -307,7 +307,7 @@ function forwardedTable(results: Results): Table {
   const ratesOf = (name: string): string => {
     const rate = showRounded(results.median('callsPerSecond', [name, own]));
     const ratio = showTimes(results.ratio('callsPerSecond', [name, own], [name, released]));
-    return rate === NOT_MEASURED ? rate : `${rate} (${ratio})`;
+    return ratio === NOT_MEASURED ? rate : `${rate} (${ratio})`;
   };
   return {
     columns: [`calls/s (relative to ${released})`, 'counters', ...FORWARDED_CALLER_COUNTS.map((it) => `1 × ${it}`)],

@@ -36,10 +36,11 @@ describe(`pipelines for one forwarded counter on a real cluster (SEED=${SEED})`,
   it('keep each rule of order through takeovers, handoffs and exhausted windows', async () => {
     const random = new SeededRandom(SEED);
     const faults = causeFaults(cluster);
-    let isOver = false;
-    void faults.finally(() => (isOver = true)).catch(() => undefined);
+    const run = { isOver: false };
+    const end = () => (run.isOver = true);
+    faults.then(end, end);
     const checker = new OrderChecker();
-    for (let round = 0; !isOver; round++) {
+    for (let round = 0; !run.isOver; round++) {
       const commands = pipelineOf(random, round);
       const replies = await Promise.all(client!.pipeline(commands.map(({ text }) => text)));
       for (const [at, command] of commands.entries()) checker.check(command, replies[at]!);

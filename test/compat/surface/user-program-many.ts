@@ -27,7 +27,7 @@ async function failIndividually(): Promise<void> {
   for (const id of ['news', 'idle', 'broken']) await send(id);
   const feed: SyncManyFeed<Message> = client.feed({ read });
   const asObject = { news: '0', idle: '1', empty: 0, wrong: 'x', broken: 0n };
-  const forms: FeedCursors<string>[] = [asObject, new Map(Object.entries(asObject)), Object.entries(asObject)];
+  const forms: FeedCursors[] = [asObject, new Map(Object.entries(asObject)), Object.entries(asObject)];
   for (const cursors of forms) {
     const result: SyncManyResult<Message> = await feed.syncMany(cursors, { signal: new AbortController().signal });
     const pages: IdPage<Message>[] = result.pages;
