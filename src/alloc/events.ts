@@ -12,6 +12,14 @@ interface Throttled {
   readonly leftOutCount: number;
 }
 
+/** A reservation that held readers back. A key and a reservation's id may be personal data, so they are left out. */
+interface OverdueReservation extends Throttled {
+  readonly uid?: bigint;
+  readonly keySlot?: number;
+  readonly seq: bigint;
+  readonly caller: string | undefined;
+}
+
 /** The events of an AllocSvr. The log, the metrics and the simulator's checkers all consume them. */
 export type AllocEvent =
   | { readonly type: 'registered'; readonly clusterId: string; readonly incarnation: Incarnation }
@@ -56,6 +64,8 @@ export type AllocEvent =
       readonly floor: bigint;
       readonly current: Seq;
     })
+  | (OverdueReservation & { readonly type: 'reservationExpired' })
+  | (OverdueReservation & { readonly type: 'reservationLate'; readonly tookMs: number })
   /** An advance skipped many numbers. */
   | (Throttled & AdvanceOrigin & { readonly type: 'largeAdvance'; readonly before: Seq; readonly after: Seq })
   /** The exact counters of a section arrived from its previous owner, so no uid skips numbers. */

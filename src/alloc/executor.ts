@@ -5,7 +5,7 @@ import { floorRefusal, type Result } from '../model/operation.js';
 import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 import type { StabilityTracker } from './readers/stability.js';
-import type { AdvanceOrigin, CounterLocation, LocatedOperation } from './types.js';
+import type { AdvanceOrigin, CallOrigin, CounterLocation, LocatedOperation } from './types.js';
 
 /** An advance that skips more numbers than this leaves an audit line. */
 const LARGE_ADVANCE = 1_000_000n;
@@ -60,7 +60,12 @@ export class Executor {
    * Applies an operation to the open allocator of its section. Returns `undefined` and changes nothing if maxSeq must
    * be raised first. Throws a definite SeqError to reject the operation.
    */
-  execute(allocator: SectionAllocator, operation: LocatedOperation, now: Instant): Result | undefined {
+  execute(
+    allocator: SectionAllocator,
+    operation: LocatedOperation,
+    now: Instant,
+    from?: CallOrigin,
+  ): Result | undefined {
     const { section, slot } = operation.counter;
     const { epoch } = allocator;
     if (operation.type !== 'stable') this.executedCount += 1;
@@ -90,7 +95,7 @@ export class Executor {
       }
       case 'reserve':
         this.onReservation(operation.counter);
-        return this.#stability.reserve(allocator, claimOf(operation), now, () =>
+        return this.#stability.reserve(allocator, claimOf(operation, from?.caller), now, () =>
           this.#take(allocator, slot, { count: 1, floor: operation.floor }),
         );
       case 'settle': {
@@ -151,7 +156,17 @@ function tokenOf(epoch: number, signal: number): bigint {
 }
 
 /** A reservation's name includes its key, because keys that share a slot must not settle each other's reservations. */
-function claimOf({ counter: { slot, key }, id }: { readonly counter: CounterLocation; readonly id: string }) {
+function claimOf(
+  { counter: { slot, key }, id }: { readonly counter: CounterLocation; readonly id: string },
+  caller?: string,
+) {
   // The byte 0xff never occurs in UTF-8.
-  return { slot, id: key === undefined ? id : `${key}\xff${id}` };
+  return { slot, id: key === undefined ? id : `${key}\xff${id}`, caller };
+}
+
+/** Returns the parts of a reservation's name as text. */
+export function splitClaim(name: string, { hasKey }: { readonly hasKey: boolean }): { id: string; key?: string } {
+  const bytes = Buffer.from(name, 'latin1');
+  const end = hasKey ? bytes.indexOf(0xff) : -1;
+  return { id: bytes.toString('utf8', end + 1), ...(hasKey && { key: bytes.toString('utf8', 0, end) }) };
 }

@@ -6,7 +6,7 @@ import { inSlices } from '../base/slices.js';
 import type { UnderWay } from '../base/under-way.js';
 import { type Geometry, locate } from '../model/geometry.js';
 import { type AllocId, type Incarnation, parseUid, type SectionId } from '../model/ids.js';
-import { keysNotServedError, locateKey } from '../model/keys.js';
+import { keysNotServedError, locateKey, publicNameOf } from '../model/keys.js';
 import { costOf, type OperationOf, type OperationType, type Result, type Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isNewer, type Version } from '../model/version.js';
@@ -21,9 +21,17 @@ import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
 import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
-import type { StabilityStats, StabilityTracker } from './readers/stability.js';
+import type { Overdue } from './readers/overdue-log.js';
+import type { Explanation, StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
-import type { Confirmed, CounterLocation, LocatedOperation, RoutingUpdatesSent, WaitContext } from './types.js';
+import type {
+  CallOrigin,
+  Confirmed,
+  CounterLocation,
+  LocatedOperation,
+  RoutingUpdatesSent,
+  WaitContext,
+} from './types.js';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;
@@ -58,9 +66,11 @@ export class AllocNode implements Locator<CounterLocation> {
   readonly #clock: Clock;
   readonly #observe: OwnershipOptions['observe'];
   readonly #ownership: Ownership;
-  /** These throttles span all sections, because a caller can trigger either event with every call. */
+  /** These throttles span all sections, because a caller can trigger each event with every call. */
   readonly #emptyWindows: EventThrottle;
   readonly #floorAlarms: EventThrottle;
+  readonly #expiries: EventThrottle;
+  readonly #lateSettles: EventThrottle;
   #waiterCount = 0;
 
   constructor(options: OwnershipOptions & { readonly limits?: AdvanceLimits }) {
@@ -69,12 +79,15 @@ export class AllocNode implements Locator<CounterLocation> {
     this.#observe = options.observe;
     this.#emptyWindows = new EventThrottle(options);
     this.#floorAlarms = new EventThrottle(options);
+    this.#expiries = new EventThrottle(options);
+    this.#lateSettles = new EventThrottle(options);
     this.#ownership = new Ownership(options, () => this.executor.handedOutCount + this.executor.executedCount);
     this.incarnation = this.#ownership.incarnation;
     this.guard = this.#ownership.guard;
     this.sections = this.#ownership.sections;
     this.routing = this.#ownership.routing;
     this.stability = this.#ownership.stability;
+    this.stability.onOverdue = (counter, overdue) => this.#reportOverdue(counter, overdue);
     this.sender = this.#ownership.handoffs.sender;
     this.executor = new Executor({
       clock: options.clock,
@@ -118,7 +131,7 @@ export class AllocNode implements Locator<CounterLocation> {
     confirmed?: Confirmed,
   ): Results[Type] | Promise<Results[Type]> {
     return (
-      this.tryServe(operation, this.#clock.now(), confirmed) ??
+      this.tryServe(operation, this.#clock.now(), confirmed, context) ??
       (this.#waitAndRetry(operation, context, confirmed) as Promise<Results[Type]>)
     );
   }
@@ -128,9 +141,17 @@ export class AllocNode implements Locator<CounterLocation> {
     operation: OperationOf<Type, CounterLocation>,
     now: Instant,
     confirmed?: Confirmed,
+    from?: CallOrigin,
   ): Results[Type] | undefined {
     const allocator = this.#allocatorFor(operation.counter.section, now, confirmed);
-    return allocator && (this.executor.execute(allocator, operation, now) as Results[Type] | undefined);
+    return allocator && (this.executor.execute(allocator, operation, now, from) as Results[Type] | undefined);
+  }
+
+  /** Says what holds a counter back. Throws like tryServe(), and UNAVAILABLE while the section is moving. */
+  explain({ section, slot }: CounterLocation, now: Instant): Explanation {
+    const allocator = this.#allocatorFor(section, now);
+    if (allocator === undefined) throw moving(section);
+    return this.stability.explain(allocator, slot, now);
   }
 
   locate(name: bigint | Buffer, known: Version): CounterLocation {
@@ -249,6 +270,14 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.executor.advanceLimiter.refusedCount;
   }
 
+  #reportOverdue(counter: CounterLocation, { reservation: { seq, caller }, settledAfterMs: tookMs }: Overdue): void {
+    (tookMs === undefined ? this.#expiries : this.#lateSettles).emit((leftOutCount) => {
+      const fields = { ...(this.table && publicNameOf(this.table, counter)), seq, caller, leftOutCount };
+      if (tookMs === undefined) this.#observe({ type: 'reservationExpired', ...fields });
+      else this.#observe({ type: 'reservationLate', ...fields, tookMs });
+    });
+  }
+
   /** The one loop in which operations wait. Call it synchronously after tryServe() has returned `undefined`. */
   #waitAndRetry(operation: LocatedOperation, context: WaitContext, confirmed: Confirmed | undefined): Promise<Result> {
     const { section } = operation.counter;
@@ -258,7 +287,7 @@ export class AllocNode implements Locator<CounterLocation> {
         if (allocator?.isOpen) await this.#waitForRaise(allocator, operation, context);
         else await this.#waitWhileMoving(section, moveDeadlineMs);
         if (context.isCancelled()) throw cancelled();
-        const result = this.tryServe(operation, this.#clock.now(), confirmed);
+        const result = this.tryServe(operation, this.#clock.now(), confirmed, context);
         if (result !== undefined) return result;
       }
     });

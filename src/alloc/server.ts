@@ -18,6 +18,7 @@ import { GrpcHealth } from '../rpc/server/health.js';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
 import { Handlers } from '../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../rpc/transport.js';
+import { CallSampler } from '../service/call-sampler.js';
 import { type KnownStores, StoreClient } from '../store/client/client.js';
 import type { ExchangeStats } from './api/exchange-stream.js';
 import { type AdvanceLimits, callerQuotas, type QuotaLimits } from './api/limits.js';
@@ -87,6 +88,8 @@ export interface AllocServerOptions {
   readonly version?: string;
   /** The alarms that GetStatus reports. The daemon sets them. Defaults to an empty board. */
   readonly alarms?: ActiveAlarms;
+  /** Shared with the other ports of the process. Defaults to a new one. */
+  readonly sampler?: CallSampler | undefined;
   /** Whether the node's own certificate has expired, which fails its health check. */
   readonly isCertificateExpired?: (() => boolean) | undefined;
   /** The fields of GetStatus that come from the admin port. */
@@ -148,6 +151,7 @@ export class AllocServer {
       isStrict,
       quotas: options.limits === undefined ? undefined : callerQuotas(options.limits),
       alarms: options.alarms ?? new ActiveAlarms(),
+      sampler: options.sampler ?? new CallSampler({ clock, node: id }),
       adminStatus: options.adminStatus,
     });
     const health = new GrpcHealth(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], {

@@ -27,8 +27,14 @@ export type LocatedOperation = Operation<CounterLocation>;
 /** Maps each section of a STRICT call to the allocator confirmed after the call arrived, or to an error. */
 export type Confirmed = ReadonlyMap<SectionId, SectionAllocator | SeqError>;
 
+/** Where an operation comes from. Only a reserve reads it, so `caller` may be computed on demand. */
+export interface CallOrigin {
+  /** The caller's names and its address, for an operator. */
+  readonly caller?: string | undefined;
+}
+
 /** Limits how long a call waits: until its deadline, or until the caller cancels. */
-export interface WaitContext {
+export interface WaitContext extends CallOrigin {
   /** On the monotonic clock. */
   readonly deadlineMs: number;
   isCancelled(): boolean;

@@ -190,7 +190,7 @@ export function fetchTable(endpoints: readonly string[], options: SearchOptions)
   return new ClusterSearch(endpoints, options).table();
 }
 
-export function isDenied({ code }: NodeAnswer): boolean {
+export function isDenied({ code }: Pick<NodeAnswer, 'code'>): boolean {
   return code === 'PERMISSION_DENIED' || code === 'UNAUTHENTICATED';
 }
 

@@ -1,5 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
+import { isWildcard, splitAddress } from '../model/address.js';
 import { parseName } from '../model/ids.js';
 import { ANNOUNCED_COUNT_MAX, HOLDER_LENGTH_MAX } from '../rpc/auth/expiry.js';
 import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
@@ -14,7 +15,7 @@ export const SILENT_AFTER_MS = 3 * CHECK_IN_EVERY_MS;
 export const FORGET_AFTER_MS = 600_000;
 /** Further gateways are rejected, unless one has fallen silent. */
 export const GATEWAYS_MAX = 256;
-/** The limit of a gateway's host, version and protocols together, in characters. */
+/** The limit of a gateway's host, version and protocols together, and of each address, in characters. */
 const TEXT_MAX = 400;
 /** A gateway cuts the description of an alarm to this many characters. */
 export const ALARM_TEXT_MAX = 400;
@@ -71,11 +72,22 @@ export function consoleService(options: {
   readonly adminAddress: () => string | undefined;
 }): Service {
   const { handlers, gateways, adminAddress } = options;
-  const checkIn = handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }) => {
-    if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](gateway);
+  const checkIn = handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }, { caller = '' }) => {
+    if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](withSourceHost(gateway, caller));
     return { adminAddress: adminAddress() ?? '' };
   });
   return { definition: ConsoleServiceService, implementation: { checkIn } };
+}
+
+/** A gateway that listens on a wildcard does not know its own address, and may advertise that of a load balancer. */
+function withSourceHost(gateway: GatewayStatus, caller: string): GatewayStatus {
+  const { grpcAddress, advertise = '' } = gateway;
+  if (grpcAddress === undefined) return gateway;
+  if (Math.max(grpcAddress.length, advertise.length) > TEXT_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `an address of a gateway must have at most ${TEXT_MAX} characters`);
+  if (!isWildcard(grpcAddress)) return gateway;
+  const host = caller.slice(caller.lastIndexOf(' ') + 1, caller.lastIndexOf(':')).replace(/^::ffff:(?=.*\.)/, '');
+  return { ...gateway, grpcAddress: `${/^[^[].*:/.test(host) ? `[${host}]` : host}:${splitAddress(grpcAddress).port}` };
 }
 
 /** A restarted gateway keeps its id. */

@@ -554,11 +554,14 @@ function certificateCheck(statuses: readonly GetStatusResponse[]): OverviewCheck
   return { ...check, value: leftText(leftMs), verdict: leftMs < CERTIFICATE_WARN_MS ? 'warn' : 'ok' };
 }
 
-function readerCheck({ stableLagMs, isPartial }: Traffic, table: RoutingTable): OverviewCheck {
+function readerCheck({ stableLagMs, plainHeldCount = 0, isPartial }: Traffic, table: RoutingTable): OverviewCheck {
   const check = { title: 'Readers', details: [], runbook: 'SeqsvrStableTrails' };
   if (stableLagMs === undefined) return { ...check, value: 'unknown', verdict: 'none' };
   const value = stableLagMs === 0 ? 'no open reservation' : `trail by ${stableLagMs} ms`;
-  if (stableLagMs > writeTimeoutMsOf(table) / 2) return { ...check, value, verdict: 'warn' };
+  const isTrailing = stableLagMs > writeTimeoutMsOf(table) / 2;
+  const plain = `wait for plain numbers on ${plainHeldCount} ${plainHeldCount === 1 ? 'counter' : 'counters'}`;
+  if (plainHeldCount > 0) return { ...check, value: isTrailing ? `${value}, and ${plain}` : plain, verdict: 'warn' };
+  if (isTrailing) return { ...check, value, verdict: 'warn' };
   return { ...check, ...(isPartial ? { value: 'unknown', verdict: 'none' } : { value, verdict: 'ok' }) };
 }
 

@@ -16,6 +16,8 @@ export interface Traffic extends Omit<CallRates, 'servedPerSecond'> {
   readonly latencyP99Ms: number | undefined;
   /** The age of the oldest open reservation. */
   readonly stableLagMs: number | undefined;
+  /** The counters whose readers wait for a plain number. */
+  readonly plainHeldCount: number | undefined;
 }
 
 interface CallRates {
@@ -119,9 +121,11 @@ interface TrafficSources {
 }
 
 export function trafficOf({ answers, allocs, gateways, isPartial }: TrafficSources): Traffic {
-  const lags = answers.flatMap(({ status }) =>
-    status?.role?.$case === 'alloc' && status.role.value.isServing ? (status.vitals?.stableLagMs ?? []) : [],
+  const vitals = answers.flatMap(({ status }) =>
+    status?.role?.$case === 'alloc' && status.role.value.isServing ? (status.vitals ?? []) : [],
   );
+  const lags = vitals.map(({ stableLagMs }) => stableLagMs);
+  const plainHeld = vitals.flatMap(({ plainHeldCount }) => plainHeldCount ?? []);
   const replyCountAt = (bucket: number): number => sum(allocs.map(({ replyCounts }) => replyCounts[bucket] ?? 0));
   // While some calls are out of sight, seeing no trouble does not mean that there is none.
   const unlessBlind = (figure: number | undefined): number | undefined =>
@@ -139,6 +143,7 @@ export function trafficOf({ answers, allocs, gateways, isPartial }: TrafficSourc
     waitingCount: unlessBlind(total([...allocs, ...gateways], 'waitingCount')),
     latencyP99Ms: p99MsOf(Array.from({ length: DURATION_BUCKETS.length + 1 }, (_, bucket) => replyCountAt(bucket))),
     stableLagMs: lags.length === 0 ? undefined : unlessBlind(Math.max(...lags)),
+    plainHeldCount: plainHeld.length === 0 ? undefined : unlessBlind(sum(plainHeld)),
   };
 }
 

@@ -9,6 +9,7 @@ import type { Backend, Local } from '../gateway/backend.js';
 import type { Cost } from '../model/operation.js';
 import { processHosts } from '../rpc/client/host-cache.js';
 import type { Transport } from '../rpc/transport.js';
+import type { CallSampler } from '../service/call-sampler.js';
 import { StoreClient } from '../store/client/client.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
@@ -16,7 +17,7 @@ import { allocAlarms } from './alarms.js';
 import { outlastDnsCaches } from './dns-caches.js';
 import { ExitReporter, reportLogger } from './exit-reporter.js';
 import { RefusedError } from './exit.js';
-import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import { gatewayBackend, gatewayClient, gatewayPortsOf, processSampler, withGateways } from './gateways.js';
 import { Incarnations } from './incarnations.js';
 import { isLocalAddress } from './own-address.js';
 import { ProcessNote, RUNTIME_DIR_ENV } from './process-note.js';
@@ -47,6 +48,8 @@ export const ALLOC_LEVELS = {
   ownershipConfirmed: 'debug',
   confirmationFailed: 'warn',
   floorAboveCurrent: 'error',
+  reservationExpired: 'warn',
+  reservationLate: 'warn',
   handoffInstalled: 'debug',
   handoffFellBack: 'warn',
   handoffUnfinished: 'warn',
@@ -111,13 +114,15 @@ export async function startBehindGateways(
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly backend: Backend }> {
   const host = { context, security, telemetry };
-  const { server, ...running } = await startAlloc(config, context, security, telemetry);
+  const { server, sampler, ...running } = await startAlloc(config, context, security, telemetry);
   const local: Local = {
-    tryServe: (operation, now) => server().local.tryServe(operation, now),
+    tryServe: (operation, now, from) => server().local.tryServe(operation, now, from),
+    explain: (target) => server().local.explain(target),
     takeKey: (key, count, now) => server().local.takeKey(key, count, now),
   };
   const options = {
-    core: gatewayClient({ endpoints: [running.address] }, host, (address) => server().watchLocally(address)),
+    core: gatewayClient({ endpoints: [running.address], sampler }, host, (address) => server().watchLocally(address)),
+    sampler,
     local,
     table: () => server().node.table,
     setMap: () => server().node.routing.sets,
@@ -135,7 +140,7 @@ async function startAlloc(
   context: AllocContext,
   { transport, alarms, callers, expiryStatus, tokenSummary }: NodeSecurity,
   telemetry?: AllocTelemetry,
-): Promise<Running & { readonly server: () => AllocServer }> {
+): Promise<Running & { readonly server: () => AllocServer; readonly sampler: CallSampler }> {
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
@@ -153,8 +158,10 @@ async function startAlloc(
     ...(telemetry === undefined ? [] : [telemetry.observe]),
   ];
   const hostAddresses = await outlastDnsCaches(config, { ...context, wire: transport });
+  const sampler = processSampler(config.name, context.clock);
   const options: AllocServerOptions = {
     hostAddresses,
+    sampler,
     alarms,
     isCertificateExpired: callers?.hasExpired,
     adminStatus: () => ({
@@ -208,7 +215,7 @@ async function startAlloc(
     updateNote(undefined);
     besideStore?.onDrained();
   };
-  return { address: server().address, server, stop };
+  return { address: server().address, server, sampler, stop };
 }
 
 /** A refusal ends the whole process for good, because a store beside such an AllocSvr is a copy too. */

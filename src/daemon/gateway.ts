@@ -20,7 +20,14 @@ import {
 } from '../telemetry/node-metrics.js';
 import { withAdmin } from './admin.js';
 import { gatewayPages } from './debug-pages.js';
-import { budgetHostOf, gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import {
+  budgetHostOf,
+  gatewayBackend,
+  gatewayClient,
+  gatewayPortsOf,
+  processSampler,
+  withGateways,
+} from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { gatewayTelemetry } from './telemetry.js';
@@ -53,12 +60,13 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
       alarms: security.alarms,
     }),
   };
-  const core = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
+  const sampler = processSampler(config.name, clock);
+  const core = gatewayClient({ endpoints, sampler, ...optional('cluster', cluster) }, host);
   const probe = new ClusterProbe(core.sets, context);
   const quotas = callerQuotas(config.limits);
   const table = () => core.sets.home.cache.table;
   const charge = (quotaKey: string, cost: Cost): void => quotas?.charge(quotaKey, cost, clock.nowMs());
-  const backend = gatewayBackend({ core, table, charge, isCutOff: () => !probe.isReachable }, host);
+  const backend = gatewayBackend({ core, sampler, table, charge, isCutOff: () => !probe.isReachable }, host);
 
   let grpc: GrpcGateway | undefined;
   const isReady = (): boolean => probe.isReachable;
@@ -71,7 +79,8 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   const status = (): GatewayStatus | undefined => {
     const own = host.telemetry.gatewayStatus();
     const protocols = ports.map(({ protocol }) => protocol);
-    return own && { ...own, ...security.expiryStatus(), tokens: security.tokenSummary(), protocols };
+    const addresses = { grpcAddress: grpc?.address, advertise };
+    return own && { ...own, ...security.expiryStatus(), tokens: security.tokenSummary(), protocols, ...addresses };
   };
   const start = () =>
     withGateways({ ports, context }, async ([first]) => {

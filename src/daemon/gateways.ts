@@ -1,3 +1,5 @@
+import { hostname } from 'node:os';
+import type { Clock } from '../base/clock.js';
 import { EventThrottle } from '../base/observer.js';
 import type { Holder } from '../base/shares.js';
 import type { ClientCore } from '../client/core.js';
@@ -10,6 +12,7 @@ import type { Gateway } from '../gateway/port.js';
 import { RedisGateway } from '../gateway/redis/server.js';
 import { HttpGateway } from '../gateway/http/server.js';
 import { withoutQuota } from '../rpc/transport.js';
+import { CallSampler } from '../service/call-sampler.js';
 import type { ProcessContext, Running } from './process.js';
 import type { NodeSecurity } from './security.js';
 import { releasedWithinMsOf } from './stop-limits.js';
@@ -120,17 +123,23 @@ export async function withGateways(
   }
 }
 
+/** Creates the sampler that all ports of a process share. Gateways may share a name, so it adds the host and the pid. */
+export function processSampler(name: string, clock: Clock): CallSampler {
+  return new CallSampler({ clock, node: `${name}@${hostname().replaceAll(/[^\w.-]/g, '_')}/${process.pid}` });
+}
+
 /**
  * Creates the client through which the gateways reach other processes. A gateway authorizes and charges its own caller
  * first. The client then uses the node's certificate, whose role may take numbers and is exempt from quotas.
  */
 export function gatewayClient(
-  options: Pick<ClientCoreOptions, 'endpoints' | 'cluster'>,
+  { sampler, ...options }: Pick<ClientCoreOptions, 'endpoints' | 'cluster'> & { readonly sampler: CallSampler },
   host: GatewayHost,
   watchLocally?: LocalWatchOpener,
 ): ClientCore {
   const { clock, random, log } = host.context;
-  const client = sharedCore({ ...options, clock, random, wire: withoutQuota(host.security.transport) }, watchLocally);
+  const wire = withoutQuota(host.security.transport, sampler.node);
+  const client = sharedCore({ ...options, clock, random, wire }, watchLocally);
   const violations = new EventThrottle({ clock });
   client.events.on('monotonicityViolation', (violation) =>
     violations.emit((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),

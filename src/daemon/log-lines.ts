@@ -523,6 +523,16 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     when: 'Sections were released, to their successors if they have any.',
     fields: ['releasedCount', 'refusedCount'],
   },
+  reservationExpired: {
+    when:
+      'A writer neither settled nor cancelled its number, so readers waited for the write timeout. ' +
+      '`seqctl seq stable --key` prints the `keySlot` of a key.',
+    fields: ['uid', 'keySlot', 'seq', 'caller', 'leftOutCount'],
+  },
+  reservationLate: {
+    when: 'A writer settled its number after the write timeout, so it must store its record again.',
+    fields: ['uid', 'keySlot', 'seq', 'caller', 'tookMs', 'leftOutCount'],
+  },
   largeAdvance: {
     when: 'An advance skipped over a million numbers. The line has the component `audit`.',
     fields: ['counter', 'who', 'requestedBy', 'before', 'after', 'leftOutCount'],

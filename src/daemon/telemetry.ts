@@ -202,14 +202,15 @@ function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
   const replyCounts = Array.from(server.exchangeStats.replies.counts, (frameCount, bucket) =>
     unary.reduce((sum, { durationCounts }) => sum + (durationCounts[bucket] ?? 0), frameCount),
   );
-  const { openCount, lagMs } = server.node.stabilityStats;
+  const { openCount, lagMs, plainHeldCount } = server.node.stabilityStats;
   const { ok, unavailable, overloaded, timeout } = requestsOf(server.exchangeStats, unary);
   const calls = {
     servedCount: ok,
     refusedCount: unavailable + overloaded + timeout,
     waitingCount: server.node.waiterCount,
   };
-  return { ...NO_VITALS, calls, replyCounts, reservationCount: openCount, stableLagMs: Math.ceil(lagMs) };
+  const readers = { reservationCount: openCount, stableLagMs: Math.ceil(lagMs), plainHeldCount };
+  return { ...NO_VITALS, calls, replyCounts, ...readers };
 }
 
 function allocObserver(alloc: AllocMetrics): Observer<AllocEvent> {

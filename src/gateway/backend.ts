@@ -13,7 +13,9 @@ import type { Reservations } from '../client/writing/writer.js';
 import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { SetMap } from '../model/sets.js';
+import type { ExplainCounterResponse } from '../rpc/gen/seqsvr/v1/inspect.js';
 import { WATCHES_PER_GATEWAY_MAX } from '../rpc/limits.js';
+import { CallSampler } from '../service/call-sampler.js';
 import type { Balancers } from './balancers.js';
 import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
@@ -51,7 +53,13 @@ export interface Local {
    * Serves an operation at once. Returns `undefined` and changes nothing if the operation must be forwarded. Operations
    * that arrived together may share `now`, which must be read AFTER their arrival.
    */
-  tryServe<Type extends OperationType>(operation: OperationOf<Type, Target>, now?: Instant): Results[Type] | undefined;
+  tryServe<Type extends OperationType>(
+    operation: OperationOf<Type, Target>,
+    now?: Instant,
+    from?: Pick<GatewayCall, 'caller'>,
+  ): Results[Type] | undefined;
+  /** Says what holds a counter back. Throws a SeqError unless this AllocSvr serves it. */
+  explain(target: Target): ExplainCounterResponse;
   /**
    * Does tryServe() for a `next` of the valid key in [from, to), usually without allocating. Returns the last number.
    */
@@ -81,6 +89,8 @@ export interface BackendOptions extends BudgetHost {
   readonly isActive?: () => boolean;
   /** Absent unless the process is an AllocSvr with an admin port. */
   readonly balancers?: Balancers | undefined;
+  /** Shared with the AllocSvr of the process. Default: a new one. */
+  readonly sampler?: CallSampler;
   /** For tests. Default: BACKEND_LIMITS. */
   readonly limits?: Partial<BackendLimits>;
 }
@@ -88,6 +98,8 @@ export interface BackendOptions extends BudgetHost {
 /** One caller's call. Its signal says that the caller has left. */
 export interface GatewayCall extends OperationTerms {
   readonly holder: Holder;
+  /** The caller's names and its address, for an operator. */
+  readonly caller?: string | undefined;
   /** Called whenever an operation begins to wait for an unavailable owner, so that the port can free its own room. */
   readonly onOutage?: (() => void) | undefined;
 }
@@ -125,6 +137,8 @@ export class Backend {
   readonly isCertificateExpired: () => boolean;
   readonly isActive: () => boolean;
   readonly balancers: Balancers | undefined;
+  /** Each port notes the calls of its callers here, because one call may pass through the backend several times. */
+  readonly sampler: CallSampler;
   readonly watches: Watches;
   readonly #host: BudgetHost;
   readonly #limits: BackendLimits;
@@ -146,6 +160,7 @@ export class Backend {
     this.isCertificateExpired = options.isCertificateExpired ?? (() => false);
     this.isActive = options.isActive ?? (() => false);
     this.balancers = options.balancers;
+    this.sampler = options.sampler ?? new CallSampler({ clock: options.clock, node: 'gateway' });
     this.watches = new Watches(options.core.subscriptions, limits, options);
     this.#host = options;
     this.#limits = limits;
@@ -279,9 +294,9 @@ export class Backend {
 
   #serveLocally<Type extends OperationType>(
     operation: OperationOf<Type, Target>,
-    { strict }: GatewayCall,
+    call: GatewayCall,
   ): Results[Type] | undefined {
-    return strict ? undefined : this.local?.tryServe(operation);
+    return call.strict ? undefined : this.local?.tryServe(operation, undefined, call);
   }
 
   #budgetsOf(target: Target | undefined): SetBudgets {
@@ -392,7 +407,7 @@ export class Backend {
 
 /** Returns a call whose operations each free their room in the budgets of `set` while their owner is unavailable. */
 function yielding(call: GatewayCall, set: SetConnection | undefined, budgets: readonly Budget[]): GatewayCall {
-  const { holder, timeoutMs, signal, strict, requestedBy } = call;
+  const { holder, caller, timeoutMs, signal, strict, requestedBy } = call;
   const onWait = (): (() => void) | undefined => {
     call.onOutage?.();
     // No other owner needs the room, and further operations wait more cheaply before they have started.
@@ -402,5 +417,5 @@ function yielding(call: GatewayCall, set: SetConnection | undefined, budgets: re
       for (const claim of claims) claim?.restore();
     };
   };
-  return { holder, timeoutMs, signal, strict, requestedBy, onWait };
+  return { holder, caller, timeoutMs, signal, strict, requestedBy, onWait };
 }

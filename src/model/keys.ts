@@ -204,6 +204,16 @@ export function locateKey(layout: SectionLayout, key: Uint8Array, sizeBytes = ke
   return { keySlot, section: section as SectionId, slot: (keySlot % slots.slotsPerSection) as Slot };
 }
 
+/** Names a counter without its key, which may be personal data: by its uid, or else by its key slot. */
+export function publicNameOf(
+  { geometry, keySlots }: SectionLayout,
+  { section, slot }: Pick<KeyLocation, 'section' | 'slot'>,
+): { readonly uid?: bigint; readonly keySlot?: number } {
+  const keySection = section - sectionCountOf(geometry);
+  if (keySlots !== undefined && keySection >= 0) return { keySlot: keySection * keySlots.slotsPerSection + slot };
+  return { uid: geometry.firstUid + BigInt(section) * BigInt(geometry.uidsPerSection) + BigInt(slot) };
+}
+
 /** Hashes the key in [from, to) to a slot in [0, slotCount). It neither validates the key nor allocates. */
 export function keySlotOf({ secret, slotCount }: KeySlots, bytes: Uint8Array, from = 0, to = bytes.length): number {
   return ((sipHashLow(secret, bytes, from, to) >>> 0) % (slotCount >>> 0)) | 0;

@@ -51,9 +51,9 @@ export function nodeTransport(options: {
 }
 
 /** Marks all calls as exempt from quotas, for a gateway that has already charged its own callers. */
-export function withoutQuota(transport: Transport): Transport {
+export function withoutQuota(transport: Transport, forwarder: string): Transport {
   return {
-    channel: (given) => transport.channel({ ...given, isCounted: true }),
+    channel: (given) => transport.channel({ ...given, forwarder }),
     serve: (given) => transport.serve(given),
   };
 }

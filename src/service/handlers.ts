@@ -44,6 +44,7 @@ type Soon<Value> = Value | Promise<Value>;
 
 /** A unary call of SeqService. */
 export interface SeqCall {
+  readonly type: OperationType;
   readonly request: Request;
   readonly context: CallContext;
   readonly isStrict: boolean;
@@ -124,7 +125,7 @@ function one<Counter>(
 ): Soon<object> {
   const cost = costOf({ type, count: 'count' in request ? Math.max(1, request.count) : 1 });
   const keyCount = typeof nameOf(request) === 'string' ? 1 : 0;
-  const call = { request, context, isStrict: isStrict(request), cost, keyCount };
+  const call = { type, request, context, isStrict: isStrict(request), cost, keyCount };
   return server.admit(call, () => {
     const result = server.serve(decodeOperation(type, request, server.locator), call);
     return andThen(result, (served) => encodeResult(served, routingUpdateOf(server, request)));
@@ -134,7 +135,8 @@ function one<Counter>(
 function nextMany<Counter>(server: SeqServer<Counter>, request: NextBatchRequest, context: CallContext): Soon<Buffer> {
   const itemCount = namesOf(request).length;
   const keyCount = 'keys' in request ? itemCount : 0;
-  const call = { request, context, isStrict: isStrict(request), cost: costOf({ type: 'next' }, itemCount), keyCount };
+  const cost = costOf({ type: 'next' }, itemCount);
+  const call = { type: 'next', request, context, isStrict: isStrict(request), cost, keyCount } as const;
   return serveBatch(server, call, () => ({
     type: 'next',
     itemCount,
@@ -151,7 +153,7 @@ function many<Counter>(
 ): Soon<Buffer> {
   const itemCount = request.items.length;
   const keyCount = request.items.filter(({ counter }) => counter?.$case === 'key').length;
-  const call = { request, context, isStrict: isStrict(request), cost: costOf({ type }, itemCount), keyCount };
+  const call = { type, request, context, isStrict: isStrict(request), cost: costOf({ type }, itemCount), keyCount };
   return serveBatch(server, call, () => {
     const operations = decodeMany(type, request, server.locator);
     return {
@@ -179,6 +181,12 @@ function serveBatch<Type extends OperationType, Counter>(
   const isLongPoll = 'waitMs' in request && request.waitMs > 0;
   if (isLongPoll || server.requests === undefined) return serve();
   return server.requests.hold(context, sizeOf(request), serve);
+}
+
+/** Lists the uids and keys of a call, unchecked. */
+export function countersOf({ request }: SeqCall): readonly (bigint | string)[] {
+  if ('items' in request) return request.items.flatMap(({ counter }) => counter?.value ?? []);
+  return 'floors' in request ? namesOf(request) : [nameOf(request) ?? []].flat();
 }
 
 /** Estimates the memory of a decoded batch, in bytes. */

@@ -44,6 +44,7 @@ interface ReadersReading {
   /** The age of the oldest open reservation. */
   readonly lagMs: number;
   readonly trackedCount: number;
+  readonly plainHeldCount: number;
   readonly writeTimeoutMs: number;
   readonly reservedCount: number;
   readonly expiredCount: number;
@@ -309,6 +310,11 @@ function addReaderMetrics(metrics: Metrics, read: () => ReadersReading | undefin
     'seqsvr_alloc_stable_lag_seconds',
     'Age of the oldest open reservation, which holds its readers back.',
     secondsOf('lagMs'),
+  );
+  metrics.gauge(
+    'seqsvr_alloc_plain_held_counters',
+    'Counters that were watched or polled in the last minute, and whose readers wait for a plain number.',
+    valueOf('plainHeldCount'),
   );
   metrics.gauge(
     'seqsvr_alloc_write_timeout_seconds',

@@ -6,10 +6,12 @@ import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { costOf } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
+import { describeCall } from '../../rpc/auth/authenticator.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
 import type { Handlers } from '../../rpc/server/service.js';
+import type { CallSampler } from '../../service/call-sampler.js';
 import { type AllocNode } from '../node.js';
 import { routingUpdateFor } from '../routing-state.js';
 import type { Confirmed, WaitContext } from '../types.js';
@@ -66,6 +68,7 @@ interface ExchangeStreamOptions {
   readonly clock: Clock;
   readonly handlers: Handlers;
   readonly stats: ExchangeStats;
+  readonly sampler: CallSampler;
   /** Treats every frame as STRICT. */
   readonly isStrict: boolean;
   /** `undefined` if the caller has no quota. */
@@ -93,6 +96,8 @@ export class ExchangeStream {
   readonly #options: ExchangeStreamOptions;
   readonly #call: OpsServerStream;
   readonly #stream: MessageStream;
+  /** The caller's names and its address, for an operator. */
+  readonly #description: string;
   /** Frames that are not fully answered, by id. */
   readonly #pending = new Map<number, FrameState>();
   /** The newest table version sent on this stream. Frames already in flight must not cause it to be sent again. */
@@ -115,6 +120,7 @@ export class ExchangeStream {
   constructor(call: OpsServerStream, options: ExchangeStreamOptions) {
     this.#call = call;
     this.#options = options;
+    this.#description = describeCall(call);
     options.stats.streamCount += 1;
     const tracing = Tracing.find();
     this.#stream = serverMessages(call, {
@@ -183,12 +189,14 @@ export class ExchangeStream {
   #admit(frame: OpsFrame, now: Instant): void {
     if (this.#pending.has(frame.id))
       return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${frame.id} was sent again before it was answered`));
-    const { node, stats, waitForTable, isStrict, quota } = this.#options;
+    const { node, stats, waitForTable, isStrict, quota, sampler } = this.#options;
+    const caller = this.#description;
+    if (sampler.isActive) sampler.noteFrame(frame, caller);
     stats.frameCount += 1;
     stats.opCount += frame.opCount;
     if (frame.keys !== undefined) stats.keyOpCount += frame.opCount;
     const timeoutMs = frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : Math.min(frame.timeoutMs, OPS_TIMEOUT_MAX_MS);
-    const context: WaitContext = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isClosed };
+    const context: WaitContext = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isClosed, caller };
     const { id, opCount, routingVersion } = frame;
     if (frame.acknowledge === true) this.#acknowledges = true;
     const state: FrameState = {
@@ -220,7 +228,7 @@ export class ExchangeStream {
     const { confirmed } = state;
     const { frames, clock, workQueue, quota, node } = this.#options;
     const takenBefore = quota === undefined ? 0 : node.handedOutCount;
-    const waiting = frames.serve(frame, { now, confirmed, from });
+    const waiting = frames.serve(frame, { now, confirmed, origin: state.context, from });
     if (quota !== undefined) quota.chargeNumbers(node.handedOutCount - takenBefore + countOf(waiting));
     const { stoppedAt } = frames;
     if (frames.reply.answerCount > 0 || (from === 0 && this.#acknowledges)) this.#sendReply(state);

@@ -9,7 +9,7 @@ import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { ReplyBuilder } from '../../service/reply-builder.js';
 import type { HotCounters } from '../counters/hot-counters.js';
 import type { AllocNode } from '../node.js';
-import type { Confirmed } from '../types.js';
+import type { CallOrigin, Confirmed } from '../types.js';
 import { operationAt } from '../../service/codec.js';
 import { FREE_COUNT_MAX } from './limits.js';
 import { PENDING_OPS_MAX, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
@@ -35,6 +35,7 @@ const WORD_INDEXES = new Int32Array(OPS_PER_FRAME_MAX);
 interface FrameServeOptions {
   readonly now: Instant;
   readonly confirmed?: Confirmed | undefined;
+  readonly origin?: CallOrigin | undefined;
   readonly from?: number;
 }
 
@@ -64,7 +65,7 @@ export class FrameServer {
    * Checks the lease at `now`, writes the immediate answers to `reply` and returns the operations that must wait. It
    * starts at index `from` and may stop early (see `stoppedAt`). A STRICT frame passes `confirmed`.
    */
-  serve(frame: OpsFrame, { now, confirmed, from = 0 }: FrameServeOptions): readonly WaitingOp[] {
+  serve(frame: OpsFrame, { now, confirmed, origin, from = 0 }: FrameServeOptions): readonly WaitingOp[] {
     const refusal = this.#node.guard.refusalAt(now);
     if (refusal !== undefined) return this.refuse(frame, refusal, from);
     this.reply.begin();
@@ -73,7 +74,7 @@ export class FrameServer {
     if (frame.keys === undefined) this.#locateUids(frame, this.#grid, from);
     else this.#locateKeys(frame.keys, from);
     this.#prefetch(from, frame.opCount);
-    const waiting = this.#serveOperations(frame, { now, confirmed, from });
+    const waiting = this.#serveOperations(frame, { now, confirmed, origin, from });
     this.#pendingCount += roomOf(waiting);
     return waiting;
   }
@@ -161,7 +162,7 @@ export class FrameServer {
   }
 
   /** Alternates between runs of the fast path and single operations of the slow path. */
-  #serveOperations(frame: OpsFrame, { now, confirmed, from = 0 }: FrameServeOptions): readonly WaitingOp[] {
+  #serveOperations(frame: OpsFrame, { now, confirmed, origin, from = 0 }: FrameServeOptions): readonly WaitingOp[] {
     const node = this.#node;
     let slowPath: SlowPath | undefined;
     let slowCount = 0;
@@ -172,7 +173,7 @@ export class FrameServer {
       const section = (SECTIONS[index] ?? -1) as SectionId;
       const slot = (SLOTS[index] ?? 0) as Slot;
       const located = section < 0 ? undefined : { section, slot, key: frame.keys?.latin1At(index) };
-      slowPath ??= new SlowPath({ node, now, confirmed, waitingMax: PENDING_OPS_MAX - this.#pendingCount });
+      slowPath ??= new SlowPath({ node, now, confirmed, origin, waitingMax: PENDING_OPS_MAX - this.#pendingCount });
       const outcome = slowPath.serve(index, operationAt(node, frame, index, located));
       slowCount +=
         outcome === undefined || outcome instanceof SeqError || isPlain(frame, index) ? 1 : STABILITY_OP_COST;

@@ -7,9 +7,11 @@ import { KEY_BYTES_MAX, keySlotOf, locateKey, servedKeySlotsOf } from '../../mod
 import type { Operation, OperationOf, OperationType, Result, Results, StabilityResult } from '../../model/operation.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { keySetOf } from '../../model/sets.js';
+import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
 import { type AllocNode } from '../node.js';
-import type { CounterLocation, LocatedOperation } from '../types.js';
+import type { CallOrigin, CounterLocation, LocatedOperation } from '../types.js';
 import type { ExchangeStats } from './exchange-stream.js';
+import { explainCounter } from './explanation.js';
 import { FREE_COUNT_MAX } from './limits.js';
 
 const TWO_32 = 2 ** 32;
@@ -49,6 +51,7 @@ export class LocalOwner {
   tryServe<Type extends OperationType>(
     operation: OperationOf<Type, Uid | string>,
     now?: Instant,
+    from?: CallOrigin,
   ): Results[Type] | undefined {
     const { node, isStrict, stats } = this.#options;
     const { table } = node;
@@ -62,7 +65,7 @@ export class LocalOwner {
     // V8 takes a slow path for a spread that is followed by a new property.
     const located =
       'id' in operation ? { ...operation, counter, id: bytesOf(operation.id) } : { ...operation, counter };
-    const result = this.#execute(located, now);
+    const result = this.#execute(located, from, now);
     if (result === undefined || (result.type === 'stability' && !isFinal(result, operation))) return undefined;
     stats.opCount += 1;
     stats.answeredCount += 1;
@@ -97,6 +100,11 @@ export class LocalOwner {
     return counters.defaultHigh * TWO_32 + counters.defaultLow + distance;
   }
 
+  /** See explainCounter(). */
+  explain(name: Uid | string): ExplainCounterResponse {
+    return explainCounter(this.#options.node, name, this.#options.clock.now());
+  }
+
   /** Does AllocNode.locate() without the native calls that convert a key to a buffer and back. */
   #locateKey(table: RoutingTable, name: string): CounterLocation {
     const key = bytesOf(name);
@@ -113,9 +121,13 @@ export class LocalOwner {
     );
   }
 
-  #execute(operation: LocatedOperation, now = this.#options.clock.now()): Result | undefined {
+  #execute(
+    operation: LocatedOperation,
+    from: CallOrigin | undefined,
+    now = this.#options.clock.now(),
+  ): Result | undefined {
     try {
-      return this.#options.node.tryServe(operation, now);
+      return this.#options.node.tryServe(operation, now, undefined, from);
     } catch (error) {
       // A refusal is definite, so the client can repeat the operation.
       return void refusalOf(error);

@@ -5,7 +5,7 @@ import type { SectionId } from '../../model/ids.js';
 import type { OperationOf, OperationType, Outcome } from '../../model/operation.js';
 import type { BatchItems } from '../../service/handlers.js';
 import { type AllocNode, cancelled } from '../node.js';
-import type { Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
+import type { CallOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
 
 /** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
 export const PENDING_OPS_MAX = 100_000;
@@ -36,6 +36,7 @@ interface SlowPathOptions {
   readonly now: Instant;
   /** Set only for a STRICT request. */
   readonly confirmed: Confirmed | undefined;
+  readonly origin: CallOrigin | undefined;
   /** How many operations may wait. */
   readonly waitingMax: number;
 }
@@ -69,9 +70,9 @@ export class SlowPath {
   }
 
   #attempt(request: LocatedOperation): Outcome | undefined {
-    const { node, now, confirmed } = this.#options;
+    const { node, now, confirmed, origin } = this.#options;
     try {
-      return node.tryServe(request, now, confirmed);
+      return node.tryServe(request, now, confirmed, origin);
     } catch (error) {
       const refusal = refusalOf(error);
       // An open section may reject one uid and serve the next, so its errors are not shared.
@@ -195,7 +196,7 @@ export function serveBatch<Type extends OperationType>(
   const now = clock.now();
   const refusal = node.guard.refusalAt(now);
   if (refusal !== undefined) return requests.map((request) => (request instanceof SeqError ? request : refusal));
-  const slowPath = new SlowPath({ node, now, confirmed, waitingMax: requests.length });
+  const slowPath = new SlowPath({ node, now, confirmed, origin: context, waitingMax: requests.length });
   const outcomes = requests.map((request, index) => slowPath.serve(index, request));
   const finish = () => {
     if (!outcomes.includes(undefined)) return outcomes as Outcome<Type>[];

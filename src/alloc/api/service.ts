@@ -37,6 +37,8 @@ import {
 import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
 import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
+import type { CallSampler } from '../../service/call-sampler.js';
+import { inspectService } from '../../service/inspect.js';
 import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
 import { RequestBudget } from '../../service/request-budget.js';
 import type { SectionStats } from '../counters/section-stats.js';
@@ -76,6 +78,7 @@ interface ServiceOptions {
   /** `undefined` if callers have no quotas. */
   readonly quotas?: Quotas | undefined;
   readonly alarms: ActiveAlarms;
+  readonly sampler: CallSampler;
   /** The fields of GetStatus that come from the admin port. */
   readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
 }
@@ -89,6 +92,7 @@ export class AllocService {
   readonly #isStrict: boolean;
   readonly #quotas: Quotas | undefined;
   readonly #alarms: ActiveAlarms;
+  readonly #sampler: CallSampler;
   readonly #adminStatus: ServiceOptions['adminStatus'];
   readonly #startedAtMs: number;
   readonly #frames: FrameServer;
@@ -112,6 +116,7 @@ export class AllocService {
     this.#isStrict = options.isStrict;
     this.#quotas = options.quotas;
     this.#alarms = options.alarms;
+    this.#sampler = options.sampler;
     this.#adminStatus = options.adminStatus;
     this.#frames = new FrameServer(options.node);
     const { failedCounts } = this.#frames.reply;
@@ -140,6 +145,10 @@ export class AllocService {
     return [
       handoffService(() => this.#node.sender, handlers),
       seqService(this.#seqServer(handlers), handlers),
+      inspectService(
+        { sampler: () => this.#sampler, isGateway: () => false, explain: (name) => this.local.explain(name) },
+        handlers,
+      ),
       {
         definition: { getRoute: withRoutingTable(RouteServiceService.getRoute, 1) },
         implementation: {
@@ -236,6 +245,7 @@ export class AllocService {
       requests: new RequestBudget(),
       routing: { version: () => node.table?.version, updateFor: (known) => routingUpdateFor(node.routing, known) },
       admit: (call, answer) => {
+        if (this.#sampler.isActive) this.#sampler.noteCall(call);
         if (this.#quotas !== undefined) this.charge(call.context.quotaKey, call.cost);
         this.#stats.keyOpCount += call.keyCount;
         return this.#afterTable(call, answer);
@@ -281,6 +291,7 @@ export class AllocService {
       clock: this.#clock,
       handlers,
       stats: this.#stats,
+      sampler: this.#sampler,
       isStrict: this.#isStrict,
       quota: this.#quotaOf(quotaKey),
       waitForTable: (version, context) => this.#waitForTable(version, context),
@@ -395,12 +406,12 @@ function closing(): SeqError {
   return new SeqError('UNAVAILABLE', 'this AllocSvr is closing', { definite: false });
 }
 
-function originOf({ request, context: { caller = '' } }: SeqCall): AdvanceOrigin {
+function originOf({ request, context: { who = '' } }: SeqCall): AdvanceOrigin {
   const name = 'to' in request ? nameOf(request) : undefined;
   const requestedBy = 'requestedBy' in request ? request.requestedBy : undefined;
   return {
     counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`,
-    who: caller,
+    who,
     requestedBy: (requestedBy ?? '').slice(0, REQUESTED_BY_MAX),
   };
 }

@@ -5,6 +5,7 @@ import { longestMs } from '../../model/lease.js';
 import type { Reserved, Settled, SettleVerdict, StabilityResult } from '../../model/operation.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation } from '../types.js';
+import { type KnownReservation, type Overdue, OverdueLog } from './overdue-log.js';
 import { PlainLog, SECTION_STRIDE } from './plain-log.js';
 import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
@@ -53,6 +54,8 @@ type CounterSource = Pick<SectionAllocator, 'section' | 'epoch' | 'isLost' | 'cu
 interface Claim {
   readonly slot: Slot;
   readonly id: string;
+  /** Who reserves the number. It is kept only to be shown to an operator. */
+  readonly caller?: string | undefined;
 }
 
 /** Ends a reservation. */
@@ -83,11 +86,25 @@ export interface SectionHolds {
   readonly plain: readonly { readonly waitMs: number; readonly slots: readonly Slot[] }[];
 }
 
+/** What holds a counter's stable number back. */
+export interface Explanation {
+  /** The oldest hold, or `undefined` if there is none. Advances and dropped reservations count as plain numbers. */
+  readonly hold: 'takeover' | 'reservation' | 'plain' | undefined;
+  /** Set if the oldest hold is a reservation. */
+  readonly reservation: KnownReservation | undefined;
+  /** The time after which all holds have ended. */
+  readonly leftMs: number;
+  readonly openCount: number;
+  readonly overdue: readonly Overdue[];
+}
+
 export interface StabilityStats {
   readonly openCount: number;
   /** The age of the oldest open reservation, or 0 if none is open. */
   readonly lagMs: number;
   readonly trackedCount: number;
+  /** The counters with recent readers that a plain number held back during the last sweep over all tracks. */
+  readonly plainHeldCount: number;
   readonly writeTimeoutMs: number;
   /** The remaining fields count since the process started. A repeated call is not counted again. */
   readonly reservedCount: number;
@@ -113,6 +130,8 @@ export class StabilityTracker {
   readonly timeline = new Timeline();
   /** A watched counter stays tracked, although nobody asks about it while it has no news. */
   isWatched: (counter: CounterLocation) => boolean = () => false;
+  /** Called when a reservation expires, and when one is settled late. */
+  onOverdue: (counter: CounterLocation, overdue: Overdue) => void = () => undefined;
   readonly #limits: typeof STABILITY_LIMITS;
   readonly #plain: PlainLog;
   /** A track without open reservations may be dropped at any time, because its plain numbers stay in the log. */
@@ -124,6 +143,8 @@ export class StabilityTracker {
   #settled: SettledLog | undefined;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
   readonly #expired: Ring<ReservationHold>;
+  readonly #overdue = new OverdueLog();
+  #plainHeldCounts = { last: 0, running: 0 };
   #plainHoldCount = 0;
   #inheritedPlainCount = 0;
   #lastSignal = 0;
@@ -177,8 +198,9 @@ export class StabilityTracker {
     const track = this.#observe(source, claim.slot);
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
+    const { caller } = claim;
     if (seq !== undefined)
-      this.#add(track, new ReservationHold(name, { seq, bucket: this.timeline.current, at: now, lastsMs }));
+      this.#add(track, new ReservationHold(name, { seq, bucket: this.timeline.current, at: now, lastsMs, caller }));
     this.#dropIfUnused(track);
     return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
   }
@@ -234,6 +256,30 @@ export class StabilityTracker {
     return { type: 'stability', stable, latest, latestStableInMs, epoch: source.epoch };
   }
 
+  /** Changes nothing, so it does not make a counter tracked, as stabilityOf() does. */
+  explain(source: CounterSource, slot: Slot, now: Instant): Explanation {
+    const { timeline } = this;
+    const track = this.#sections.get(source.section)?.tracks.get(slot);
+    const holds: { readonly kind: Explanation['hold']; readonly bucket: Bucket; readonly of?: ReservationHold }[] = [
+      { kind: 'takeover', bucket: this.#grantOf(source.section) },
+    ];
+    for (let hold = track?.first; hold !== undefined; hold = hold.next) {
+      const { bucket } = hold;
+      holds.push(
+        hold instanceof ReservationHold ? { kind: 'reservation', bucket, of: hold } : { kind: 'plain', bucket },
+      );
+    }
+    holds.push({ kind: 'plain', bucket: this.#unobservedPlainOf(source, slot, track) });
+    const unexpired = holds.filter(({ bucket }) => !timeline.isExpired(bucket));
+    return {
+      hold: unexpired[0]?.kind,
+      reservation: unexpired[0]?.of,
+      leftMs: timeline.leftMsOf(Math.max(...holds.map(({ bucket }) => bucket)), now),
+      openCount: unexpired.filter(({ kind }) => kind === 'reservation').length,
+      overdue: this.#overdue.of(addressOf({ section: source.section, slot })),
+    };
+  }
+
   /** Returns a copy of a section's holds for its successor. Call it in the turn of the seal. */
   holdsOf(source: CounterSource, now: Instant): SectionHolds {
     const { timeline } = this;
@@ -277,8 +323,8 @@ export class StabilityTracker {
       const bucket = Math.max(bucketAfter(waitMs), track.last?.bucket ?? LONG_AGO);
       if (id !== undefined && stable !== undefined) {
         const name = nameOf(source.section, { slot, id });
-        if (this.#tryOpen(track, new ReservationHold(name, { seq: stable + 1n, bucket, at: now, lastsMs: 0 })))
-          continue;
+        const inheritedTerms = { seq: stable + 1n, bucket, at: now, lastsMs: 0, caller: undefined };
+        if (this.#tryOpen(track, new ReservationHold(name, inheritedTerms))) continue;
         this.#inheritPlain(inherited, [slot], bucket);
       }
       this.#holdPlain(track, stable, bucket);
@@ -294,6 +340,7 @@ export class StabilityTracker {
       const { done, value: track } = this.#sweepCursor.next();
       if (done) {
         this.#sweepCursor = this.#sweep();
+        this.#plainHeldCounts = { last: this.#plainHeldCounts.running, running: 0 };
         return;
       }
       if (track === undefined) continue;
@@ -305,6 +352,7 @@ export class StabilityTracker {
           ? now.monoMs
           : undefined;
       this.#removeExpired(track);
+      if (this.#delaysReadersByPlain(track, now)) this.#plainHeldCounts.running += 1;
       this.#dropIfUnused(track);
     }
   }
@@ -329,6 +377,7 @@ export class StabilityTracker {
       openCount,
       lagMs,
       trackedCount: this.#trackCount,
+      plainHeldCount: this.#plainHeldCounts.last,
       writeTimeoutMs: this.timeline.writeTimeoutMs,
     };
   }
@@ -359,7 +408,32 @@ export class StabilityTracker {
     // Nobody knows how long the handoff took, so only the writer's clock can tell.
     if (reservation.isInherited && !cancel) return 'unknown';
     reservation.outcome = outcome;
+    if (outcome === 'late' && !cancel) this.#noteOverdue(reservation, Math.round(longestMs(reservation.at, now)));
     return wasOpen ? this.#remember(reservation, { seq: reservation.seq, outcome }) : outcome;
+  }
+
+  #noteOverdue(reservation: ReservationHold, settledAfterMs: number | undefined): void {
+    const overdue = { reservation, settledAfterMs };
+    this.#overdue.add(overdue);
+    this.onOverdue(locationOf(reservation.address), overdue);
+  }
+
+  #delaysReadersByPlain(track: Track, now: Instant): boolean {
+    const { home, slot, readAtMs, lastPlain } = track;
+    if (readAtMs === undefined) return false;
+    if (lastPlain === undefined && this.timeline.isExpired(this.#unobservedPlainOf(home.source, slot, track)))
+      return false;
+    return now.monoMs - readAtMs < TRACK_IDLE_MS || this.isWatched({ section: home.source.section, slot });
+  }
+
+  /** Returns the bucket of the hold that #observe() would add, or LONG_AGO. */
+  #unobservedPlainOf(source: CounterSource, slot: Slot, track: Track | undefined): Bucket {
+    const inherited = track === undefined ? this.#sections.get(source.section)?.inherited : undefined;
+    const earlier = inherited === undefined ? LONG_AGO : inheritedBucketOf(inherited, slot);
+    const bucket = Math.max(earlier, this.#plain.bucketOf(source.section, slot));
+    if (bucket === LONG_AGO) return bucket;
+    const { seq, exact } = source.current(slot);
+    return exact && seq > (track?.latest ?? 0n) ? bucket : LONG_AGO;
   }
 
   #remember(name: ReservationName, verdict: Verdict): SettleVerdict {
@@ -505,6 +579,7 @@ export class StabilityTracker {
     this.#remove(track, hold);
     if (!(hold instanceof ReservationHold)) return;
     this.#counts.expiredCount += 1;
+    this.#noteOverdue(hold, undefined);
     const displaced = this.#expired.push(hold);
     if (displaced !== undefined) this.#reservations.delete(displaced);
   }
@@ -587,6 +662,11 @@ export function addressOf({ section, slot }: CounterLocation): number {
   return section * UIDS_PER_SECTION_MAX + slot;
 }
 
+function locationOf(address: number): CounterLocation {
+  const section = Math.floor(address / UIDS_PER_SECTION_MAX) as SectionId;
+  return { section, slot: (address % UIDS_PER_SECTION_MAX) as Slot };
+}
+
 /** The chain is an FNV-1a hash. */
 function nameOf(section: SectionId, { slot, id }: Claim): ReservationName {
   let hash = Math.imul(Math.imul(section, SECTION_STRIDE) + slot, FNV_PRIME);
@@ -646,7 +726,7 @@ class Hold {
 }
 
 /** A hold for one number, which its writer can end early. */
-class ReservationHold extends Hold implements ReservationName {
+class ReservationHold extends Hold implements ReservationName, KnownReservation {
   readonly address: number;
   readonly id: string;
   readonly chain: number;
@@ -654,6 +734,7 @@ class ReservationHold extends Hold implements ReservationName {
   readonly at: Instant;
   /** The write timeout that came with the number. Readers rely on it, so a later table does not prolong it. */
   readonly lastsMs: number;
+  readonly caller: string | undefined;
   /** `undefined` until the writer settles. */
   outcome: 'inTime' | 'late' | undefined;
   /** Set while the reservation is open. ReservationTable owns this field and the following ones. */
@@ -664,7 +745,7 @@ class ReservationHold extends Hold implements ReservationName {
 
   constructor(
     name: ReservationName,
-    { seq, bucket, at, lastsMs }: Pick<ReservationHold, 'seq' | 'bucket' | 'at' | 'lastsMs'>,
+    { seq, bucket, at, lastsMs, caller }: Pick<ReservationHold, 'seq' | 'bucket' | 'at' | 'lastsMs' | 'caller'>,
   ) {
     super(seq - 1n, bucket);
     this.address = name.address;
@@ -673,6 +754,7 @@ class ReservationHold extends Hold implements ReservationName {
     this.seq = seq;
     this.at = at;
     this.lastsMs = lastsMs;
+    this.caller = caller;
   }
 
   /** Whether an earlier owner handed out the number. This owner then promises the writer no time. */

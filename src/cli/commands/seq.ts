@@ -5,6 +5,8 @@ import type { Counter, CurrentSeq } from '../../client/client.js';
 import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
+import { SAMPLE_MAX_MS } from '../../service/call-sampler.js';
+import { seqBusiest } from '../busiest.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   CONNECTION_OPTIONS,
@@ -18,6 +20,7 @@ import {
   parseUidArgument,
   parseInteger,
 } from '../connection.js';
+import { explanationLines, fetchExplanation } from '../explanation.js';
 import { type Format, isHumanReadable, type Output, print, printStreamed } from '../output.js';
 import { connect, counterOf } from '../seq-client.js';
 
@@ -125,7 +128,7 @@ export const seqCommand = defineNoun({
     }),
     defineCommand({
       usage: 'stable [uid]',
-      summary: 'Show how far a reader may read: no record at or below this number can still appear',
+      summary: 'Show how far a reader may read, and what holds that number back',
       positionals: { uid: UID },
       options: {
         after: {
@@ -162,6 +165,31 @@ export const seqCommand = defineNoun({
           { ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token },
           output,
         );
+      },
+    }),
+    defineCommand({
+      usage: 'busiest [uid]',
+      summary: 'Sample the calls at all nodes, and list the busiest counters with their callers and plain numbers',
+      positionals: { uid: { ...UID, describe: 'Sample only this uid' } },
+      options: {
+        for: { type: 'string', default: '3s', describe: 'Time to sample, at most 1m', requiresArg: true },
+        count: { alias: 'n', type: 'string', default: '10', describe: 'Counters to list', requiresArg: true },
+      },
+      examples: {
+        '$0 seq busiest': 'Find a hot key, and who calls it',
+        '$0 seq busiest --key inbox/ada --for 15s': 'List all callers of one key, and who takes plain numbers',
+      },
+      run(args, { output }) {
+        const flags: ConnectionFlags & { readonly uid?: string | undefined; readonly 'tls-key'?: string | undefined } =
+          args;
+        const forMs = parseDurationMs(args.for);
+        if (forMs < 1 || forMs > SAMPLE_MAX_MS)
+          throw new SeqError('INVALID_ARGUMENT', `--for must be between 1ms and 1m, got ${args.for}`);
+        const connection =
+          flags.uid === undefined && flags.key === undefined
+            ? { ...parseConnection({ ...flags, key: flags['tls-key'] }), counter: undefined }
+            : parseCounterArgs(flags);
+        return seqBusiest({ ...connection, forMs, count: parseLineCount(args.count) }, output);
       },
     }),
     defineCommand({
@@ -205,9 +233,7 @@ export const seqCommand = defineNoun({
         const everyMs = parseDurationMs(args.every);
         if (everyMs < POLL_EVERY_MIN_MS)
           throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${POLL_EVERY_MIN_MS}ms, got ${args.every}`);
-        const count = args.count === undefined ? undefined : parseInteger('--count', args.count);
-        if (count !== undefined && count < 1)
-          throw new SeqError('INVALID_ARGUMENT', `--count must be at least 1, got ${count}`);
+        const count = args.count === undefined ? undefined : parseLineCount(args.count);
         return seqTail({ ...parseCounterArgs(args), everyMs, count }, output);
       },
     }),
@@ -330,16 +356,34 @@ async function seqStable(
     );
   const endMs = isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
   await using client = await connect(args);
+  const explain = async () => {
+    const answer = await fetchExplanation(args);
+    if (!(answer instanceof SeqError) && isHumanReadable(args.output))
+      for (const line of explanationLines(counter, answer)) output.talk(line);
+    return answer;
+  };
+  let explanation = await explain();
   const answer = await counterOf(client, counter).stability({
     after,
     waitMs,
     token,
     timeoutMs: args.timeoutMs - (isTimeoutGiven ? waitMs : 0),
   });
+  // The first attempt may have met an owner that has since been replaced.
+  if (explanation instanceof SeqError && answer.stable !== answer.latest) explanation = await explain();
+  if (explanation instanceof SeqError && isHumanReadable(args.output) && answer.stable !== answer.latest)
+    output.talk(`no explanation: ${explanation.message}`);
   const { stable, latest, latestStableInMs } = await untilKnown(answer, { after, endMs, clock: systemClock, output });
   print(output, args.output, {
     kind: 'StableSequence',
-    body: { ...counter, stable, latest, latestStableInMs, token: answer.token },
+    body: {
+      ...counter,
+      stable,
+      latest,
+      latestStableInMs,
+      token: answer.token,
+      explanation: explanation instanceof SeqError ? undefined : explanation,
+    },
     table: `${stable}\n`,
   });
   if (latest > stable && isHumanReadable(args.output))
@@ -373,6 +417,12 @@ export async function untilKnown(
 function parseSeqText(flag: string, text: string): bigint {
   if (/^\d{1,19}$/.test(text) && BigInt(text) <= SEQ_MAX) return BigInt(text);
   throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number in [0, 2^63), got ${show(text)}`);
+}
+
+function parseLineCount(text: string): number {
+  const count = parseInteger('--count', text);
+  if (count < 1) throw new SeqError('INVALID_ARGUMENT', `--count must be at least 1, got ${count}`);
+  return count;
 }
 
 function parseCountText(text: string): number {

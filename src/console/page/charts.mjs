@@ -43,10 +43,11 @@ export class Tile {
   /**
    * `field` names both the tile's element and its figure in the overview. The figure is multiplied by `scale`.
    * `isTrouble`: any value above 0 is bad. `isCount`: the figure is a sum, so it is a lower bound if nodes are missing.
+   * `isState`: the figure has a meaning even while there are no calls.
    */
-  constructor(field, { unit = '', scale = 1, isTrouble = false, isCount = false } = {}) {
+  constructor(field, { unit = '', scale = 1, isTrouble = false, isCount = false, isState = false } = {}) {
     this.#field = field;
-    this.#options = { unit, scale, isTrouble, isCount };
+    this.#options = { unit, scale, isTrouble, isCount, isState };
     const box = find(`#${field} .chart`);
     const colour = isTrouble ? UNSERVED : PALETTE[0];
     const clockTime = (atMs) => new Date(atMs).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' });
@@ -102,10 +103,10 @@ export class Tile {
   #showValue() {
     const latest = this.#points.at(-1);
     if (latest === undefined) return;
-    const { unit, isTrouble, isCount } = this.#options;
+    const { unit, isTrouble, isCount, isState } = this.#options;
     const { atMs, value, traffic } = this.#points[this.#plot.cursor.idx] ?? latest;
     const age = atMs < latest.atMs && ` ${Math.round((latest.atMs - atMs) / 1000)} s ago`;
-    const isIdle = traffic.isPartial === false && traffic.numbersPerSecond === 0 && this.#field !== 'stableLagMs';
+    const isIdle = traffic.isPartial === false && traffic.numbersPerSecond === 0 && !isState;
     const figure =
       value === null
         ? element('i', {}, isIdle ? 'no calls' : 'unknown')

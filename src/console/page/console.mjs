@@ -15,7 +15,8 @@ const tiles = [
   new Tile('waitingCount', { isCount: true }),
   new Tile('latencyP99Ms', { unit: 'ms' }),
   new Tile('raisesPerSecond'),
-  new Tile('stableLagMs', { unit: 'ms' }),
+  new Tile('stableLagMs', { unit: 'ms', isState: true }),
+  new Tile('plainHeldCount', { unit: 'counters', isCount: true, isState: true }),
 ];
 const drawings = [...tiles, new OwnershipMap()];
 let overview;

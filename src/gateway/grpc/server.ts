@@ -17,18 +17,20 @@ import {
 } from '../../model/operation.js';
 import { GATEWAY_ID } from '../../model/routing.js';
 import { NO_VERSION } from '../../model/version.js';
-import { holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
+import { describeCall, holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
 import { AdminServiceService } from '../../rpc/gen/seqsvr/v1/admin.js';
+import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
 import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { GrpcHealth } from '../../rpc/server/health.js';
 import type { RpcServer, ServerStats } from '../../rpc/server/server.js';
-import { Handlers, type Service } from '../../rpc/server/service.js';
+import { type CallContext, Handlers, type Service } from '../../rpc/server/service.js';
 import type { Transport } from '../../rpc/transport.js';
 import { locateName, type Locator, operationAt } from '../../service/codec.js';
 import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
+import { inspectService } from '../../service/inspect.js';
 import { pollsOf } from '../../service/long-poll.js';
 import { ReplyBuilder } from '../../service/reply-builder.js';
 import { RequestBudget } from '../../service/request-budget.js';
@@ -159,8 +161,9 @@ export class GrpcGateway implements Gateway {
     const server: SeqServer<Target> = {
       locator: NAMES,
       requests: this.#requests,
-      admit: ({ context: { quotaKey }, cost }, answer) => {
-        this.#charge(quotaKey, cost);
+      admit: (call, answer) => {
+        if (this.#backend?.sampler.isActive === true) this.#backend.sampler.noteCall(call);
+        this.#charge(call.context.quotaKey, call.cost);
         return answer();
       },
       serve: async (operation, call) => {
@@ -176,12 +179,29 @@ export class GrpcGateway implements Gateway {
       if (this.#routes === undefined) throw unreadyError('starting');
       return this.#routes.getRoute(cluster, request);
     });
+    const inspected = {
+      sampler: () => requireBackend(this.#backend).sampler,
+      isGateway: () => localStore === undefined,
+      explain: (target: Target, context: CallContext) => this.#explain(target, context),
+    };
     return [
       seqService(server, handlers),
+      inspectService(inspected, handlers),
       { definition: RouteServiceService, implementation: { getRoute } },
       this.#health.service(handlers),
       ...(localStore === undefined ? [] : [storeRedirect(localStore, handlers)]),
     ];
+  }
+
+  /** It is never forwarded, because the owner would answer with the rights of the gateway's certificate. */
+  #explain(target: Target, { isAdmin }: CallContext): ExplainCounterResponse {
+    const { local, core } = requireBackend(this.#backend);
+    if (local !== undefined) return local.explain(target);
+    const owner = isAdmin === true ? core.sets.find(target)?.cache.ownerOf(target)?.alloc : undefined;
+    const redirect = owner && { id: owner.id, address: owner.address };
+    throw new SeqError('NOT_OWNER', 'a gateway cannot explain a counter: name a store or an AllocSvr as the endpoint', {
+      ...(redirect && { redirect }),
+    });
   }
 
   /** Starts a large batch in slices, one in each turn. They run together, so a dead owner delays only its own items. */
@@ -201,9 +221,9 @@ export class GrpcGateway implements Gateway {
   }
 
   #callOf({ isStrict: strict, context }: SeqCall): GatewayCall {
-    const { deadlineMs, holder = { name: '' }, caller: requestedBy } = context;
+    const { deadlineMs, holder = { name: '' }, caller, who } = context;
     const timeoutMs = Math.max(1, Math.floor((deadlineMs - this.#options.clock.nowMs()) * TIMEOUT_SHARE));
-    return { holder, timeoutMs, strict, signal: undefined, requestedBy };
+    return { holder, caller, timeoutMs, strict, signal: undefined, requestedBy: who };
   }
 
   async #perform<Type extends OperationType>(
@@ -231,7 +251,7 @@ export class GrpcGateway implements Gateway {
 
   #exchange(stream: OpsServerStream): void {
     const backend = this.#requireOpen();
-    const [quotaKey, holder] = [quotaKeyOf(stream), holderOfCall(stream)];
+    const [quotaKey, holder, caller] = [quotaKeyOf(stream), holderOfCall(stream), describeCall(stream)];
     const admit = (operation: Operation<Target> | SeqError): Operation<Target> | SeqError => {
       try {
         if (!(operation instanceof SeqError)) this.#charge(quotaKey, costOf(operation));
@@ -245,12 +265,13 @@ export class GrpcGateway implements Gateway {
       handlers: this.#handlers,
       reply: this.#reply,
       serve: (frame, onOutcome) => {
+        if (backend.sampler.isActive) backend.sampler.noteFrame(frame, caller);
         const timeoutMs = Math.min(
           frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : frame.timeoutMs,
           OPS_TIMEOUT_MAX_MS,
         );
         const operations = { length: frame.opCount, at: (index: number) => admit(operationAt(NAMES, frame, index)) };
-        const call = { holder, timeoutMs, strict: frame.strict, signal: undefined };
+        const call = { holder, caller, timeoutMs, strict: frame.strict, signal: undefined };
         return this.#requests.hold(call, frame.sizeBytes + OPEN_FRAME_BYTES, () =>
           backend.performEach(operations, call, onOutcome),
         );

@@ -430,6 +430,7 @@ function performOne<Type extends OperationType>(
   context: RequestContext,
 ): Outcome<Type> | Promise<Outcome<Type>> {
   const backend = context.backend();
+  sample([operation], context);
   backend.charge(context.terms.holder.name, costOf(operation));
   const polled = tryPoll([operation], strict, context);
   return polled?.then(([state]) => state as Outcome<Type>) ?? backend.perform(operation, { strict, ...context.terms });
@@ -442,9 +443,15 @@ function performMany<Type extends OperationType>(
   context: RequestContext,
 ): Promise<Outcome<Type>[]> {
   const backend = context.backend();
+  sample(operations, context);
   backend.charge(context.terms.holder.name, costOf({ type }, operations.length));
   const polled = tryPoll(operations, strict, context) as Promise<Outcome<Type>[]> | undefined;
   return polled ?? backend.performAll<Type>(operations, { strict, ...context.terms });
+}
+
+function sample(operations: readonly Operation<Target>[], { backend, terms }: RequestContext): void {
+  const { sampler } = backend();
+  if (sampler.isActive) for (const operation of operations) sampler.note([operation.counter], operation, terms.caller);
 }
 
 /** Returns `undefined` unless the operations are a long poll. */

@@ -8,7 +8,8 @@ import { FairQueue } from '../../base/scheduler.js';
 import type { Holder } from '../../base/shares.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { isLoopback } from '../../model/address.js';
-import { holderOf } from '../../rpc/auth/authenticator.js';
+import type { Principal } from '../../rpc/auth/access.js';
+import { describeCaller, holderOf } from '../../rpc/auth/authenticator.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
 import { Http1Listener } from '../../rpc/server/http1.js';
 import type { Listener, PortOptions } from '../../rpc/server/listener.js';
@@ -179,7 +180,10 @@ export class HttpGateway implements Gateway {
     checkHead(request, this.#limits);
     const { endpoint, path } = matchEndpoint(request, this.#isLocal);
     if (endpoint.isCall) this.#drain.noteCall(httpRequest.startedMs);
-    const holder = this.#authorize(endpoint, request);
+    const principal = this.#authorize(endpoint, request);
+    const { remoteAddress, remotePort } = request.socket;
+    const holder = holderOf(principal, { remoteAddress, remotePort });
+    const caller = describeCaller(principal, { address: `${remoteAddress}:${remotePort}` });
     // A health check must tell of the node, however busy the callers behind the same balancer are.
     if (endpoint.path !== READY_PATH) this.#connections.start(httpRequest, holder);
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
@@ -191,7 +195,7 @@ export class HttpGateway implements Gateway {
       {
         backend: () => requireBackend(this.#backend),
         requireReady: () => this.#requireReady(),
-        terms: { holder, timeoutMs: leftMs, signal: httpRequest.signal, requestedBy: holder.name, onOutage },
+        terms: { holder, caller, timeoutMs: leftMs, signal: httpRequest.signal, requestedBy: holder.name, onOutage },
         park: () => {
           this.#connections.park(httpRequest, holder);
           return this.#stopping;
@@ -212,11 +216,10 @@ export class HttpGateway implements Gateway {
   }
 
   /** Authorizes the caller. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
-  #authorize({ rpc }: Endpoint, { socket, headers: { authorization } }: IncomingMessage): Holder {
+  #authorize({ rpc }: Endpoint, { socket, headers: { authorization } }: IncomingMessage): Principal | undefined {
     const { security, onPassword } = this.#options;
     if (authorization !== undefined) onPassword?.();
-    const principal = security?.authenticator.admit(rpc, { certificate: certificateOf(socket), authorization });
-    return holderOf(principal, socket);
+    return security?.authenticator.admit(rpc, { certificate: certificateOf(socket), authorization });
   }
 
   /** Throws TIMEOUT if no time is left. */

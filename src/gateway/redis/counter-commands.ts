@@ -102,7 +102,7 @@ function increment(
   { count, now }: { readonly count: number; readonly now: Instant },
 ): Reply | RedisCall {
   checkKeyAt(words, 1);
-  const { local } = session.admit('next', costOf({ type: 'next', count }));
+  const { local } = session.admit('next', costOf({ type: 'next', count }), () => [keyAt(words, 1)]);
   const { pipeline, encodeInteger } = session;
   const key = pipeline.depth === 0 ? undefined : keyAt(words, 1);
   const isBusy = key !== undefined && pipeline.isBusy(key);
@@ -117,7 +117,7 @@ function next(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const target = targetAt(words, 1);
   const operation = { type: 'next', counter: target, count, floor } as const;
   if (strict || floor > 0n) return callOf(operation, session, { encode: ({ last }) => bulk(last), strict });
-  session.admit('next', costOf(operation));
+  session.admit('next', costOf(operation), () => [target]);
   const range = session.tryServe(operation, now);
   return range === undefined ? { target, count, encode: bulk } : bulk(range.last);
 }
@@ -130,7 +130,7 @@ function seed(words: Words, session: Session, notSet: Reply): Reply | RedisCall 
   const counter = keyAt(words, 1);
   const to = wholeAt(words, 2, 'a key holds no other value than its sequence, so a seed');
   if (to > 0n) return callOf({ type: 'advance', counter, to }, session, { encode: () => notSet });
-  session.admit('advance', costOf({ type: 'advance' }));
+  session.admit('advance', costOf({ type: 'advance' }), () => []);
   return notSet;
 }
 
@@ -139,7 +139,7 @@ function callOf<Type extends OperationType>(
   session: Session,
   { encode, strict = false }: { readonly encode: (result: Results[Type]) => Reply; readonly strict?: boolean },
 ): RedisCall {
-  const backend = session.admit(operation.type, costOf(checked(operation)));
+  const backend = session.admit(operation.type, costOf(checked(operation)), () => [operation.counter]);
   const call = strict ? { ...session.call, strict } : session.call;
   return { targets: [operation.counter], run: async () => encode(await backend.perform(operation, call)) };
 }

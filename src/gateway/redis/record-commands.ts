@@ -57,7 +57,7 @@ function reserve(words: Words, session: Session, now: Instant): Reply | RedisCal
   const targets = targetsOf(words, ownId === undefined ? 1 : 3);
   const counter = onlyOf(targets);
   const counterCount = counter === undefined ? new Set(targets).size : 1;
-  const backend = session.admit('reserve', costOf({ type: 'reserve' }, counterCount));
+  const backend = session.admit('reserve', costOf({ type: 'reserve' }, counterCount), () => new Set(targets));
   const { call } = session;
   const replyOf = (ticket: Ticket): Reply =>
     array([bulk(formatTicket(ticket)), ...targets.map((target) => bulk(ticket.seqs.get(target) ?? 0n))]);
@@ -104,7 +104,7 @@ export async function reserveWithId(
 function settle(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const ticket = parseTicket(words.text(1));
   const elapsedMs = Number(wholeAt(words, 2, 'the elapsed time in ms'));
-  const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size), () => ticket.seqs.keys());
   const outcome = tryEnd(session, ticket, { cancel: false, now });
   if (outcome !== undefined) return array(lateOf(ticket, [outcome], elapsedMs).map(bulk));
   const { call } = session;
@@ -132,7 +132,7 @@ function lateOf(ticket: Ticket, outcomes: readonly SettleVerdict[], elapsedMs: n
 function cancel(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const isById = words.count > 2;
   const ending = isById ? endingById(words) : parseTicket(words.text(1));
-  const backend = session.admit('settle', costOf({ type: 'settle' }, ending.seqs.size));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, ending.seqs.size), () => ending.seqs.keys());
   if (tryEnd(session, ending, { cancel: true, now }) !== undefined) return OK;
   const call = isById ? { ...session.call, timeoutMs: CANCEL_BY_ID_TIMEOUT_MS } : session.call;
   return {
@@ -199,7 +199,8 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
       token: isEarly ? wholeAt(words, at + 2, 'a token', { max: UID_MAX }) : undefined,
     }),
   );
-  const backend = session.admit('stable', costOf({ type: 'stable' }, polls.length));
+  const targets = (): Target[] => polls.map(({ counter }) => counter);
+  const backend = session.admit('stable', costOf({ type: 'stable' }, polls.length), targets);
   const poll = waitMs === 0 ? onlyOf(polls) : undefined;
   const answer = poll && session.tryServe(poll, now);
   if (answer !== undefined) return newsOf(polls, [answer]);
@@ -209,7 +210,7 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
       ? backend.performAll(polls, call)
       : new GatewayPoll(backend, polls, { ...call, waitMs, ending }).known();
   const run = async (): Promise<Reply> => newsOf(polls, await states());
-  return { targets: polls.map(({ counter }) => counter), isBlocking: waitMs > 0, isPoll: waitMs === 0, run };
+  return { targets: targets(), isBlocking: waitMs > 0, isPoll: waitMs === 0, run };
 }
 
 /** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */

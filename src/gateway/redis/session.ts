@@ -4,7 +4,7 @@ import { SeqError } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Results } from '../../model/operation.js';
 import { authorize, type Principal } from '../../rpc/auth/access.js';
-import { type Authenticator, type CallerCredentials, holderOf } from '../../rpc/auth/authenticator.js';
+import { type Authenticator, type CallerCredentials, describeCaller, holderOf } from '../../rpc/auth/authenticator.js';
 import type { PeerAddress } from '../../rpc/server/listener.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import type { GatewayDrain } from '../drain.js';
@@ -56,8 +56,6 @@ export class Session {
   readonly channels: Channels;
   /** The version of the protocol. */
   version: 2 | 3 = 2;
-  /** The client's name for itself, with one character for each byte. */
-  name = '';
   /** Set if the client's library would round a large integer, so that it looks like a repeated number. */
   roundsIntegers = false;
   /** Set if the client's library, by default, reconnects and resends its commands when the connection closes. */
@@ -73,6 +71,7 @@ export class Session {
   readonly #peer: PeerAddress;
   readonly #onOutage: GatewayCall['onOutage'];
   #credentials: CallerCredentials;
+  #name = '';
   /** `undefined` until the credentials are checked (again). */
   #caller: { readonly principal: Principal | undefined } | undefined;
 
@@ -91,6 +90,16 @@ export class Session {
     this.#onOutage = connection.onOutage;
     this.call = this.#callOf(undefined);
     this.#credentials = { certificate: connection.certificate };
+  }
+
+  /** The client's name for itself, with one character for each byte. */
+  get name(): string {
+    return this.#name;
+  }
+
+  set name(name: string) {
+    this.#name = name;
+    this.forgetCaller();
   }
 
   /** Whether the port demands credentials, and the caller has presented none. */
@@ -127,11 +136,16 @@ export class Session {
     this.#caller = undefined;
   }
 
-  /** Authorizes and charges a command. Throws UNAUTHENTICATED, PERMISSION_DENIED, UNAVAILABLE or RESOURCE_EXHAUSTED. */
-  admit(type: OperationType, cost: Cost): Backend {
+  /**
+   * Authorizes and charges a command. Throws UNAUTHENTICATED, PERMISSION_DENIED, UNAVAILABLE or RESOURCE_EXHAUSTED.
+   * `counters` is called only while somebody samples the calls.
+   */
+  admit(type: OperationType, cost: Cost, counters: () => Iterable<Target>): Backend {
     this.callCount += 1;
     this.authorize(type);
     const backend = requireBackend(this.host.backend);
+    if (backend.sampler.isActive)
+      backend.sampler.note(counters(), { type, count: cost.numberCount / cost.opCount }, this.call.caller);
     backend.charge(this.call.holder.name, cost);
     return backend;
   }
@@ -142,7 +156,9 @@ export class Session {
    */
   tryServe<Type extends OperationType>(operation: OperationOf<Type, Target>, now: Instant): Results[Type] | undefined {
     const { counter, id } = operation as { readonly counter: Target; readonly id?: string };
-    return this.pipeline.isBusy(counter, id) ? undefined : this.host.backend?.local?.tryServe(operation, now);
+    return this.pipeline.isBusy(counter, id)
+      ? undefined
+      : this.host.backend?.local?.tryServe(operation, now, this.call);
   }
 
   /** Throws UNAUTHENTICATED or PERMISSION_DENIED. */
@@ -176,8 +192,10 @@ export class Session {
 
   #callOf(principal: Principal | undefined): GatewayCall {
     const holder = holderOf(principal, this.#peer);
+    const address = `${this.#peer.remoteAddress}:${this.#peer.remotePort}`;
     return {
       holder,
+      caller: describeCaller(principal, { address, clientName: Buffer.from(this.#name, 'latin1').toString() }),
       timeoutMs: this.host.limits.holdMs,
       strict: false,
       signal: undefined,

@@ -108,6 +108,11 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'RaiseWriteTimeout',
     'RecordImport',
   ]),
+  // Only an admin's answer has names. Neither call is audited, because its request may hold a key.
+  ...rows('seqsvr.v1.InspectService', { roles: [...OPERATIONS.stable.roles, 'monitor'], isAudited: false }, [
+    'ExplainCounter',
+  ]),
+  ...rows('seqsvr.v1.InspectService', { roles: ['admin'], isAudited: false }, ['SampleCalls']),
   ...rows('seqsvr.v1.ConsoleService', { roles: ['alloc', 'gateway'], isAudited: false }, ['CheckIn']),
   ...rows('grpc.health.v1.Health', ANYONE, ['Check', 'Watch']),
 ]);

@@ -21,8 +21,13 @@ export interface CallerCredentials {
 
 const BEARER = /^bearer ([A-Za-z0-9._~+/-]{1,256}=*)$/i;
 
-/** Marks a call as already charged to a quota. A gateway sends it with every call to an AllocSvr. */
+/**
+ * Marks a call as already charged to a quota. A gateway sends it with every call to an AllocSvr. Since release 0.11.0,
+ * its value identifies the gateway's process.
+ */
 export const COUNTED_HEADER = 'seqsvr-counted';
+const FORWARDER = /^[!-~]{1,200}$/;
+const FORWARDED_BY = 'forwarded by ';
 
 /** Identifies gRPC and HTTP callers by certificate or token. A certificate is parsed once per connection. */
 export class Authenticator {
@@ -118,8 +123,34 @@ export function holderOfCall(call: IdentifiedCall): Holder {
  * AllocSvrs and gateways, and from any caller if authentication is disabled, where a liar could do worse anyway.
  */
 export function quotaKeyOf(call: IdentifiedCall): string | undefined {
+  return countedHeaderOf(call) === undefined ? holderOfCall(call).name : undefined;
+}
+
+/** Describes a caller for an operator, such as `client 'shop' named 'billing-7' at 10.0.0.5:41200`. */
+export function describeCaller(
+  principal: Principal | undefined,
+  { address, clientName = '' }: { readonly address: string; readonly clientName?: string },
+): string {
+  const names = [...(principal ? [nameOf(principal)] : []), ...(clientName ? [`named '${clientName}'`] : [])];
+  return names.length === 0 ? address : `${names.join(' ')} at ${address}`;
+}
+
+/** Does describeCaller() for a gRPC call. It names the forwarding process, because the original caller is unknown. */
+export function describeCall(call: IdentifiedCall): string {
+  const address = call.getPeer();
+  const header = countedHeaderOf(call);
+  if (header === undefined) return describeCaller(call.getAuthContext().principal, { address });
+  const { name = 'gateway' } = call.getAuthContext().principal ?? {};
+  return `${FORWARDED_BY}${header !== 'yes' && FORWARDER.test(header) ? header : name} at ${address}`;
+}
+
+/** Returns the forwarding process that a caller's description names, or '' for a direct call. */
+export function forwarderIn(caller: string): string {
+  return caller.startsWith(FORWARDED_BY) ? caller.slice(FORWARDED_BY.length, caller.lastIndexOf(' at ')) : '';
+}
+
+function countedHeaderOf(call: IdentifiedCall): string | undefined {
   const { principal } = call.getAuthContext();
   const isTrusted = principal === undefined || principal.role === 'alloc' || principal.role === 'gateway';
-  if (isTrusted && call.metadata.get(COUNTED_HEADER).length > 0) return undefined;
-  return holderOfCall(call).name;
+  return isTrusted ? call.metadata.get(COUNTED_HEADER)[0]?.toString() : undefined;
 }

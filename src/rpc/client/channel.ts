@@ -111,8 +111,8 @@ export interface DialOptions {
   readonly clock: Clock;
   /** The `host:port` to connect to instead. The certificate must still be valid for `address`. */
   readonly via?: string | undefined;
-  /** The calls were already charged to a quota (see COUNTED_HEADER). */
-  readonly isCounted?: boolean | undefined;
+  /** Identifies this process if it forwards calls that it has already charged to a quota (see COUNTED_HEADER). */
+  readonly forwarder?: string | undefined;
   /** Returns the intended cluster and node. Evaluated for each call, because a caller learns them over time. */
   readonly target?: (() => CallTarget) | undefined;
   /** If true, open calls and streams do not keep the process alive. The caller's own timers must do that. */
@@ -125,7 +125,7 @@ export class GrpcChannel implements Channel {
   readonly #clock: Clock;
   readonly #security: DialSecurity | undefined;
   readonly #via: string | undefined;
-  readonly #isCounted: boolean;
+  readonly #forwarder: string | undefined;
   readonly #isUnref: boolean;
   readonly #target: (() => CallTarget) | undefined;
   /** `undefined` if tracing is disabled. */
@@ -146,7 +146,7 @@ export class GrpcChannel implements Channel {
     this.#clock = options.clock;
     this.#via = options.via;
     this.#security = options.security;
-    this.#isCounted = options.isCounted ?? false;
+    this.#forwarder = options.forwarder;
     this.#isUnref = options.isUnref ?? false;
     this.#target = options.target;
     this.#requestId = options.request;
@@ -287,7 +287,7 @@ export class GrpcChannel implements Channel {
     const token = this.#security?.token;
     if (token !== undefined) metadata.set('authorization', `Bearer ${token}`);
     if (this.#target !== undefined) setTarget(metadata, this.#target());
-    if (this.#isCounted) metadata.set(COUNTED_HEADER, 'yes');
+    if (this.#forwarder !== undefined) metadata.set(COUNTED_HEADER, this.#forwarder);
     if (this.#requestId !== undefined) metadata.set(REQUEST_HEADER, this.#requestId);
     return metadata;
   }

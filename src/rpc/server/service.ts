@@ -16,7 +16,7 @@ import type { Holder } from '../../base/shares.js';
 import { Tracing } from '../../base/tracing.js';
 import type { Version } from '../../model/version.js';
 import { nameOf } from '../auth/access.js';
-import { type CallerContext, holderOfCall, quotaKeyOf } from '../auth/authenticator.js';
+import { type CallerContext, describeCall, holderOfCall, quotaKeyOf } from '../auth/authenticator.js';
 import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.js';
 import { errorToWire } from '../status.js';
 
@@ -36,8 +36,12 @@ export interface CallContext {
   /** The id of the cluster that the call is intended for, if it names one. */
   readonly cluster?: string | undefined;
   /** The caller's authenticated name, if any, and its address. */
+  readonly who?: string;
+  /** Like `who`, but it names the process that has forwarded the call, if any. See describeCall(). */
   readonly caller?: string;
   readonly holder?: Holder;
+  /** Whether the caller has the role admin, or the node does not authenticate its callers. */
+  readonly isAdmin?: boolean;
 }
 
 /** The parts of a unary call that handlers use. */
@@ -192,9 +196,19 @@ class UnaryContext implements CallContext {
     return targetClusterOf(this.#call.metadata);
   }
 
-  get caller(): string {
+  get who(): string {
     const { principal }: CallerContext = this.#call.getAuthContext();
     return principal === undefined ? this.#call.getPeer() : `${nameOf(principal)} at ${this.#call.getPeer()}`;
+  }
+
+  get caller(): string {
+    return describeCall(this.#call);
+  }
+
+  /** With TLS, an anonymous call reaches only the handlers of health checks. */
+  get isAdmin(): boolean {
+    const { principal }: CallerContext = this.#call.getAuthContext();
+    return principal === undefined || principal.role === 'admin';
   }
 
   get holder(): Holder {

@@ -12,6 +12,7 @@ import type {
   NextResponse,
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
+import { CallSampler } from '../../../src/service/call-sampler.js';
 import { FakeStore } from '../../harness/fixtures/fake-store.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
@@ -83,6 +84,7 @@ export const seqService: Target = {
       version: '1.0.0',
       isStrict: false,
       alarms: new ActiveAlarms(),
+      sampler: new CallSampler({ clock, node: 'a' }),
     }).services(new Handlers({ clock, onBug: bugs.onBug }));
     const counters = new Counters(store);
     const calls: Call[] = [];

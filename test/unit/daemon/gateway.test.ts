@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { gatewayClient, gatewayPortsOf, withGateways } from '../../../src/daemon/gateways.js';
+import { gatewayClient, gatewayPortsOf, processSampler, withGateways } from '../../../src/daemon/gateways.js';
 import type { ProcessContext } from '../../../src/daemon/process.js';
 import { grpcTransport } from '../../../src/rpc/transport.js';
 import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
@@ -22,13 +22,14 @@ describe('an AllocSvr with an HTTP port', () => {
     let handOver = (): void => undefined;
     let isStopping = false;
     const host = { context: { clock, random, log, fail }, security };
+    const sampler = processSampler('gw', clock);
     const running = await withGateways(
       { ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), context: host.context },
       async ([gateway]) => {
         address = gateway!.address;
         return {
           address: memory.address,
-          backend: backendTo(memory.address, { core: gatewayClient({ endpoints: [memory.address] }, host) }),
+          backend: backendTo(memory.address, { core: gatewayClient({ endpoints: [memory.address], sampler }, host) }),
           stop: () => {
             isStopping = true;
             return new Promise<void>((resolve) => (handOver = resolve));

@@ -22,6 +22,7 @@ const READING: AllocReading = {
   readers: {
     openCount: 13,
     lagMs: 1_400,
+    plainHeldCount: 6,
     trackedCount: 15,
     writeTimeoutMs: 16_000,
     reservedCount: 17,

@@ -348,7 +348,7 @@ describe('the commands of the Redis port', () => {
 
   it('counts INCR, but not PING, as activity while draining', async () => {
     const clock = new VirtualClock();
-    const local = { takeKey: () => 1, tryServe: () => undefined };
+    const local = { takeKey: () => 1, tryServe: () => undefined, explain: () => expect.fail() };
     const { gateway, connect } = await start(fakeBackend({}, { local }), { clock });
     const redis = connect();
     await redis.say('INCR i');
@@ -370,7 +370,10 @@ describe('the commands of the Redis port', () => {
   it('sends a number above 2^53 as a string to a client that would round it', async () => {
     const seqs = [2n ** 53n + 1n, 2n ** 53n + 1n, 5n];
     const { gateway, connect } = await start(
-      fakeBackend({}, { local: { takeKey: () => seqs.shift(), tryServe: () => undefined } }),
+      fakeBackend(
+        {},
+        { local: { takeKey: () => seqs.shift(), tryServe: () => undefined, explain: () => expect.fail() } },
+      ),
     );
     const ioredis = new Redis(`redis://${gateway.address}`);
     try {

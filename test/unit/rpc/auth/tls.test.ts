@@ -406,13 +406,13 @@ describe('a gRPC port with TLS', () => {
     expect(trail[1]?.details).to.contain("client 'alice' may not call");
   });
 
-  it('uses the certificate or token name as quotaKey, and honours isCounted only from a node', async () => {
+  it('uses the certificate or token name as quotaKey, and honours a forwarder only from a node', async () => {
     const { address } = await serve({ isCertificateRequired: false });
     await route(dial(address, client));
     await route(dial(address, undefined, { token: TOKEN }));
     for (const own of [alloc, client]) {
       const security = { identity: new TlsIdentity({ ca: ca.cert, ...own }) };
-      const channel = new GrpcChannel({ address, clock: systemClock, security, isCounted: true });
+      const channel = new GrpcChannel({ address, clock: systemClock, security, forwarder: 'gateway-1' });
       toEnd.push(() => channel.close());
       await route(channel);
     }

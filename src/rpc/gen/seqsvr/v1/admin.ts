@@ -126,6 +126,8 @@ export interface NodeVitals {
     | undefined;
   /** StoreSvr: the gateways that have checked in. AllocSvr: its own ports for HTTP and Redis' protocol, if it has any. */
   gateways: GatewayStatus[];
+  /** AllocSvr: the counters with recent readers that a plain number holds back. Absent before release 0.11.0. */
+  plainHeldCount?: number | undefined;
 }
 
 export interface NodeVitals_CertificateSecondsLeftEntry {
@@ -167,7 +169,18 @@ export interface GatewayStatus {
     | ExpiringCertificates
     | undefined;
   /** Absent without TLS, and up to release 0.9.0. */
-  tokens?: TokenSummary | undefined;
+  tokens?:
+    | TokenSummary
+    | undefined;
+  /**
+   * host:port of its gRPC port. A StoreSvr replaces a wildcard by the address from which the gateway has checked in.
+   * Absent if it has no such port, and before release 0.11.0.
+   */
+  grpcAddress?:
+    | string
+    | undefined;
+  /** host:port under which its callers know that port, if it differs. Its certificate is valid for that host. */
+  advertise?: string | undefined;
 }
 
 export interface Alarm {
@@ -1052,6 +1065,7 @@ function createBaseNodeVitals(): NodeVitals {
     stableLagMs: 0,
     calls: undefined,
     gateways: [],
+    plainHeldCount: undefined,
   };
 }
 
@@ -1090,6 +1104,9 @@ export const NodeVitals: MessageFns<NodeVitals> = {
     }
     for (const v of message.gateways) {
       GatewayStatus.encode(v!, writer.uint32(66).fork()).join();
+    }
+    if (message.plainHeldCount !== undefined) {
+      writer.uint32(72).uint32(message.plainHeldCount);
     }
     return writer;
   },
@@ -1182,6 +1199,14 @@ export const NodeVitals: MessageFns<NodeVitals> = {
             }
 
             message.gateways.push(GatewayStatus.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.plainHeldCount = reader.uint32();
             continue;
           }
         }
@@ -1334,6 +1359,8 @@ function createBaseGatewayStatus(): GatewayStatus {
     alarms: [],
     expiring: undefined,
     tokens: undefined,
+    grpcAddress: undefined,
+    advertise: undefined,
   };
 }
 
@@ -1371,6 +1398,12 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
     }
     if (message.tokens !== undefined) {
       TokenSummary.encode(message.tokens, writer.uint32(82).fork()).join();
+    }
+    if (message.grpcAddress !== undefined) {
+      writer.uint32(90).string(message.grpcAddress);
+    }
+    if (message.advertise !== undefined) {
+      writer.uint32(98).string(message.advertise);
     }
     return writer;
   },
@@ -1466,6 +1499,22 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
             }
 
             message.tokens = TokenSummary.decode(reader, reader.uint32());
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.grpcAddress = reader.string();
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.advertise = reader.string();
             continue;
           }
         }
