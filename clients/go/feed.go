@@ -95,14 +95,15 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 	case options.Counter == nil:
 		options.Counter = func(id ID) Counter { return Key(reflect.ValueOf(id).String()) }
 	}
-	f := &Feed[ID, Row]{client: client, options: options, reads: newCallbackQueue(options.Concurrency, options.Timeout)}
+	reads := newCallbackQueue(options.Concurrency, options.Timeout, client.delays)
+	f := &Feed[ID, Row]{client: client, options: options, reads: reads}
 	f.owners.client, f.check.owners = client, &f.owners
 	f.open, f.close = context.WithCancelCause(context.Background())
 	if options.Shared {
 		f.shared = &sharedReads[Row]{queue: f.reads, waiting: map[rowsRequest]*sharedRead[Row]{}}
 	}
 	if options.RaiseMarks != nil {
-		f.marks = newMarks(newRaises(client.follower.ctx, f.raiseWhileOpen, options.Timeout))
+		f.marks = newMarks(newRaises(client.follower.ctx, f.raiseWhileOpen, options.Timeout), client.delays)
 	}
 	return f, nil
 }

@@ -16,6 +16,7 @@ type callbackQueue struct {
 	slots     chan struct{}
 	timeout   time.Duration
 	abandoned *abandoned
+	delays    *delayLog
 
 	lock        sync.Mutex
 	keyLimits   map[string]*keyLimit
@@ -28,11 +29,12 @@ type keyLimit struct {
 	callerCount int
 }
 
-func newCallbackQueue(concurrency int, timeout time.Duration) *callbackQueue {
+func newCallbackQueue(concurrency int, timeout time.Duration, delays *delayLog) *callbackQueue {
 	return &callbackQueue{
 		slots:     make(chan struct{}, concurrency),
 		timeout:   timeout,
 		abandoned: newAbandoned("Read", concurrency),
+		delays:    delays,
 		keyLimits: map[string]*keyLimit{},
 	}
 }
@@ -47,7 +49,7 @@ func (q *callbackQueue) run(ctx context.Context, key string, read func(context.C
 	if err := q.abandoned.checkRoom(key); err != nil {
 		return err
 	}
-	deadline := time.After(q.timeout)
+	queuedAt, deadline := time.Now(), time.After(q.timeout)
 	var releases []func()
 	for _, slots := range []chan struct{}{own.slots, q.slots} {
 		select {
@@ -61,6 +63,7 @@ func (q *callbackQueue) run(ctx context.Context, key string, read func(context.C
 			return context.Cause(ctx)
 		}
 	}
+	q.delays.noteSlotWait(key, queuedAt)
 	defer q.abandoned.watch(q.timeout, []string{key}, releases...)()
 	ctx, cancel := withTimeout(ctx, "Read", q.timeout)
 	defer cancel()

@@ -26,6 +26,7 @@ const (
 // marks raises the marks of one feed. Callers never wait for a writer: busy counters are raised in the background.
 type marks struct {
 	raises *raises
+	delays *delayLog
 
 	lock sync.Mutex
 	// busy is empty unless retryWhileBusy runs, which alone deletes from it.
@@ -43,11 +44,16 @@ type busyCounter struct {
 	// pause is the last one, or 0 if the mark has moved since. Even then, no waiting raise starts before restsUntil.
 	pause      time.Duration
 	restsUntil time.Time
+	// Devices have waited for this mark since heldSince. The newest of them waits until wantedBy ends.
+	wantedBy context.Context
+	heldSince time.Time
 	changed    chan struct{}
 	report     func(error)
 }
 
-func newMarks(raises *raises) *marks { return &marks{raises: raises, busy: map[string]*busyCounter{}} }
+func newMarks(raises *raises, delays *delayLog) *marks {
+	return &marks{raises: raises, delays: delays, busy: map[string]*busyCounter{}}
+}
 
 // queue begins to raise each key to its stable number. A feed without the mark has no marks, and gets no raises.
 func (m *marks) queue(upTos map[string]int64) map[string]*raise {
@@ -77,7 +83,11 @@ func (m *marks) await(ctx context.Context, own *raise, upTo int64, report func(e
 	if busy.observe(mark); busy.mark >= upTo {
 		return upTo, nil, nil
 	}
-	busy.upTo, busy.wantedAt = max(busy.upTo, upTo), time.Now()
+	if busy.mark >= busy.upTo {
+		busy.heldSince = time.Now()
+	}
+	busy.upTo, busy.wantedAt, busy.wantedBy = max(busy.upTo, upTo), time.Now(), ctx
+	m.delays.noteHeldMark(key, busy.mark, busy.heldSince)
 	return busy.mark, busy.changed, nil
 }
 
@@ -116,6 +126,9 @@ func (m *marks) plan() (upTos map[string]int64, isBusy bool) {
 		case time.Since(busy.wantedAt) > unwantedMax:
 			busy.giveUp()
 		default:
+			if busy.wantedBy.Err() == nil {
+				m.delays.noteHeldMark(key, busy.mark, busy.heldSince)
+			}
 			upTos[key] = busy.upTo
 			if isDue && (first == nil || busy.dueAt.Before(first.dueAt)) {
 				first = busy
@@ -160,7 +173,7 @@ func (m *marks) waitFor(busy *busyCounter, markBefore int64, entry string) {
 
 func (b *busyCounter) observe(mark int64) {
 	if mark > b.mark {
-		b.mark, b.pause = mark, 0
+		b.mark, b.pause, b.heldSince = mark, 0, time.Now()
 		b.dueAt = time.Now().Add(max(time.Until(b.restsUntil), raiseWaitAfter))
 		b.notify()
 	}

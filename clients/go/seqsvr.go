@@ -47,6 +47,7 @@ type Client struct {
 	nodes    *nodes
 	follower *follower
 	limiter  limiter
+	delays   *delayLog
 	// release does the work of Close. It must not refer to the Client, which could then never be collected.
 	release func()
 	cleanup sync.Once
@@ -93,7 +94,7 @@ func (config Config) newClient(addresses ...string) (*Client, error) {
 	}
 	nodes := newNodes(id, addresses...)
 	follower := newFollower(nodes)
-	return &Client{config: config, nodes: nodes, follower: follower, release: follower.stop}, nil
+	return &Client{config: config, nodes: nodes, follower: follower, delays: newDelayLog(), release: follower.stop}, nil
 }
 
 // Close ends all Follow calls, and the waits of WaitStable, with ErrClosed. It leaves the Redis client of New open.

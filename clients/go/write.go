@@ -91,6 +91,9 @@ func (c *Client) writeAndSettle(ctx context.Context, counters []Counter, store f
 	seqs, newest := make([]int64, len(counters)), make(map[Counter]int64, len(counters))
 	pending := counters
 	for round := range roundsMax {
+		if round > 0 {
+			c.delays.noteLateRecord(pending[0])
+		}
 		reservation, err := c.reserveAndStore(ctx, pending, round > 0, func(taken []int64) error {
 			for at, counter := range pending {
 				newest[counter] = max(newest[counter], taken[at])

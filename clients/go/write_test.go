@@ -3,6 +3,7 @@ package seqsvr_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -92,6 +93,21 @@ func TestWriteManyRenumbersOnlyLateCountersAndGivesUpAfterFiveRounds(t *testing.
 		})
 		is(t, err, seqsvr.ErrLate)
 		equal(t, stored, "[1 2][1 3][1 4][1 5][1 6]")
+	})
+}
+
+func TestWriteLogsALateRecordAtMostOnceAMinute(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.SETTLE", rule{reply: array("other")})
+		for _, step := range []struct{ pause, lineCount int }{{0, 1}, {59, 1}, {2, 2}} {
+			time.Sleep(time.Duration(step.pause) * time.Second)
+			_, err := g.client.WriteMany(t.Context(), group, func([]int64) error { return nil })
+			is(t, err, seqsvr.ErrLate)
+			equal(t, strings.Count(log.String(), `key \"other\" was late, so it is stored again`), step.lineCount)
+		}
 	})
 }
 

@@ -1024,6 +1024,38 @@ tests:
               description: The last good one stays. Each try that fails is made again within a minute.
               runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
+  # The node starts empty in minute 10, and the next backup saves that.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_backup_other_history_snapshots{set="s", instance="backup-1"}'
+        values: '0x10 48x10'
+    alert_rule_test:
+      - { alertname: SeqsvrBackupOfOtherHistory, eval_time: 9m, exp_alerts: [] }
+      - alertname: SeqsvrBackupOfOtherHistory
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: s, instance: backup-1 }
+            exp_annotations:
+              summary: The newest backup on backup-1 does not continue 48 older ones
+              description: A node may have lost its volume and started empty. It would then repeat numbers.
+              runbook_url: docs/runbooks.md#seqsvrbackupofotherhistory
+
+  # Somebody takes one plain number in minute 3. From minute 15 a job takes them all the time.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_alloc_plain_held_counters{set="s", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '0 0 0 1 0x10 3x20'
+    alert_rule_test:
+      - { alertname: SeqsvrPlainNumbersDelayReaders, eval_time: 14m, exp_alerts: [] }
+      - alertname: SeqsvrPlainNumbersDelayReaders
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: info, set: s, instance: alloc-1, job: seqsvr-alloc }
+            exp_annotations:
+              summary: Readers of alloc-1 keep waiting for plain numbers
+              description: Somebody calls next or INCR on counters that have readers, who then get each record late.
+              runbook_url: docs/runbooks.md#seqsvrstabletrails
+
   # Redirects are no failures; from the 10th minute on two calls of a hundred end with Internal.
   - interval: 1m
     input_series:

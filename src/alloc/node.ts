@@ -22,7 +22,7 @@ import type { HandoffSender } from './handoff/sender.js';
 import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
 import type { Overdue } from './readers/overdue-log.js';
-import type { Explanation, StabilityStats, StabilityTracker } from './readers/stability.js';
+import type { HoldExplanation, StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
 import type {
   CallOrigin,
@@ -148,7 +148,7 @@ export class AllocNode implements Locator<CounterLocation> {
   }
 
   /** Says what holds a counter back. Throws like tryServe(), and UNAVAILABLE while the section is moving. */
-  explain({ section, slot }: CounterLocation, now: Instant): Explanation {
+  explain({ section, slot }: CounterLocation, now: Instant): HoldExplanation {
     const allocator = this.#allocatorFor(section, now);
     if (allocator === undefined) throw moving(section);
     return this.stability.explain(allocator, slot, now);

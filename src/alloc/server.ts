@@ -16,7 +16,7 @@ import type { CallerEnd } from '../rpc/local-stream.js';
 import type { CallTarget } from '../rpc/misdirected.js';
 import { GrpcHealth } from '../rpc/server/health.js';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
-import { Handlers } from '../rpc/server/service.js';
+import { Handlers, type StartObstacle } from '../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../rpc/transport.js';
 import { CallSampler } from '../service/call-sampler.js';
 import { type KnownStores, StoreClient } from '../store/client/client.js';
@@ -36,7 +36,7 @@ import { requireNoNamesake } from './namesake.js';
 import { AllocNode } from './node.js';
 import type { StabilityLimits } from './readers/stability.js';
 
-export interface AllocServerOptions {
+export interface AllocServerOptions extends StartObstacle {
   /** The name of this AllocSvr: 1 to 63 of [A-Za-z0-9._-], unique within the set. */
   readonly id: string;
   /** The `host:port` to listen on. Port 0 picks a free port. */
@@ -141,6 +141,7 @@ export class AllocServer {
     const handlers = new Handlers({
       clock,
       onBug: onFatal,
+      whyNotStarted: options.whyNotStarted,
       routingVersion: () => node.table?.version,
       ownName: () => ({ cluster: clusterOf(node), isFounded: true, node: id }),
     });

@@ -27,16 +27,16 @@ export interface BusiestArgs extends ConnectionArgs {
   readonly count: number;
 }
 
-interface Counts {
+interface CallTotals {
   calls: number;
   numbers: number;
   plainNumbers: number;
 }
-type BusyCaller = Counts & { readonly caller: string };
-type BusyCounter = CounterName & Counts & { readonly callers: readonly BusyCaller[] };
+type BusyCaller = CallTotals & { readonly caller: string };
+type BusyCounter = CounterName & CallTotals & { readonly callers: readonly BusyCaller[] };
 
 /** A process to ask. */
-interface Source {
+interface SampledNode {
   readonly name: string;
   readonly channel: Channel;
 }
@@ -50,7 +50,7 @@ export async function seqBusiest(args: BusiestArgs, output: Output): Promise<num
     const sets = await setsOf(core, warnings);
     const gateways = await gatewaysOf(sets, args);
     const request = { forMs, counter: counter && counterToWire(counter) };
-    const ask = async ({ name, channel }: Source): Promise<SampleCallsResponse | SeqError> =>
+    const ask = async ({ name, channel }: SampledNode): Promise<SampleCallsResponse | SeqError> =>
       channel.call(Inspect.sampleCalls, request, { timeoutMs: forMs + args.timeoutMs }).catch((error: unknown) => {
         const refusal = refusalOf(error);
         const why = refusal.code === 'PROTOCOL' ? 'it runs a release before 0.11.0' : refusal.message;
@@ -95,12 +95,12 @@ async function setsOf(core: ClientCore, warnings: string[]): Promise<SetConnecti
   return [...new Set([home, ...others])];
 }
 
-function ownersOf(set: SetConnection): Source[] {
+function ownersOf(set: SetConnection): SampledNode[] {
   return (set.cache.table?.allocs ?? []).map(({ id, address }) => ({ name: id, channel: set.channelTo(address) }));
 }
 
 /** Connects to the gateways that have checked in with a store. The owners still count the calls of all others. */
-async function gatewaysOf(sets: readonly SetConnection[], args: ConnectionArgs): Promise<Source[]> {
+async function gatewaysOf(sets: readonly SetConnection[], args: ConnectionArgs): Promise<SampledNode[]> {
   const askStore = async (set: SetConnection, address: string): Promise<GatewayStatus[]> => {
     const status = await set
       .channelTo(address)
@@ -151,18 +151,18 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
   return { counters: counters.sort(byCalls), unsampled };
 }
 
-function sumOf(all: readonly Counts[]): Counts {
-  const sum = (field: keyof Counts): number => all.reduce((total, counts) => total + counts[field], 0);
+function sumOf(all: readonly CallTotals[]): CallTotals {
+  const sum = (field: keyof CallTotals): number => all.reduce((total, counts) => total + counts[field], 0);
   return { calls: sum('calls'), numbers: sum('numbers'), plainNumbers: sum('plainNumbers') };
 }
 
-function byCalls(one: Counts, other: Counts): number {
+function byCalls(one: CallTotals, other: CallTotals): number {
   return other.calls - one.calls;
 }
 
-type Row = BusyCaller & { readonly counter: string };
+type BusyRow = BusyCaller & { readonly counter: string };
 
-const COLUMNS: readonly TableColumn<Row>[] = [
+const COLUMNS: readonly TableColumn<BusyRow>[] = [
   { title: 'COUNTER', cell: ({ counter }) => counter },
   { title: 'CALLS', cell: ({ calls }) => String(calls) },
   { title: 'NUMBERS', cell: ({ numbers }) => String(numbers) },
@@ -171,7 +171,7 @@ const COLUMNS: readonly TableColumn<Row>[] = [
 ];
 
 /** Returns a row for each caller. The last one sums up those beyond `callerMax`. */
-function rowsOf({ key, uid, callers }: BusyCounter, callerMax: number): Row[] {
+function rowsOf({ key, uid, callers }: BusyCounter, callerMax: number): BusyRow[] {
   const counter = key === undefined ? `uid ${uid}` : `key ${key}`;
   const rest = callers.slice(callerMax);
   const others = rest.length > 1 ? [{ caller: `${rest.length} others`, ...sumOf(rest) }] : rest;

@@ -1,3 +1,4 @@
+import { AttemptErrors } from '../base/attempt-errors.js';
 import { sleep } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { invalid, optional, refusalOf, SeqError } from '../base/errors.js';
@@ -76,8 +77,14 @@ export class ClusterSearch {
     const { clock, timeoutMs, signal, acceptsGateway } = this.#options;
     for (const endpoint of this.#endpoints) splitAddress(endpoint);
     let last = new SeqError('UNAVAILABLE', 'no time was left');
+    const errorsAt = new Map(this.#endpoints.map((endpoint) => [endpoint, new AttemptErrors()]));
+    const ask = async (endpoint: string): Promise<RouteReply | SeqError> => {
+      const result = await this.#routeAt(endpoint);
+      if (result instanceof SeqError) errorsAt.get(endpoint)?.record(result);
+      return result;
+    };
     while (this.leftMs > 0) {
-      const results = await Promise.all(this.#candidates().map((endpoint) => this.#routeAt(endpoint)));
+      const results = await Promise.all(this.#candidates().map(ask));
       const replies = results.filter((result): result is RouteReply => !(result instanceof SeqError));
       const errors = results.filter((result) => result instanceof SeqError);
       this.#choose(replies.flatMap(({ ballots }) => ballots));
@@ -92,7 +99,9 @@ export class ClusterSearch {
       await sleep(clock, Math.min(ROUND_PAUSE_MS, this.leftMs), signal);
     }
     const within = formatDuration(Math.round(timeoutMs));
-    const message = `no routing table from ${this.#endpoints.join(', ')} within ${within}: ${last.message}`;
+    const reasons = new Set([...errorsAt.values()].flatMap(({ mostTelling }) => mostTelling?.message ?? []));
+    const why = [...reasons].join('; ') || last.message;
+    const message = `no routing table from ${this.#endpoints.join(', ')} within ${within}: ${why}`;
     throw new SeqError('UNAVAILABLE', message, { definite: true, cause: last });
   }
 

@@ -12,7 +12,7 @@ import type { ConnectionArgs, CounterArgs, CounterName } from './connection.js';
 import { counterToWire, setOf, withRouting } from './counter-owners.js';
 import { transportOf } from './dial.js';
 
-/** The explanation is an extra, so a dead owner may delay the command by at most this long, or this part of its time. */
+/** A dead owner may delay the command by at most this long, or by this part of its timeout. */
 const EXPLAIN_LIMIT = { ms: 1_500, share: 0.3 };
 
 /** Asks a counter's owner what holds it back. Returns the error if it gets no answer. */

@@ -32,6 +32,8 @@ interface FinderOptions extends ChoiceOptions {
   readonly timeoutMs: number;
 }
 
+const NO_LEADER = 'no store leads';
+
 /** Discovers the stores of a set from any of its nodes, and calls the leader. */
 export class StoreFinder {
   readonly #options: FinderOptions;
@@ -39,6 +41,7 @@ export class StoreFinder {
   readonly #pool: ChannelPool;
   readonly #clock: Clock;
   readonly #random: Random;
+  #whyNoLeader = NO_LEADER;
 
   /** `timeoutMs` starts now and covers all calls made through this finder. */
   constructor(options: FinderOptions) {
@@ -128,15 +131,17 @@ export class StoreFinder {
         redirect = budget.isRoundOver ? undefined : leaderAddressIn(error);
       },
       mayRetry: ({ retryable, definite }) => retryable && definite,
-      timeoutError: () => this.#timeoutError(budget.lastError),
+      timeoutError: () => this.#timeoutError(budget),
     };
     // A change that timed out cannot be repeated, so an attempt gets callAt's long timeout, not the budget's short one.
     return callLeader(search, budget, (address) => this.callAt(address, send));
   }
 
-  #timeoutError(last = new SeqError('UNAVAILABLE', 'no store leads', { definite: true })): SeqError {
+  #timeoutError({ lastError, errors }: CallBudget): SeqError {
+    const cause = lastError ?? new SeqError('UNAVAILABLE', this.#whyNoLeader, { definite: true });
     const within = formatDuration(Math.round(this.#options.timeoutMs));
-    return new SeqError('TIMEOUT', `not done within ${within}: ${last.message}`, { definite: true, cause: last });
+    const message = `not done within ${within}: ${errors.message || cause.message}`;
+    return new SeqError('TIMEOUT', message, { definite: true, cause });
   }
 
   /**
@@ -145,7 +150,12 @@ export class StoreFinder {
    */
   async #leaderAddress(hasFailedBefore: boolean): Promise<string | undefined> {
     try {
-      return leaderOf(await this.search())?.address;
+      const stores = await this.search();
+      const damaged = stores.flatMap(({ status, store }) =>
+        store.quarantine === undefined ? [] : `${status.name} is quarantined: ${store.quarantine.reason}`,
+      );
+      this.#whyNoLeader = [NO_LEADER, ...damaged].join('; ');
+      return leaderOf(stores)?.address;
     } catch (error) {
       if (hasFailedBefore && SeqError.is(error, 'UNAVAILABLE')) return undefined;
       throw error;

@@ -9,6 +9,7 @@ import type { WriteTerms } from '../model/stable.js';
 import type { Version } from '../model/version.js';
 import { Calls } from './calls.js';
 import { type Counter, CounterHandle, type CounterHost } from './counter.js';
+import { DelayWarnings } from './delay-warnings.js';
 import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEvents } from './events.js';
 import { IdleTimer } from './idle-timer.js';
@@ -42,6 +43,7 @@ export class ClientCore implements CounterHost {
   readonly subscriptions: Subscriptions;
   readonly writer: Writer<Counter>;
   readonly reader: Reader;
+  readonly delays: DelayWarnings;
   readonly #isVisible: VisibilityCheck | undefined;
   readonly #warning: StartupWarning;
   readonly #stats = new ClientStats();
@@ -58,6 +60,7 @@ export class ClientCore implements CounterHost {
     this.#isVisible = isVisible;
     this.config = config;
     this.#warning = new StartupWarning(config.clock, config.onWarning);
+    this.delays = new DelayWarnings(config.clock, config.onWarning);
     // A gateway keeps its connections, and a simulated client must not depend on real time.
     const mayDisconnect = !config.isShared && config.clock === systemClock;
     const events = {
@@ -128,6 +131,7 @@ export class ClientCore implements CounterHost {
       clock,
       random,
       onWarning,
+      delays: this.delays,
       isVisible: isVisible && (({ target, seq }) => isVisible(handleOf(target), seq)),
       closing: this.#closing,
       calls: onWait === undefined ? this.calls : this.calls.reportingTo(onWait),

@@ -61,7 +61,8 @@ export interface ClientCoreOptions {
    * Called once if the endpoints fail for half a second before the client has ever reached the cluster. Calls
    * keep trying meanwhile. Also called once for a watch with a cursor above its counter, and once a minute while a
    * server has no room for a watch, or a watch reaches only other clusters. Writes warn of likely mistakes, such
-   * as a write that outlives its scope.
+   * as a write that outlives its scope. A late record, a held mark and a long wait for a feed's slot each give at most
+   * one warning a minute.
    * Default: process.emitWarning(), or nothing if `wire` is set.
    */
   readonly onWarning?: (message: string) => void;

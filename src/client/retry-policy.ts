@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { AttemptErrors } from '../base/attempt-errors.js';
 import { optional, SeqError } from '../base/errors.js';
 import { backoffMs, type Random } from '../base/random.js';
 import type { Seq } from '../model/ids.js';
@@ -94,6 +95,7 @@ export class CallFailures {
   #attempts = 0;
   #isDefinite = true;
   #last: SeqError | undefined;
+  readonly #errors = new AttemptErrors();
 
   get isDefinite(): boolean {
     return this.#isDefinite;
@@ -104,20 +106,26 @@ export class CallFailures {
     this.#attempts += error.attempts;
     // If any attempt may have allocated a number, so may the whole call.
     this.#isDefinite &&= error.definite;
-    if (!isCancelled) this.#last = toPublicError(error);
+    if (isCancelled) return;
+    this.#last = toPublicError(error);
+    this.#errors.record(this.#last);
   }
 
   /** Builds the error of a call that stops retrying after `error`, which must already be recorded. */
   exhausted(error: SeqError): SeqError {
-    return toPublicError(error).with({ definite: this.#isDefinite, attempts: this.#attempts });
+    const message = error.code === 'TIMEOUT' && error === this.#last ? this.#errors.message : error.message;
+    return toPublicError(error).with({ message, definite: this.#isDefinite, attempts: this.#attempts });
   }
 
   /** Builds the error of a call ended by TIMEOUT, ABORTED or CLOSED. The cause defaults to the last failure. */
   stopped(stop: SeqError): SeqError {
     const last = this.#last;
+    const { mostTelling, message } = this.#errors;
     return new SeqError(
       stop.code,
-      last === undefined ? stop.message : `${stop.message}; the last failure was ${last.code}: ${last.message}`,
+      mostTelling === undefined
+        ? stop.message
+        : `${stop.message}; the last failure was ${mostTelling.code}: ${message}`,
       {
         definite: this.#isDefinite,
         attempts: this.#attempts,

@@ -45,7 +45,7 @@ export async function withAdmin(options: {
   /** Without `sample` there is no console. */
   readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'primary' | 'pages'> &
     Partial<Pick<Telemetry<never, never>, 'listening' | 'sample'>>;
-  readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
+  readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail' | 'whyNotStarted'>;
   /** `undefined` if TLS is disabled. */
   readonly security?: PortSecurity | undefined;
   /** The transport over which the console queries the other nodes. Defaults to plaintext gRPC. */
@@ -78,6 +78,7 @@ export async function withAdmin(options: {
     security,
     metrics: telemetry.metrics,
     checks,
+    whyNotStarted: context.whyNotStarted,
     primary: telemetry.primary,
     debug,
     ...page,

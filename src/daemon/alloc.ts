@@ -163,6 +163,7 @@ async function startAlloc(
     hostAddresses,
     sampler,
     alarms,
+    whyNotStarted: context.whyNotStarted,
     isCertificateExpired: callers?.hasExpired,
     adminStatus: () => ({
       ...telemetry?.adminStatus(),

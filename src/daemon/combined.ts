@@ -3,6 +3,7 @@ import { type Clock, every, sleep } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
 import type { StoreNode } from '../store/node.js';
 import type { AllocContext } from './alloc.js';
+import { QUARANTINED } from './exit.js';
 import {
   type CombinedStore,
   LeaderIsolation,
@@ -38,6 +39,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   /** `undefined` while the store is quarantined. */
   let own: CombinedStore | undefined;
   let startingAlloc = roles.allocId;
+  let whyNotStarted: string | undefined;
   let stopBeganMs = 0;
   let stopPlacing: (() => void) | undefined;
 
@@ -61,7 +63,9 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
     startingAlloc: () => startingAlloc,
     onOpened: (node, arbiter) => {
       own = { node, arbiter };
+      whyNotStarted = undefined;
     },
+    onQuarantined: () => (whyNotStarted = QUARANTINED),
     onRemoved: (refusal) => {
       clock.after(stopLimitMs, () => fail(refusal));
       stop().then(() => fail(refusal), fail);
@@ -82,9 +86,10 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
     onDrained: () => void stopStore().catch(fail),
     requireMember: async () => own && requireMember(own.node, { clock, endMs: peerWaitEndMs }),
   };
-  const alloc = roles.alloc({ ...context, besideStore });
+  const alloc = roles.alloc({ ...context, besideStore, whyNotStarted: () => whyNotStarted });
   const ready = alloc.then(({ address }) => {
     startingAlloc = undefined;
+    whyNotStarted = undefined;
     return address;
   });
   return { address: store.address, ready, stop };

@@ -61,7 +61,7 @@ export function nodeQueries(clock: Clock, wire: Transport | undefined): { readon
 export async function storeSample(server: Pick<StoreServer, 'node'> | undefined, query: QueryNodes): Promise<Sample> {
   const table = server?.node.state.table();
   if (server === undefined || table === undefined)
-    throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
+    throw new SeqError('UNAVAILABLE', 'this store is starting or waiting to join');
   const { node } = server;
   const allocs = node.state.allocs.filter((alloc) => !wasRemoved(alloc));
   const addresses = [...table.stores, ...node.members.list(), ...allocs].map(({ address }) => address);

@@ -66,6 +66,8 @@ const REPLACE_DISK =
   "true) with 'seqctl member config NAME --out FILE', " +
   "start it with an empty dataDir, and run 'seqctl member replace NAME'";
 /** How `serve` gets lost data back. */
+/** What a quarantined node tells its callers. It names no file, because they may be anonymous. */
+export const QUARANTINED = 'this node is quarantined because its data is damaged; its log says how to restore it';
 export const RESTORE_ADVICE = "restore a snapshot ('seqctl snapshot restore FILE --data DIR --bump auto')";
 const RESTORE_NODE = `check 'dmesg'; if the data is lost, ${RESTORE_ADVICE}`;
 const SERVE_ADDRESSES =

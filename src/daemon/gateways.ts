@@ -27,7 +27,10 @@ type Opener = (address: string, host: GatewayHost, config: GatewaysConfig) => Pr
 
 /** What the gateways need from their process. */
 export interface GatewayHost {
-  readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail' | 'isSingleNode' | 'stopLimitMs'>;
+  readonly context: Pick<
+    ProcessContext,
+    'clock' | 'random' | 'log' | 'fail' | 'isSingleNode' | 'stopLimitMs' | 'whyNotStarted'
+  >;
   readonly security: Pick<NodeSecurity, 'transport' | 'callers' | 'onPassword'>;
   /** `undefined` without an admin port. */
   readonly telemetry?: GatewayTelemetry | undefined;
@@ -62,7 +65,8 @@ const OPENERS: Readonly<Record<GatewayKey, Opener>> = {
 
 function portOptionsOf(host: GatewayHost) {
   const { callers, onPassword } = host.security;
-  return { ...budgetHostOf(host), security: callers, onPassword, onBug: host.context.fail };
+  const { fail: onBug, whyNotStarted } = host.context;
+  return { ...budgetHostOf(host), security: callers, onPassword, onBug, whyNotStarted };
 }
 
 /** Counts every refusal for a full share, and logs some, because a metric cannot name the caller. */
@@ -123,7 +127,7 @@ export async function withGateways(
   }
 }
 
-/** Creates the sampler that all ports of a process share. Gateways may share a name, so it adds the host and the pid. */
+/** Creates the sampler for all ports of a process. Gateways may share a name, so it adds the host and the pid. */
 export function processSampler(name: string, clock: Clock): CallSampler {
   return new CallSampler({ clock, node: `${name}@${hostname().replaceAll(/[^\w.-]/g, '_')}/${process.pid}` });
 }

@@ -46,19 +46,19 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   alloc.metrics.include(store.metrics);
   const telemetry = { ...alloc, sample: store.sample, pages: { ...store.pages, ...alloc.pages } };
 
-  const host = { context, security, telemetry: alloc };
-  const localStore = { id: config.store.name, address: config.store.listen };
-  const grpcOptions = { address: gateway.listen, localStore, wire: outer.transport, onBug, ...budgetHostOf(host) };
-  const openGrpc = async () => (grpc = await GrpcGateway.start(grpcOptions));
-  const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
-
-  const startAlloc = (own: AllocContext) =>
-    withGateways({ ports, context }, async (opened) => {
+  const startAlloc = (own: AllocContext) => {
+    const host = { context: own, security, telemetry: alloc };
+    const localStore = { id: config.store.name, address: config.store.listen };
+    const grpcOptions = { address: gateway.listen, localStore, wire: outer.transport, onBug, ...budgetHostOf(host) };
+    const openGrpc = async () => (grpc = await GrpcGateway.start({ ...grpcOptions, whyNotStarted: own.whyNotStarted }));
+    const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
+    return withGateways({ ports, context }, async (opened) => {
       const running = await startBehindGateways(config.alloc, own, security, alloc);
       const addresses = Object.fromEntries(ports.map(({ protocol }, index) => [protocol, opened[index]?.address]));
       config.onReady?.({ ...addresses, admin: alloc.adminStatus().adminAddress, store: config.store.listen });
       return { ...running, address: grpc?.address ?? '' };
     });
+  };
 
   const guard = new OldDataGuard({ ...context, dataDir: config.store.dataDir, jumpRate: config.jumpRate });
   const prepare = (opened: OpenedStorage) => guard.prepare(opened);
@@ -71,10 +71,10 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   };
 
   // The store starts first, so that a second process fails on the directory's lock, whatever its ports.
-  const admin = { address: gateway.adminListen, config: gateway, telemetry, context, security: outer.callers };
+  const admin = { address: gateway.adminListen, config: gateway, telemetry, security: outer.callers };
   const roles = {
     store: (own: StoreContext) => serveDataDir(config.store, { ...own, prepare, onOpened }, security, store),
-    alloc: (own: AllocContext) => withAdmin({ ...admin, start: () => startAlloc(own) }),
+    alloc: (own: AllocContext) => withAdmin({ ...admin, context: own, start: () => startAlloc(own) }),
   };
   return withSecurity(outer, () => serveCombined(roles, context));
 }

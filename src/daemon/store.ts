@@ -53,6 +53,8 @@ export interface StoreContext extends ProcessContext, Pick<StoreServerOptions, '
   readonly startingAlloc?: () => string | undefined;
   /** Called once the data is loaded, BEFORE the store listens or dials. */
   readonly onOpened?: (node: StoreNode, arbiter: Arbiter) => void;
+  /** Called if the data is damaged. `onOpened` follows if the store rejoins. */
+  readonly onQuarantined?: () => void;
   /** Called when the cluster has removed the store. It must end the process, and defaults to `fail`. */
   readonly onRemoved?: (refusal: RefusedError) => void;
 }
@@ -77,7 +79,7 @@ function serveWithAdmin(config: StoreConfig, context: StoreContext, security: No
     address: adminListen,
     config,
     telemetry,
-    context,
+    context: { ...context, whyNotStarted: telemetry.whyNotStarted },
     security: security.callers,
     wire: security.transport,
     start: () => serveDataDir(config, context, security, telemetry),
@@ -106,7 +108,10 @@ export function serveDataDir(
       identity: () => findIdentity(dataDir),
       setAside: () => setAside(dataDir, { nowMs: clock.wallMs(), random }),
     },
-    onQuarantined: (server) => telemetry?.watchQuarantined(server),
+    onQuarantined: (server) => {
+      telemetry?.watchQuarantined(server);
+      context.onQuarantined?.();
+    },
     start: (how) => startStore(config, context, { ...how, security, telemetry }),
   });
 }

@@ -2,6 +2,7 @@ import { hostname } from 'node:os';
 import type { AllocEvent } from '../alloc/events.js';
 import type { AllocServer } from '../alloc/server.js';
 import type { Takeover } from '../arbiter/port.js';
+import { SeqError } from '../base/errors.js';
 import type { Clock } from '../base/clock.js';
 import { observeAll, type Observer, observeTypes } from '../base/observer.js';
 import type { SeqClient } from '../client/client.js';
@@ -40,6 +41,7 @@ import {
   type StoreReading,
 } from '../telemetry/store-metrics.js';
 import type { Telemetry } from './admin.js';
+import { QUARANTINED } from './exit.js';
 import { allocSample, storeSample } from './console-samples.js';
 import { allocPages, storePages } from './debug-pages.js';
 import type { NodeSecurity } from './security.js';
@@ -257,6 +259,7 @@ export interface StoreTelemetry extends Telemetry<StoreEvent, WatchedStore> {
   readonly consoleService: (handlers: Handlers) => Service;
   /** Attaches the quarantine server, until watch() attaches a StoreSvr. */
   watchQuarantined(server: Pick<QuarantineServer, 'serverStats'>): void;
+  readonly whyNotStarted: () => string | undefined;
   /** Records whether this node's arbiter is blocked by the mass-failure guard. */
   arbiterBlocked(isBlocked: boolean): void;
   /** Records that this node's arbiter reassigned the sections of dead incarnations. */
@@ -316,7 +319,11 @@ export function storeTelemetry(options: {
     listening: (address) => {
       adminAddress = address;
     },
-    sample: (query) => storeSample(server, query),
+    sample: async (query) => {
+      if (quarantined === undefined) return storeSample(server, query);
+      throw new SeqError('UNAVAILABLE', QUARANTINED);
+    },
+    whyNotStarted: () => quarantined && QUARANTINED,
     pages: storePages(() => server),
     observe: observeAll(
       storeObserver(store, () => server?.node.isLeading === true),

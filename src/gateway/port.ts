@@ -1,4 +1,5 @@
 import { SeqError } from '../base/errors.js';
+import type { StartObstacle } from '../rpc/server/service.js';
 import type { Backend } from './backend.js';
 import type { GatewayDrain } from './drain.js';
 
@@ -32,13 +33,13 @@ export function unreadinessOf(
   return backend.isCutOff() ? 'cut off from its cluster' : undefined;
 }
 
-export function unreadyError(reason: Unreadiness): SeqError {
+export function unreadyError(reason: Unreadiness, port?: StartObstacle): SeqError {
   const options = { definite: true, ...(reason === 'starting' && { retryAfterMs: STARTING_RETRY_AFTER_MS }) };
-  return new SeqError('UNAVAILABLE', `this node is ${reason}`, options);
+  return new SeqError('UNAVAILABLE', port?.whyNotStarted?.() ?? `this node is ${reason}`, options);
 }
 
 /** Throws UNAVAILABLE until the node has started. */
-export function requireBackend(backend: Backend | undefined): Backend {
-  if (backend === undefined) throw unreadyError('starting');
+export function requireBackend(backend: Backend | undefined, port?: StartObstacle): Backend {
+  if (backend === undefined) throw unreadyError('starting', port);
   return backend;
 }

@@ -39,7 +39,7 @@ export class CallSampler {
   /** Identifies this process in the samples of the nodes to which it forwards calls. */
   readonly node: string;
   readonly #clock: Clock;
-  readonly #samples = new Set<Sample>();
+  readonly #samples = new Set<RunningSample>();
 
   constructor({ clock, node }: { readonly clock: Clock; readonly node: string }) {
     this.#clock = clock;
@@ -54,7 +54,7 @@ export class CallSampler {
     if (forMs < 1 || forMs > SAMPLE_MAX_MS) throw invalid(`a sample must last 1 to ${SAMPLE_MAX_MS} ms, got ${forMs}`);
     if (this.#samples.size >= SAMPLES_MAX)
       throw new SeqError('RESOURCE_EXHAUSTED', `${SAMPLES_MAX} samples are already running`);
-    const sample = new Sample(only);
+    const sample = new RunningSample(only);
     this.#samples.add(sample);
     this.isActive = true;
     await sleep(this.#clock, forMs);
@@ -89,7 +89,7 @@ interface CounterTally {
   readonly callers: Map<string, SampledCaller>;
 }
 
-class Sample {
+class RunningSample {
   readonly #only: Name | undefined;
   #counters = new Map<Name, CounterTally>();
 

@@ -8,6 +8,7 @@ import { certificateOf } from '../rpc/auth/tls.js';
 import { Http1Listener } from '../rpc/server/http1.js';
 import type { Listener, PortOptions } from '../rpc/server/listener.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
+import type { StartObstacle } from '../rpc/server/service.js';
 import { DebugHandler, type DebugOptions } from './debug-handler.js';
 
 /** How long a whole request may take to arrive before its connection is closed. */
@@ -46,7 +47,7 @@ export interface ConsolePort {
   answer(request: IncomingMessage, identify: Identify | undefined): Promise<AdminResponse>;
 }
 
-export interface AdminServerOptions extends PortOptions {
+export interface AdminServerOptions extends PortOptions, StartObstacle {
   /** Rendered for each scrape. Concurrent scrapes share one rendering. */
   readonly metrics: { readonly contentType: string; render(): Promise<string> };
   readonly checks: readonly ReadinessCheck[];
@@ -245,6 +246,8 @@ class RequestHandler {
       ? results.map(({ name, isPassed }) => `[${isPassed ? '+' : '-'}] ${name} ${isPassed ? 'ok' : 'failed'}\n`)
       : [];
     const summary = failed.length === 0 ? 'ok\n' : `not ready: ${failed.join(', ')}\n`;
+    const why = this.#options.whyNotStarted?.();
+    if (why !== undefined) lines.push(`${why}\n`);
     return { status: failed.length === 0 ? 200 : 503, body: `${lines.join('')}${summary}` };
   }
 }

@@ -703,10 +703,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('waited-and-not-asked-again', {
     rule: 'rule 19: after a wait for the window lease, epoch and seal are asked again',
     file: 'alloc/node.ts',
-    from: 'const result = this.tryServe(operation, this.#clock.now(), confirmed);',
+    from: 'const result = this.tryServe(operation, this.#clock.now(), confirmed, context);',
     to:
       'const result = allocator?.isOpen ? this.executor.execute(allocator, operation, ' +
-      'this.#clock.now()) : this.tryServe(operation, this.#clock.now(), confirmed);',
+      'this.#clock.now()) : this.tryServe(operation, this.#clock.now(), confirmed, context);',
     test: ['alloc/node.test.ts', 'fails a waiting call with UNAVAILABLE if the lease expires before the raise returns'],
     isForSim: true,
   }),

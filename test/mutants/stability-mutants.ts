@@ -175,8 +175,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('inherited-reservation-gets-time', {
     rule: 'a successor promises the writer of an inherited reservation no time',
     file: TRACKER,
-    from: 'at: now, lastsMs: 0 }',
-    to: 'at: now, lastsMs: waitMs }',
+    from: 'at: now, lastsMs: 0,',
+    to: 'at: now, lastsMs: waitMs,',
     test: [TRACKER_TEST, 'returns lastsMs 0 for an inherited reservation, and frees it on a settle or cancel'],
   }),
   mutant('quiet-with-withheld-counters', {

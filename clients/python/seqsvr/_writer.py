@@ -64,8 +64,11 @@ class Write:
         await self._commands.migrate(self._counters)
         late = await self._round(self._names, is_repeat=False)
         for _ in range(ROUNDS_MAX - 1):
+            if not late:
+                break
+            self._commands.delays.note_late_record(late[0])
             try:
-                late = late and await self._round(late, is_repeat=True)
+                late = await self._round(late, is_repeat=True)
             except Exception as error:
                 # RolledBack would deny the commit of the first round.
                 raise LateError(f"the record of {late} was late, and then failed") from error

@@ -122,6 +122,16 @@ def test_write_renumbers_only_late_counters(gateway, client):
     assert rounds == [[1, 1], [1, 2]]
 
 
+def test_write_logs_a_late_record_at_most_once_a_minute(gateway, client, caplog):
+    client.write("a", str)
+    assert caplog.messages == []
+    for timeout_s in None, 5:
+        gateway.script["SEQ.SETTLE"] = [["b"]]
+        client.write_many(["a", "b"], str, timeout_s=timeout_s)
+    (message,) = caplog.messages
+    assert message.startswith("a record of 'b' was late, so it is stored again")
+
+
 @pytest.mark.parametrize("error", [seqsvr.RolledBack(), OSError(), StopIteration()])
 def test_write_raises_the_error_of_store_and_cancels_only_a_rollback(gateway, client, error):
     with pytest.raises(type(error)) as caught:

@@ -87,7 +87,7 @@ export interface SectionHolds {
 }
 
 /** What holds a counter's stable number back. */
-export interface Explanation {
+export interface HoldExplanation {
   /** The oldest hold, or `undefined` if there is none. Advances and dropped reservations count as plain numbers. */
   readonly hold: 'takeover' | 'reservation' | 'plain' | undefined;
   /** Set if the oldest hold is a reservation. */
@@ -257,12 +257,11 @@ export class StabilityTracker {
   }
 
   /** Changes nothing, so it does not make a counter tracked, as stabilityOf() does. */
-  explain(source: CounterSource, slot: Slot, now: Instant): Explanation {
+  explain(source: CounterSource, slot: Slot, now: Instant): HoldExplanation {
     const { timeline } = this;
     const track = this.#sections.get(source.section)?.tracks.get(slot);
-    const holds: { readonly kind: Explanation['hold']; readonly bucket: Bucket; readonly of?: ReservationHold }[] = [
-      { kind: 'takeover', bucket: this.#grantOf(source.section) },
-    ];
+    const holds: { readonly kind: HoldExplanation['hold']; readonly bucket: Bucket; readonly of?: ReservationHold }[] =
+      [{ kind: 'takeover', bucket: this.#grantOf(source.section) }];
     for (let hold = track?.first; hold !== undefined; hold = hold.next) {
       const { bucket } = hold;
       holds.push(

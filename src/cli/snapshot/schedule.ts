@@ -9,13 +9,22 @@ import {
   backupsIn,
   newestGood,
   nextBackupPath,
+  ofOtherHistories,
   otherHistoryWarnings,
   prune,
   readBackups,
   verifyBackup,
 } from '../../store/snapshot/retention.js';
 import type { ConnectionArgs } from '../connection.js';
-import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
+import {
+  type TableColumn,
+  type Format,
+  isHumanReadable,
+  type Output,
+  print,
+  printStreamed,
+  renderTable,
+} from '../output.js';
 import { withSession } from '../session.js';
 import type { Streams } from '../terminal.js';
 import { requireFolder, save } from './save.js';
@@ -134,15 +143,24 @@ export async function snapshotList(
     }
   }
   const isFresh = youngestMs <= (maxAgeMs ?? Number.MAX_VALUE);
+  const history = historyReportOf(backups);
   print(output, format, {
     kind: 'SnapshotList',
-    body: { folder, isFresh, snapshots: rows },
+    body: { folder, isFresh, snapshots: rows, ...history },
     table: renderTable(COLUMNS, rows),
   });
-  const newest = backups.find((backup) => backup.state === 'good');
-  for (const warning of newest ? otherHistoryWarnings(backups, newest.history) : []) output.talk(`warning: ${warning}`);
+  for (const warning of history.warnings) output.talk(`warning: ${warning}`);
   if (!isFresh) output.talk(staleText(folder, youngestMs, maxAgeMs));
   return isFresh ? EXIT.ok : EXIT.unhealthy;
+}
+
+/** Names the snapshots that the newest good one does not continue, as after a node has lost its volume. */
+function historyReportOf(backups: readonly Backup[]): { ofOtherHistory: string[]; warnings: string[] } {
+  const newest = backups.find((backup) => backup.state === 'good');
+  return {
+    ofOtherHistory: ofOtherHistories(backups).map(({ path }) => path),
+    warnings: newest === undefined ? [] : otherHistoryWarnings(backups, newest.history),
+  };
 }
 
 /** Returns the delay until the next backup. A failure is retried early, so a short outage skips no whole interval. */
@@ -204,7 +222,12 @@ async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Prom
   const removed = await prune(backups, { keep: args.keep, current: backup.history });
   const more = removed.length === 0 ? '' : `; removed ${removed.length} old`;
   voices.output.talk(`saved ${path}: ${saved.fileBytes} bytes at index ${saved.index}${more}`);
-  for (const warning of otherHistoryWarnings(backups, backup.history)) voices.output.talk(`warning: ${warning}`);
+  const history = historyReportOf(backups);
+  if (!isHumanReadable(args.output)) {
+    const body = { file: path, index: saved.index, clusterId: backup.history.clusterId, removed, ...history };
+    printStreamed(voices.output, args.output, { kind: 'ScheduledSnapshot', body, table: '' });
+  }
+  for (const warning of history.warnings) voices.output.talk(`warning: ${warning}`);
 }
 
 /** Returns the exit code of a stopped schedule, and warns if the backups are stale. */
@@ -227,7 +250,8 @@ function staleText(folder: string, ageMs: number, maxAgeMs: number | undefined):
 /** Atomically replaces the file for the node exporter's textfile collector. Does nothing without a path. */
 async function writeMetrics(path: string | undefined, folder: string, failureCount: number): Promise<void> {
   if (path === undefined) return;
-  const last = await newestGood(folder);
+  const backups = await readBackups(folder);
+  const last = backups.find((backup) => backup.state === 'good');
   const takenAt = Math.floor((last?.header.takenAtMs ?? 0) / 1000);
   const text = [
     '# HELP seqsvr_backup_taken_timestamp_seconds When the newest good snapshot was taken, ' +
@@ -237,6 +261,9 @@ async function writeMetrics(path: string | undefined, folder: string, failureCou
     '# HELP seqsvr_backup_failures_total Backups that failed since the schedule started.',
     '# TYPE seqsvr_backup_failures_total counter',
     `seqsvr_backup_failures_total ${failureCount}`,
+    '# HELP seqsvr_backup_other_history_snapshots Good snapshots in the folder that the newest one does not continue.',
+    '# TYPE seqsvr_backup_other_history_snapshots gauge',
+    `seqsvr_backup_other_history_snapshots ${ofOtherHistories(backups).length}`,
     '',
   ].join('\n');
   await writeFileDurably(path, text);

@@ -25,6 +25,8 @@ interface QueueOptions<Request, Answer> {
   readonly timeoutMs: number;
   /** Returns an answer for each request. */
   readonly call: (requests: Request[]) => Promise<readonly Answer[]>;
+  /** Called for the first request of each call, which has usually waited longest. */
+  readonly onStart?: (request: Request, waitedMs: number) => void;
   /** Waiting requests with the same key and the same sharing key become one. Default: no request is shared. */
   readonly sharingKeyOf?: ((request: Request) => string) | undefined;
   /** Returns the request that answers both. Default: the one that was waiting. */
@@ -44,6 +46,7 @@ interface Job<Request, Answer> {
   /** It is unique among the waiting jobs of the request's key. An unshared job has a serial number. */
   readonly sharingKey: string | number;
   readonly callers: Set<JobCaller<Answer>>;
+  readonly addedAtMs: number;
   readonly cancelTimer: () => void;
 }
 
@@ -115,7 +118,13 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
       this.#remove(job);
       rejectAll([[job]], busyError(`${this.#options.name} could not start within ${timeoutMs} ms`));
     });
-    const job: Job<Request, Answer> = { request, sharingKey, callers: new Set(), cancelTimer };
+    const job: Job<Request, Answer> = {
+      request,
+      sharingKey,
+      callers: new Set(),
+      addedAtMs: clock.nowMs(),
+      cancelTimer,
+    };
     this.#waiting.set(request.key, jobs.set(sharingKey, job));
     this.#waitingJobCount += 1;
     return job;
@@ -179,7 +188,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
 
   /** A call gives up its slot and its keys at its timeout, because its reply may be lost for good. */
   async #serve(batch: Batch<Request, Answer>): Promise<void> {
-    const { name, clock, timeoutMs } = this.#options;
+    const { name, clock, timeoutMs, onStart } = this.#options;
     const groups = [...batch.values()];
     const cancelTimer = clock.after(timeoutMs, () => {
       rejectAll(groups, new SeqError('TIMEOUT', `${name} did not return within ${timeoutMs} ms: ${POOL_ADVICE}`));
@@ -188,6 +197,8 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
       this.#dispatch();
     });
     this.#running.add(batch);
+    const first = groups[0]?.[0];
+    if (first !== undefined) onStart?.(first.request, clock.nowMs() - first.addedAtMs);
     const failure = await this.#attempt(groups);
     if (failure !== undefined && groups.length > 1) await this.#isolate(groups, failure.error);
     cancelTimer();

@@ -100,7 +100,7 @@ export class TableFeed<Row, Id> implements SyncManyFeed<Row, Id> {
     const { read, raiseMarks } = options;
     const seqOf = options.seq ?? ((row: Row): unknown => (row as { seq?: unknown } | null)?.seq);
     const { clock, random, onWarning } = core.config;
-    const { reader } = core;
+    const { reader, delays } = core;
     const closing = eitherOf(core.closing, this.#closing);
     const report = (error: unknown, id: Id): void => void this.#report(error, id);
     this.#core = core;
@@ -113,7 +113,7 @@ export class TableFeed<Row, Id> implements SyncManyFeed<Row, Id> {
       check: new CounterCheck({ clock, reader, warn: onWarning }),
       clientClosing: core.closing,
       feedClosing: this.#closing,
-      marks: raiseMarks && new Marks({ clock, random, closing, timeoutMs, raiseMarks, report }),
+      marks: raiseMarks && new Marks({ clock, random, closing, timeoutMs, raiseMarks, report, delays }),
       report,
       warn: (message) => this.#warn(message),
       timeoutMs,
@@ -127,6 +127,7 @@ export class TableFeed<Row, Id> implements SyncManyFeed<Row, Id> {
       concurrency,
       timeoutMs,
       sharingKeyOf: shared ? ({ after, limit }) => `${after} ${limit}` : undefined,
+      onStart: ({ id }, waitedMs) => delays.noteSlotWait(id, waitedMs),
       call: (reads) => this.#read(reads),
     });
   }

@@ -2,6 +2,7 @@ import type { CancelSignal } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { invalid, show } from '../../base/errors.js';
 import { fraction, type Random } from '../../base/random.js';
+import type { DelayWarnings } from '../delay-warnings.js';
 import { higherOf } from '../reading/stable-tracker.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 
@@ -30,6 +31,7 @@ interface MarksOptions<Id> {
   readonly timeoutMs: number;
   readonly raiseMarks: (batch: string) => string | PromiseLike<string>;
   readonly report: (error: unknown, id: Id) => void;
+  readonly delays: DelayWarnings;
 }
 
 interface Raise<Id> {
@@ -51,6 +53,8 @@ interface Busy<Id> extends Raise<Id> {
   pauseMs: number;
   waitMs: number;
   wantedAtMs: number;
+  /** Since when devices have waited for this mark. */
+  heldSinceMs: number;
   readonly listeners: Set<() => void>;
 }
 
@@ -95,8 +99,9 @@ export class Marks<Id> {
     const busy = this.#busy.get(raise.key) ?? (mark < raise.upTo ? this.#addBusy(raise) : undefined);
     if (busy !== undefined) this.#observe(busy, mark);
     if (busy === undefined || busy.mark >= raise.upTo) return raise.upTo;
+    if (busy.mark >= busy.upTo) busy.heldSinceMs = this.#options.clock.nowMs();
     busy.upTo = higherOf(busy.upTo, raise.upTo);
-    busy.wantedAtMs = this.#options.clock.nowMs();
+    this.#noteWanted(busy);
     if (!signal.aborted) busy.listeners.add(onChange);
     return busy.mark;
   }
@@ -116,15 +121,21 @@ export class Marks<Id> {
   #addBusy(raise: Raise<Id>): Busy<Id> {
     const nowMs = this.#options.clock.nowMs();
     const times = { dueAtMs: nowMs + WAIT_AFTER_MS, restsUntilMs: nowMs, waitMs: WAIT_MIN_MS, wantedAtMs: nowMs };
-    const busy: Busy<Id> = { ...raise, ...times, pauseMs: 0, mark: 0n, listeners: new Set() };
+    const busy: Busy<Id> = { ...raise, ...times, heldSinceMs: nowMs, pauseMs: 0, mark: 0n, listeners: new Set() };
     this.#busy.set(raise.key, busy);
     if (!this.#isRetrying) void this.#retryWhileBusy();
     return busy;
   }
 
+  #noteWanted(busy: Busy<Id>): void {
+    busy.wantedAtMs = this.#options.clock.nowMs();
+    this.#options.delays.noteHeldMark(busy.id, busy.mark, busy.wantedAtMs - busy.heldSinceMs);
+  }
+
   #observe(busy: Busy<Id>, mark: bigint): void {
     if (mark <= busy.mark) return;
     busy.mark = mark;
+    busy.heldSinceMs = this.#options.clock.nowMs();
     busy.pauseMs = 0;
     busy.dueAtMs = Math.max(busy.restsUntilMs, this.#options.clock.nowMs() + WAIT_AFTER_MS);
     notify(busy);
@@ -146,7 +157,7 @@ export class Marks<Id> {
 
   async #retry(busy: Busy<Id>): Promise<void> {
     const { clock, closing } = this.#options;
-    if (busy.listeners.size > 0) busy.wantedAtMs = clock.nowMs();
+    if (busy.listeners.size > 0) this.#noteWanted(busy);
     if (clock.nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) busy.upTo = busy.mark;
     if (busy.mark >= busy.upTo) {
       // Keep the entry until its pause ends, so that a new raise still waits.

@@ -6,6 +6,7 @@ import type { UnderWay } from '../../base/under-way.js';
 import { longestMs } from '../../model/lease.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
 import type { Calls } from '../calls.js';
+import type { DelayWarnings } from '../delay-warnings.js';
 import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
 import {
   type CallOptions,
@@ -79,6 +80,7 @@ interface WriterOptions<Handle> {
   readonly closing: CancelSignal;
   readonly termsOf: (target: Target) => WriteTerms;
   readonly onWarning?: ((message: string) => void) | undefined;
+  readonly delays?: DelayWarnings;
   readonly isVisible?: ((record: StoredRecord) => unknown) | undefined;
 }
 
@@ -252,6 +254,7 @@ export class Writer<Handle> {
     try {
       for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
         const isCommitted = count > 0;
+        if (isCommitted) this.#options.delays?.noteLateRecord(showClaims(late));
         const beginning =
           limiter.isLimiting && !isNested
             ? this.#beginLimitedRound(late, options, isCommitted)

@@ -26,7 +26,7 @@ import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { GrpcHealth } from '../../rpc/server/health.js';
 import type { RpcServer, ServerStats } from '../../rpc/server/server.js';
-import { type CallContext, Handlers, type Service } from '../../rpc/server/service.js';
+import { type CallContext, Handlers, type Service, type StartObstacle } from '../../rpc/server/service.js';
 import type { Transport } from '../../rpc/transport.js';
 import { locateName, type Locator, operationAt } from '../../service/codec.js';
 import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
@@ -63,7 +63,7 @@ const NAMES: Locator<Target> = {
   },
 };
 
-export interface GrpcGatewayOptions extends BudgetHost {
+export interface GrpcGatewayOptions extends BudgetHost, StartObstacle {
   /** `host:port` to listen on. */
   readonly address: string;
   /** The address in the routing tables. Defaults to the bound one. */
@@ -102,6 +102,7 @@ export class GrpcGateway implements Gateway {
     this.#handlers = new Handlers({
       clock,
       onBug,
+      whyNotStarted: options.whyNotStarted,
       ownName: (cluster) => ({
         cluster: this.#routes?.identityFor(cluster),
         isFounded: true,

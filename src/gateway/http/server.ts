@@ -14,6 +14,7 @@ import { certificateOf } from '../../rpc/auth/tls.js';
 import { Http1Listener } from '../../rpc/server/http1.js';
 import type { Listener, PortOptions } from '../../rpc/server/listener.js';
 import type { ServerSecurity } from '../../rpc/server/server.js';
+import type { StartObstacle } from '../../rpc/server/service.js';
 import type { Backend } from '../backend.js';
 import { type BudgetHost, BUDGETS } from '../budget.js';
 import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
@@ -45,7 +46,7 @@ interface HttpConnectionStats {
   brokenCount: number;
 }
 
-export interface GatewayOptions extends PortOptions, BudgetHost {
+export interface GatewayOptions extends PortOptions, BudgetHost, StartObstacle {
   readonly observe: Observer<GatewayEvent>;
   /** TLS and access control, as on the gRPC ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
@@ -193,7 +194,7 @@ export class HttpGateway implements Gateway {
     return await endpoint.answer(
       { path, query, body },
       {
-        backend: () => requireBackend(this.#backend),
+        backend: () => requireBackend(this.#backend, this.#options),
         requireReady: () => this.#requireReady(),
         terms: { holder, caller, timeoutMs: leftMs, signal: httpRequest.signal, requestedBy: holder.name, onOutage },
         park: () => {
@@ -233,7 +234,7 @@ export class HttpGateway implements Gateway {
 
   #requireReady(): void {
     const reason = unreadinessOf(this.#backend, this.#drain);
-    if (reason !== undefined) throw unreadyError(reason);
+    if (reason !== undefined) throw unreadyError(reason, this.#options);
   }
 
   /** Handles a request that Node could not parse or that did not arrive in time. */

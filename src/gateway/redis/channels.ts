@@ -3,6 +3,7 @@ import type { Target } from '../../client/routing/table.js';
 import { higherOf } from '../../client/reading/stable-tracker.js';
 import { parseUid } from '../../model/ids.js';
 import { costOf, type Outcome } from '../../model/operation.js';
+import type { StartObstacle } from '../../rpc/server/service.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { requireBackend } from '../port.js';
 import { keyOf } from './arguments.js';
@@ -28,7 +29,7 @@ export interface ChannelHost {
 
 /** What they need from its session. */
 interface ChannelCaller {
-  readonly host: { readonly backend: Backend | undefined };
+  readonly host: StartObstacle & { readonly backend: Backend | undefined };
   readonly call: GatewayCall;
   readonly version: 2 | 3;
   readonly nil: Reply;
@@ -143,7 +144,7 @@ export class Channels {
     this.isSubscribed = true;
     this.isStranded ||= host.backend === undefined;
     try {
-      const backend = requireBackend(host.backend);
+      const backend = requireBackend(host.backend, host);
       backend.charge(call.holder.name, costOf({ type: 'stable' }));
       this.#listen(name, backend);
     } catch (error) {

@@ -187,11 +187,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
 
   take(counter: Target, count: number): Promise<Allocation> {
     const operation = { type: 'next', counter, count, floor: 0n } as const;
-    return requireBackend(this.#host.backend).forward(operation, this.#session.call);
+    return requireBackend(this.#host.backend, this.#host).forward(operation, this.#session.call);
   }
 
   takeEach(keys: readonly string[]): Promise<Items> {
-    return requireBackend(this.#host.backend).forwardNext(keys, this.#session.call);
+    return requireBackend(this.#host.backend, this.#host).forwardNext(keys, this.#session.call);
   }
 
   replyTo(error: unknown): Reply {
@@ -386,7 +386,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     }
     const { name, command = exceptionOf(name, words, this.#host) } = this.#last;
     const unreadiness = this.#whyCheckFails(form, name);
-    if (unreadiness !== undefined) return this.#pipeline.addReply(errorReply(unreadyError(unreadiness)));
+    if (unreadiness !== undefined) return this.#pipeline.addReply(errorReply(unreadyError(unreadiness, this.#host)));
     const misplaced = this.#whyMisplaced(name);
     if (misplaced !== undefined) return this.#reject(this.#failed('UNSUPPORTED', errorLine(`ERR ${misplaced}`)));
     const control = command === undefined ? this.#control(name) : undefined;

@@ -15,7 +15,7 @@ import { REDIS_LIMITS, type RedisLimits } from './limits.js';
 export interface RedisGatewayOptions
   extends PortOptions,
     BudgetHost,
-    Pick<ConnectionHost, 'expireSetting' | 'onPassword'> {
+    Pick<ConnectionHost, 'expireSetting' | 'onPassword' | 'whyNotStarted'> {
   /** TLS and access control, as on the other ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
   /** Called when a command fails with an unexpected error. */
@@ -47,6 +47,7 @@ export class RedisGateway implements Gateway {
       onPassword,
       expireSetting,
       ignoresExpire,
+      whyNotStarted: options.whyNotStarted,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
       drain: new GatewayDrain(clock, limits),
       stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },

@@ -6,6 +6,7 @@ import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Resul
 import { authorize, type Principal } from '../../rpc/auth/access.js';
 import { type Authenticator, type CallerCredentials, describeCaller, holderOf } from '../../rpc/auth/authenticator.js';
 import type { PeerAddress } from '../../rpc/server/listener.js';
+import type { StartObstacle } from '../../rpc/server/service.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import type { GatewayDrain } from '../drain.js';
 import { requireBackend } from '../port.js';
@@ -33,7 +34,7 @@ export interface RedisCommand {
 }
 
 /** What all sessions of a port share. */
-export interface SessionHost {
+export interface SessionHost extends StartObstacle {
   /** `undefined` while the node is starting. */
   readonly backend: Backend | undefined;
   readonly drain: GatewayDrain;
@@ -143,7 +144,7 @@ export class Session {
   admit(type: OperationType, cost: Cost, counters: () => Iterable<Target>): Backend {
     this.callCount += 1;
     this.authorize(type);
-    const backend = requireBackend(this.host.backend);
+    const backend = requireBackend(this.host.backend, this.host);
     if (backend.sampler.isActive)
       backend.sampler.note(counters(), { type, count: cost.numberCount / cost.opCount }, this.call.caller);
     backend.charge(this.call.holder.name, cost);

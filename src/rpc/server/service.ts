@@ -44,6 +44,11 @@ export interface CallContext {
   readonly isAdmin?: boolean;
 }
 
+export interface StartObstacle {
+  /** Returns a message for callers if waiting will not let this node start. Anonymous callers may read it. */
+  readonly whyNotStarted?: (() => string | undefined) | undefined;
+}
+
 /** The parts of a unary call that handlers use. */
 export type HandlerCall<Request> = Pick<
   ServerUnaryCall<Request, unknown>,
@@ -64,6 +69,7 @@ export class Handlers {
   readonly #routingVersion: () => Version | undefined;
   readonly #ownName: ((cluster: string | undefined) => OwnName) | undefined;
   readonly #onBug: (error: unknown) => void;
+  readonly #whyNotStarted: StartObstacle['whyNotStarted'];
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
 
@@ -74,11 +80,14 @@ export class Handlers {
     readonly routingVersion?: () => Version | undefined;
     /** If set, calls that target another node or cluster are rejected. `cluster` is the one that the call names. */
     readonly ownName?: (cluster: string | undefined) => OwnName;
+    /** Its message replaces that of every UNAVAILABLE. */
+    readonly whyNotStarted?: StartObstacle['whyNotStarted'];
   }) {
     this.#clock = options.clock;
     this.#onBug = options.onBug;
     this.#routingVersion = options.routingVersion ?? (() => undefined);
     this.#ownName = options.ownName;
+    this.#whyNotStarted = options.whyNotStarted;
   }
 
   /** Wraps a unary handler. A synchronous result is sent without allocating a promise. */
@@ -162,7 +171,9 @@ export class Handlers {
   /** Converts a thrown value to a status, and reports it if it is a bug. */
   #toWire(error: unknown) {
     if (!(error instanceof SeqError)) this.#onBug(error);
-    return errorToWire(error, this.#routingVersion());
+    const message = this.#whyNotStarted?.();
+    const isReplaced = message !== undefined && SeqError.is(error, 'UNAVAILABLE') && error.misdirected === undefined;
+    return errorToWire(isReplaced ? error.with({ message }) : error, this.#routingVersion());
   }
 }
 

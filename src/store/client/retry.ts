@@ -1,6 +1,7 @@
 import { assert, unreachable } from '../../base/assert.js';
+import { AttemptErrors } from '../../base/attempt-errors.js';
 import { type Clock, sleep } from '../../base/clock.js';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
 import { GrowingTimeout } from '../../base/growing-timeout.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { isDialable } from '../../model/address.js';
@@ -84,6 +85,7 @@ export function leaderAddressIn({ code, redirect }: SeqError): string | undefine
  */
 export class CallBudget {
   readonly clock: Clock;
+  readonly errors = new AttemptErrors();
   readonly #what: string;
   readonly #random: Random;
   readonly #call: StoreCall;
@@ -141,6 +143,7 @@ export class CallBudget {
     if (error.code === 'TIMEOUT') this.#attemptTimeout.onExpired();
     if (!error.definite) this.#mayHaveHappened = true;
     this.#last = error;
+    this.errors.record(error);
   }
 
   /** How long to pause before the next attempt, in ms: 0 within a round, backoff with jitter between rounds. */
@@ -174,7 +177,7 @@ export class CallBudget {
       });
     }
     const code = this.#last === undefined || this.#last.code === 'TIMEOUT' ? 'TIMEOUT' : 'UNAVAILABLE';
-    const why = this.#last === undefined ? 'no attempt was made' : `last: ${messageOf(this.#last)}`;
+    const why = this.#last === undefined ? 'no attempt was made' : `last: ${this.errors.message}`;
     return new SeqError(
       code,
       `no StoreSvr leader answered ${this.#what} within ${timeoutMs}ms (${this.#attempts} attempts, ${why})`,

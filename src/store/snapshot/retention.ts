@@ -111,11 +111,16 @@ export async function prune(
   return removed;
 }
 
+/** Returns the good backups that `current` does not continue. It defaults to the history of the newest good one. */
+export function ofOtherHistories(backups: readonly Backup[], current?: History): GoodBackup[] {
+  const good = backups.filter((backup) => backup.state === 'good');
+  const own = current ?? good[0]?.history;
+  return good.filter(({ history }) => own !== undefined && !continues(own, history));
+}
+
 /** Returns one sentence if `current` does not continue every good backup. */
 export function otherHistoryWarnings(backups: readonly Backup[], current: History): string[] {
-  const others = backups
-    .filter((backup) => backup.state === 'good')
-    .filter(({ history }) => !continues(current, history));
+  const others = ofOtherHistories(backups, current);
   const [newest] = others;
   if (newest === undefined) return [];
   const ids = [...new Set(others.map(({ history }) => history.clusterId))];

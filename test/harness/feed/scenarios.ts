@@ -3,6 +3,7 @@ import { EARLY_ROWS_MAX, ROWS_PER_NUMBER_MAX } from '../../../src/client/feed/pa
 import { KEY_BYTES_MAX } from '../../../src/model/keys.js';
 import { violation } from '../violation.js';
 import { COST_SCENARIOS } from './cost-scenarios.js';
+import { DELAY_SCENARIOS } from './delay-scenarios.js';
 import { FAULT_SCENARIOS } from './fault-scenarios.js';
 import type { RowText } from './memory-table.js';
 import { runRandomTraffic } from './random-traffic.js';
@@ -389,6 +390,7 @@ export const FEED_SCENARIOS: Scenarios = {
   ...MARKS,
   ...CALLERS,
   ...COST_SCENARIOS,
+  ...DELAY_SCENARIOS,
   ...FAULT_SCENARIOS,
   ...SYNC_MANY_SCENARIOS,
 };

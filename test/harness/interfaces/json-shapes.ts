@@ -7,6 +7,16 @@ export type Shape = string | readonly [Shape] | { readonly [key: string]: Shape 
 
 /** Exactly one of `uid` and `key` is present. */
 const COUNTER = { uid: 'uint64?', key: 'text?' };
+const RESERVATION = {
+  seq: 'uint64',
+  ageMs: 'number',
+  settledAfterMs: 'number?',
+  id: 'text?',
+  key: 'text?',
+  caller: 'text?',
+};
+const CALL_TOTALS = { calls: 'number', numbers: 'number', plainNumbers: 'number' };
+const OTHER_HISTORY = { ofOtherHistory: ['text'], warnings: ['text'] } as const;
 const VERSION = { generation: 'uint64', value: 'uint64' };
 const GEOMETRY = { firstUid: 'uint64', lastUid: 'uint64', uidsPerSection: 'number' };
 const KEY_RUN = { firstSection: 'number', lastSection: 'number' };
@@ -197,7 +207,28 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   AdvancedSequence: { ...COUNTER, seq: 'uint64' },
   Reservation: { ...COUNTER, id: 'text', seq: 'uint64', lastsMs: 'number' },
   Settlement: { ...COUNTER, id: 'text', outcome: 'text' },
-  StableSequence: { ...COUNTER, stable: 'uint64', latest: 'uint64', latestStableInMs: 'number', token: 'uint64?' },
+  StableSequence: {
+    ...COUNTER,
+    stable: 'uint64',
+    latest: 'uint64',
+    latestStableInMs: 'number',
+    token: 'uint64?',
+    'explanation?': {
+      owner: 'text',
+      keySlot: 'number?',
+      hold: 'text',
+      'reservation?': RESERVATION,
+      leftMs: 'number',
+      openCount: 'number',
+      overdue: [RESERVATION],
+    },
+  },
+  BusiestCounters: {
+    sampledMs: 'number',
+    nodes: ['text'],
+    counters: [{ ...COUNTER, ...CALL_TOTALS, callers: [{ caller: 'text', ...CALL_TOTALS }] }],
+    warnings: ['text'],
+  },
   CurrentSequence: { ...COUNTER, seq: 'uint64', exact: 'boolean', time: 'time?' },
   ClusterStatus: {
     clusterId: 'text',
@@ -524,7 +555,9 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     folder: 'text',
     isFresh: 'boolean',
     snapshots: [{ file: 'text', state: 'text', age: 'text', index: 'text', clusterId: 'text', note: 'text' }],
+    ...OTHER_HISTORY,
   },
+  ScheduledSnapshot: { file: 'text', index: 'uint64', clusterId: 'text', removed: ['text'], ...OTHER_HISTORY },
   Import: {
     source: 'text',
     mode: 'text',

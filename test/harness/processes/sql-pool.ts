@@ -1,6 +1,9 @@
 import mysql from 'mysql2/promise';
 import pg from 'pg';
 
+/** The SQLSTATE of a session that a test has ended with pg_terminate_backend(). */
+const TERMINATED = '57P01';
+
 export type Product = 'PostgreSQL' | 'MySQL' | 'MariaDB';
 export type SqlValue = string | number | bigint | Buffer | null;
 type Rows = Record<string, unknown>[];
@@ -79,7 +82,7 @@ function openPostgres({ port, user, database }: SqlAddress, size: number): Drive
   const names = new Map<string, string>();
   // end() returns before the sockets close, so a server that stops next can still reset them.
   pool.on('error', (error) => {
-    if (!pool.ending) throw error;
+    if (!pool.ending && sqlStateOf(error) !== TERMINATED) throw error;
   });
   return {
     async connect() {

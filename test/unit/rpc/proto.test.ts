@@ -7,6 +7,7 @@ import * as admin from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import * as consoleService from '../../../src/rpc/gen/seqsvr/v1/console.js';
 import * as handoff from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
+import * as inspect from '../../../src/rpc/gen/seqsvr/v1/inspect.js';
 import * as log from '../../../src/rpc/gen/seqsvr/v1/log.js';
 import * as placement from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import * as raft from '../../../src/rpc/gen/seqsvr/v1/raft.js';
@@ -24,6 +25,7 @@ const GENERATED: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'seqsvr/v1/common.proto': common,
   'seqsvr/v1/console.proto': consoleService,
   'seqsvr/v1/handoff.proto': handoff,
+  'seqsvr/v1/inspect.proto': inspect,
   'seqsvr/v1/log.proto': log,
   'seqsvr/v1/placement.proto': placement,
   'seqsvr/v1/raft.proto': raft,

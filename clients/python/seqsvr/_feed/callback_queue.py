@@ -36,15 +36,17 @@ class CallbackQueue:
         self._line: OrderedDict[Claim, str] = OrderedDict()
         self._abandoned = Abandoned("read", concurrency)
 
-    async def take(self, key: str, claim: Claim, wait: Wait) -> None:
-        """Returns when the read may start, or raises RESOURCE_EXHAUSTED."""
-        end = time.monotonic() + self._timeout_s
+    async def take(self, key: str, claim: Claim, wait: Wait) -> float:
+        """Returns the seconds waited once the read may start, or raises RESOURCE_EXHAUSTED."""
+        queued_at = time.monotonic()
+        end = queued_at + self._timeout_s
         with_lock(self._lock, self._join, key, claim)
         while not claim.is_set:
             overdue_at = with_lock(self._lock, self._abandon_overdue)
             if not claim.is_set and time.monotonic() >= end:
                 raise TryAgainError(f"read could not start within {self._timeout_s} s")
             await wait(claim, min(end, overdue_at) - time.monotonic())
+        return time.monotonic() - queued_at
 
     def leave(self, key: str, claim: Claim) -> None:
         """Must follow every `take`, also one that has failed."""

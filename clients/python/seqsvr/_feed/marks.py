@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from .._delay_log import DelayLog
 from .._transport.io import Work
 from .._waiting import Latch
 from .raises import Raises
@@ -40,6 +41,7 @@ class _Busy:
     pause_s: float = 0  # The last pause, or 0 if the mark has moved since.
     wait_s: float = WAIT_MIN_S
     wanted_at: float = 0
+    held_since: float = 0  # Since when devices have waited for this mark.
     up_to: int = 0
     mark: int = 0
     is_retrying: bool = False
@@ -48,6 +50,7 @@ class _Busy:
     def observe(self, mark: int) -> None:
         if mark > self.mark:
             self.mark = mark
+            self.held_since = time.monotonic()
             self.pause_s = 0
             self.due_at = max(self.rests_until, time.monotonic() + WAIT_AFTER_S)
             self.notify()
@@ -61,12 +64,13 @@ class Marks:
     """Only the thread or loop of its runtime uses it, so it needs no lock."""
 
     def __init__(
-        self, runtime: Runtime, make: Callable[[float], Raises], timeout_s: float, report: Report
+        self, runtime: Runtime, make: Callable[[float], Raises], timeout_s: float, report: Report, delays: DelayLog
     ) -> None:
         self._runtime = runtime
         self._raises = make(timeout_s)
         self._waiting_raises = make(timeout_s + WAIT_MAX_S)
         self._report = report
+        self._delays = delays
         self._busy: dict[str, _Busy] = {}
         self._is_waiting = False
         self._never: Latch[None] = Latch()
@@ -87,9 +91,15 @@ class Marks:
             busy.observe(mark)
         if not busy or busy.mark >= up_to:
             return up_to, self._never
+        if busy.mark >= busy.up_to:
+            busy.held_since = time.monotonic()
         busy.up_to = max(busy.up_to, up_to)
-        busy.wanted_at = time.monotonic()
+        self._note_wanted(busy, time.monotonic())
         return busy.mark, busy.changed
+
+    def _note_wanted(self, busy: _Busy, now: float) -> None:
+        busy.wanted_at = now
+        self._delays.note_held_mark(busy.id, busy.mark, now - busy.held_since)
 
     async def _retry_while_busy(self) -> None:
         while True:
@@ -106,7 +116,7 @@ class Marks:
 
     def _tick(self, busy: _Busy, now: float) -> None:
         if busy.changed.wakers:
-            busy.wanted_at = now
+            self._note_wanted(busy, now)
         if now - busy.wanted_at > UNWANTED_MAX_S:
             busy.up_to = busy.mark
             busy.notify()  # A slow device asks again when it is ready.

@@ -40,19 +40,22 @@ class Read:
         """It has no time limit, but loses its slot at the timeout, and warns when it ends."""
         queue, claim = self.table.reads.get(), Latch[float]()
         try:
-            await queue.take(self.key, claim, wait)
+            self._note_wait(await queue.take(self.key, claim, wait))
             return await self.query()
         finally:
             queue.leave(self.key, claim)
             if claim.is_set and time.monotonic() >= claim.value:
                 self.table.warn(timeout_text("read", self.table.timeout_s))
 
+    def _note_wait(self, waited_s: float) -> None:
+        self.table.commands.delays.note_slot_wait(self.id, waited_s)
+
     async def run(self, start: Callable[[], Future], wait: Wait) -> Groups:
         """`start` must begin `query` in a task or thread."""
         queue, claim = self.table.reads.get(), Latch[float]()
         future = None
         try:
-            await queue.take(self.key, claim, wait)
+            self._note_wait(await queue.take(self.key, claim, wait))
             future = start()
             return cast(Groups, await result_of("read", future, wait, self.table.timeout_s))
         finally:

@@ -109,7 +109,8 @@ class Table:
             if old.is_closed:
                 self._marks.pop(old, None)
         make = partial(Raises, runtime, self.raise_marks, self.closed)
-        return self._marks.setdefault(runtime, Marks(runtime, make, self.timeout_s, self.report))
+        marks = Marks(runtime, make, self.timeout_s, self.report, self.commands.delays)
+        return self._marks.setdefault(runtime, marks)
 
     async def report(self, runtime: Runtime, error: Exception, id: object) -> None:
         """Reports a failure that the feed retries."""

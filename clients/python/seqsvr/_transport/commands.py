@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import redis
 
+from .._delay_log import DelayLog
 from .._errors import (
     RETRYABLE_CODES,
     ArgumentError,
@@ -48,13 +49,14 @@ class Commands:
         self.guard = guard
         self.transport = transport or io
         self.timeout_s = timeout_s
+        self.delays = DelayLog()
         self._migrated: set[tuple[str, str]] = set()
 
     def within(self, timeout_s: float | None) -> "Commands":
         if timeout_s is None:
             return self
         commands = Commands(self.io, self.guard, timeout_s, self.transport)
-        commands._migrated = self._migrated
+        commands.delays, commands._migrated = self.delays, self._migrated
         return commands
 
     async def migrate(self, counters: Sequence[Counter]) -> None:

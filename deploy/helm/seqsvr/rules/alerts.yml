@@ -451,6 +451,16 @@ groups:
           description: Writers keep reserving numbers that they settle late or never, so readers get new records late.
           runbook_url: docs/runbooks.md#seqsvrstabletrails
 
+      # It counts only counters that have readers, so an application that only calls `next` never sees it.
+      - alert: SeqsvrPlainNumbersDelayReaders
+        expr: avg_over_time((seqsvr_alloc_plain_held_counters > bool 0)[10m:30s]) > 0.5
+        for: 5m
+        labels: { severity: info }
+        annotations:
+          summary: Readers of {{ $labels.instance }} keep waiting for plain numbers
+          description: Somebody calls next or INCR on counters that have readers, who then get each record late.
+          runbook_url: docs/runbooks.md#seqsvrstabletrails
+
       - alert: SeqsvrLateWriters
         expr: |
           sum by (set) (rate(seqsvr_alloc_settles_total{outcome="late"}[5m]))
@@ -651,3 +661,12 @@ groups:
           summary: Backups on {{ $labels.instance }} failed {{ $value | humanize }} times in an hour
           description: The last good one stays. Each try that fails is made again within a minute.
           runbook_url: docs/runbooks.md#seqsvrbackuptooold
+
+      - alert: SeqsvrBackupOfOtherHistory
+        expr: seqsvr_backup_other_history_snapshots > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: The newest backup on {{ $labels.instance }} does not continue {{ $value }} older ones
+          description: A node may have lost its volume and started empty. It would then repeat numbers.
+          runbook_url: docs/runbooks.md#seqsvrbackupofotherhistory

@@ -27,6 +27,52 @@ describe('StabilityTracker', () => {
     for (let seed = 1; seed <= 150; seed++) new History(seed, { isTight: true }).run();
   });
 
+  it('explains each kind of hold, and names the oldest reservation', () => {
+    const owner = new Owner();
+    owner.takeOver({ isNewProcess: true });
+    expect(owner.explain(0).hold).to.equal('takeover');
+    owner.msUntilStable(0);
+    expect(owner.explain(0)).to.include({ hold: undefined, leftMs: 0 });
+    const { seq } = owner.reserve(0, 'first');
+    owner.reserve(0, 'second');
+    owner.next(1);
+    expect(owner.explain(0)).to.include({ hold: 'reservation', openCount: 2 });
+    expect(owner.explain(0).reservation).to.include({ id: 'first', seq });
+    const { hold, leftMs } = owner.explain(1);
+    expect([hold, owner.stats.trackedCount]).to.deep.equal(['plain', 1]);
+    expect(leftMs).to.be.closeTo(owner.msUntilStable(1), 100);
+  });
+
+  it('remembers expired and late reservations for minutes, but no cancelled or punctual ones', () => {
+    const owner = new Owner();
+    for (const id of ['dead', 'slow', 'rolled back']) owner.reserve(0, id);
+    owner.settle(0, 'rolled back', { cancel: true });
+    owner.msUntilStable(0);
+    owner.settle(0, 'slow');
+    for (let write = 0; write < 600; write++) {
+      owner.reserve(0, `punctual ${write}`);
+      owner.settle(0, `punctual ${write}`);
+      owner.pass(1_000);
+    }
+    const ends = owner.explain(0).overdue.map((it) => [it.reservation.id, it.settledAfterMs !== undefined]);
+    expect(ends).to.deep.equal([
+      ['slow', true],
+      ['dead', false],
+    ]);
+  });
+
+  it('counts a hold by a plain number only for a counter that has readers', () => {
+    const owner = new Owner();
+    owner.stable(0);
+    const counts = [1, 0].map((slot) => {
+      owner.next(slot);
+      for (let step = 0; step < 5; step++) owner.pass(50);
+      return owner.stats.plainHeldCount;
+    });
+    for (let step = 0; step < 40; step++) owner.pass(50);
+    expect([...counts, owner.stats.plainHeldCount]).to.deep.equal([0, 1, 0]);
+  });
+
   it('treats reservations beyond the limit of a counter as plain numbers, and rejects no write', () => {
     const owner = new Owner({ openPerCounterMax: 2 });
     owner.stable(0);
@@ -439,6 +485,10 @@ class Owner {
 
   stable(slot: number) {
     return this.#tracker.stabilityOf(this.#source, slot as Slot, this.clock.now());
+  }
+
+  explain(slot: number) {
+    return this.#tracker.explain(this.#source, slot as Slot, this.clock.now());
   }
 
   pass(ms: number): void {

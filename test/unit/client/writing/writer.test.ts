@@ -165,6 +165,22 @@ describe('client/writing/writer', () => {
       expect(cluster.ops[6]!.id).not.to.equal(cluster.ops[1]!.id);
     });
 
+    it('warns of a late record at most once a minute, with its counter', async () => {
+      const warnings: string[] = [];
+      const own = new ScriptedCluster({ onWarning: (message) => warnings.push(message) });
+      const counts = [];
+      for (const pauseMs of [0, 58_000, 3_000]) {
+        await own.clock.elapse(pauseMs);
+        const seq = BigInt(10 * counts.length + 1);
+        own.script = [reserved(seq), late(seq), reserved(seq + 1n), { seq: seq + 1n, kind: RESULT_KIND.inTime }];
+        await own.after(own.client.uid(7).write(() => undefined));
+        counts.push(warnings.length);
+      }
+      expect(counts).to.deep.equal([1, 1, 2]);
+      expect(warnings[0]).to.match(/^a record of uid 7 was late, so it is stored again .* --write-timeout'$/);
+      await own.client.close();
+    });
+
     it("judges lateness by each reservation's duration if the verdicts are unknown", async () => {
       const unknown = { seq: 0n, kind: RESULT_KIND.unknown };
       cluster.script = [reserved(1n, 3_000), reserved(2n, 1_000), unknown, unknown, reserved(3n)];

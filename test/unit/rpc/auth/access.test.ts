@@ -16,12 +16,14 @@ import {
 
 /** Who may do what, once more and by hand: a slip in the table under test must not be a slip here. */
 const MAY: Readonly<Record<Role, RegExp>> = {
-  client: /^(SeqService\/|RouteService\/|Health\/)/,
-  gateway: /^(SeqService\/|ConsoleService\/|RouteService\/|Health\/)/,
-  alloc: /^(SeqService\/|ConsoleService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
+  client: /^(SeqService\/|InspectService\/Explain|RouteService\/|Health\/)/,
+  gateway: /^(SeqService\/|InspectService\/Explain|ConsoleService\/|RouteService\/|Health\/)/,
+  alloc:
+    /^(SeqService\/|InspectService\/Explain|ConsoleService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
   store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot)$|RouteService\/|Health\/)/,
-  admin: /^(SeqService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,
-  monitor: /^(RouteService\/|AdminService\/(GetStatus|ListMembers)$|PlacementService\/(Get|List|Diff)|Health\/)/,
+  admin: /^(SeqService\/|InspectService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,
+  monitor:
+    /^(InspectService\/Explain|RouteService\/|AdminService\/(GetStatus|ListMembers)$|PlacementService\/(Get|List|Diff)|Health\/)/,
 };
 
 describe('access rules', () => {

@@ -51,7 +51,7 @@ final class AsyncCall {
   private void connect(Node chosen) {
     node = chosen;
     Pool pool = gateway.poolOf(node, 0);
-    var turn = pool.take(command == Command.STABLE);
+    var turn = pool.take(command);
     Deadline end = deadline.firstShare(Gateway.QUEUE_SHARE);
     after(turn, end, () -> send(gateway.take(node, pool, turn, NO_WAIT)));
   }

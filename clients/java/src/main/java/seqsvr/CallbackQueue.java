@@ -45,12 +45,17 @@ final class CallbackQueue<Request, Answer> {
   static final class Job<Request, Answer> {
     final SharingKey sharingKey;
     final CompletableFuture<Answer> answer = new CompletableFuture<>();
+    private final long addedAtNs = System.nanoTime();
     Request request;
     private int callerCount;
     private Future<?> timer;
 
     Job(SharingKey sharingKey) {
       this.sharingKey = sharingKey;
+    }
+
+    long waitedMs() {
+      return (System.nanoTime() - addedAtNs) / 1_000_000;
     }
   }
 

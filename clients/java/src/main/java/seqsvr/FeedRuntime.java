@@ -65,7 +65,11 @@ final class FeedRuntime<Row> {
         new CallbackQueue<>(
             loop,
             new CallbackQueue.Limits("read", concurrency, 1, timeoutMs, "TIMEOUT"),
-            only -> only.get(0).request.get());
+            only -> {
+              var job = only.get(0);
+              client.delays.noteSlotWait(job.sharingKey.key(), job.waitedMs());
+              return job.request.get();
+            });
     deliveries =
         new CallbackQueue<>(
             loop,
@@ -74,7 +78,7 @@ final class FeedRuntime<Row> {
               only.get(0).answer.complete(null);
               return only.get(0).request;
             });
-    marks = raiseMarks == null ? null : new Marks(loop, new Raises(this, raiseMarks, timeoutMs));
+    marks = raiseMarks == null ? null : new Marks(loop, new Raises(this, raiseMarks, timeoutMs), client.delays);
     watches = new Watches(client, loop);
     owners = new Owners(client, loop);
     check = new CounterCheck(owners);

@@ -132,7 +132,7 @@ final class Gateway {
       long blockMs) {
     Node node = awaitNode(chosen, deadline);
     Pool pool = poolOf(node, blockMs);
-    Loan loan = take(node, pool, pool.take(command == Command.STABLE && blockMs == 0), deadline);
+    Loan loan = take(node, pool, pool.take(command), deadline);
     return receive(loan, dispatch(loan, command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
   }
 

@@ -45,6 +45,9 @@ final class Marks {
     long wantedAtMs;
     boolean isRetrying;
 
+    /** Since when devices have waited for this mark. */
+    long heldSinceMs;
+
     /**
      * The end of the pause for the last wait's own length, which applies even if the mark moves.
      */
@@ -61,6 +64,7 @@ final class Marks {
     void observe(long answer) {
       if (answer <= mark) return;
       mark = answer;
+      heldSinceMs = nowMs();
       pauseMs = 0;
       dueAtMs = Math.max(restsUntilMs, nowMs() + WAIT_AFTER_MS);
       wake();
@@ -74,14 +78,16 @@ final class Marks {
 
   final Raises raises;
   private final EventLoop loop;
+  private final DelayLog delays;
 
   /** It is empty unless a retry is scheduled. */
   private final Map<String, Busy> busyCounters = new HashMap<>();
 
   private Busy waiting;
 
-  Marks(EventLoop loop, Raises raises) {
+  Marks(EventLoop loop, Raises raises, DelayLog delays) {
     this.loop = loop;
+    this.delays = delays;
     this.raises = raises;
   }
 
@@ -99,10 +105,16 @@ final class Marks {
     Busy busy = busyCounters.computeIfAbsent(key, unused -> new Busy(key, report));
     busy.observe(mark);
     if (busy.mark >= upTo) return upTo;
+    if (busy.mark >= busy.upTo) busy.heldSinceMs = nowMs();
     busy.upTo = Math.max(busy.upTo, upTo);
-    busy.wantedAtMs = nowMs();
+    noteWanted(busy);
     busy.listeners.add(onChange);
     return busy.mark;
+  }
+
+  private void noteWanted(Busy busy) {
+    busy.wantedAtMs = nowMs();
+    delays.noteHeldMark(busy.key, busy.mark, busy.wantedAtMs - busy.heldSinceMs);
   }
 
   private void retrySoon() {
@@ -116,7 +128,7 @@ final class Marks {
         .removeIf(it -> it.mark >= it.upTo && it.dueAtMs <= nowMs() && it != waiting);
     Busy first = null;
     for (Busy busy : busyCounters.values()) {
-      if (!busy.listeners.isEmpty()) busy.wantedAtMs = nowMs();
+      if (!busy.listeners.isEmpty()) noteWanted(busy);
       if (nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) giveUp(busy);
       if (busy.mark >= busy.upTo || busy.isRetrying) continue;
       if (busy.dueAtMs <= (first == null ? nowMs() : first.dueAtMs)) first = busy;

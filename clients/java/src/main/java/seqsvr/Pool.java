@@ -7,6 +7,7 @@ import java.util.Deque;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Supplier;
+import seqsvr.Connection.Command;
 
 /**
  * Lends connections to one node, in order of arrival. Each call has one to itself, because a slow
@@ -84,8 +85,9 @@ final class Pool {
   }
 
   /** The caller must {@link #giveBack} the connection, also a closed one, or {@link #withdraw}. */
-  synchronized CompletableFuture<Connection<?>> take(boolean isReader) {
-    Lane lane = isReader ? readers : writers;
+  synchronized CompletableFuture<Connection<?>> take(Command command) {
+    Lane lane = command == Command.STABLE && limits.mayShare ? readers : writers;
+    lane.isOrdered = command == Command.NEXT;
     if (lane.isSharing() && lane.shared.borrowerCount < lane.sharingMax)
       return CompletableFuture.completedFuture(lane.lend(lane.shared));
     for (Connection<?> connection; lane.hasRoom() && (connection = idle.pollLast()) != null; size--)
@@ -136,7 +138,7 @@ final class Pool {
       idle.add(connection);
     } else {
       Lane lane = nextLane();
-      boolean isCrowd = limits.mayShare && lane.waiting.size() + lane.lentCount > lane.lentMax;
+      boolean isCrowd = limits.mayShare && lane.isCrowdFor(connection);
       if (isCrowd) lane.shared = connection;
       int count = isCrowd ? Math.min(lane.waiting.size(), lane.sharingMax) : 1;
       for (; count > 0; count--) lane.lendToNext(connection);
@@ -219,9 +221,21 @@ final class Pool {
     private int lentCount;
     private Connection<?> shared;
 
+    /** Whether the newest caller's command must follow earlier ones for its counter. */
+    private boolean isOrdered;
+
     private Lane(int lentMax, int sharingMax) {
       this.lentMax = lentMax;
       this.sharingMax = sharingMax;
+    }
+
+    /**
+     * Ordered commands that are forwarded can take two round trips on a shared connection. Sharing
+     * is then faster only if more callers wait than one round trip of the whole pool serves.
+     */
+    private boolean isCrowdFor(Connection<?> connection) {
+      boolean isSlower = isOrdered && connection.report.rank() == Health.Rank.READY;
+      return waiting.size() + (isSlower ? 0 : lentCount) > lentMax;
     }
 
     private boolean isSharing() {

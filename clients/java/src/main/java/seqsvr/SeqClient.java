@@ -159,6 +159,7 @@ public final class SeqClient implements AutoCloseable {
   final Gateway gateway;
   final Clock clock;
   final WriteLimiter limiter;
+  final DelayLog delays;
 
   /** The running follows of the owner and all its copies. */
   final Set<Push<?, ?>> follows;
@@ -194,6 +195,7 @@ public final class SeqClient implements AutoCloseable {
     this.gateway = gateway;
     this.clock = clock;
     this.limiter = new WriteLimiter(clock);
+    this.delays = new DelayLog(clock);
     this.isIndependent = false;
     this.scope = null;
     this.visibility = null;
@@ -213,6 +215,7 @@ public final class SeqClient implements AutoCloseable {
     this.gateway = gateway;
     this.clock = shared.clock;
     this.limiter = shared.limiter;
+    this.delays = shared.delays;
     this.isIndependent = isIndependent;
     this.scope = scope;
     this.visibility = visibility;

@@ -51,6 +51,7 @@ final class Write<Failure extends Exception> {
     List<Counter> late = settle(reserveAndStore(counters, false));
     for (int round = 1; !late.isEmpty(); round++) {
       if (round == ROUNDS_MAX) throw new LateException(late + " was late five times", null);
+      client.delays.noteLateRecord(late.get(0));
       try {
         late = settle(reserveAndStore(late, true));
       } catch (Exception error) {

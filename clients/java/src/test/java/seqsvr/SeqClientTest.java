@@ -10,6 +10,9 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static seqsvr.FakeGateway.HANG_UP;
 import static seqsvr.FakeGateway.LASTS_MS;
+import static seqsvr.Connection.Command.NEXT;
+import static seqsvr.Connection.Command.RESERVE;
+import static seqsvr.Connection.Command.STABLE;
 import static seqsvr.FakeGateway.SILENCE;
 import static seqsvr.FakeGateway.array;
 import static seqsvr.FakeGateway.error;
@@ -115,7 +118,7 @@ class SeqClientTest extends ClientFixture {
   void crowdSharesAConnectionThatOneFailedCallDoesNotClose() {
     var connecting = new CompletableFuture<Connection<?>>();
     var pool = new Pool(Pool.Limits.COMMANDS, () -> connecting);
-    var turns = Stream.generate(() -> pool.take(false)).limit(Pool.REUSED_MAX + 1).toList();
+    var turns = Stream.generate(() -> pool.take(RESERVE)).limit(Pool.REUSED_MAX + 1).toList();
     var connection = new Connection<>(redis.connect());
     connecting.complete(connection);
     connection.hasFailed = true;
@@ -129,16 +132,28 @@ class SeqClientTest extends ClientFixture {
   @Test
   void readersShareAConnectionOnceTheyOutnumberTheirConnections() {
     var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
-    var held = Stream.generate(() -> pool.take(true).join()).limit(Pool.READERS_MAX).toList();
-    var waiting = List.of(pool.take(true), pool.take(true));
+    var held = Stream.generate(() -> pool.take(STABLE).join()).limit(Pool.READERS_MAX).toList();
+    var waiting = List.of(pool.take(STABLE), pool.take(STABLE));
     pool.giveBack(held.get(0));
     for (var turn : waiting) assertSame(held.get(0), turn.getNow(null));
   }
 
   @Test
+  void callersOfNextShareSoonerAtThePrimaryThanAtANodeThatForwards() {
+    for (var rank : List.of(Health.Rank.PRIMARY, Health.Rank.READY)) {
+      var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
+      var held = Stream.generate(() -> pool.take(NEXT).join()).limit(Pool.REUSED_MAX).toList();
+      var waiting = List.of(pool.take(NEXT), pool.take(NEXT));
+      held.get(0).report = new Health(rank, null, false);
+      pool.giveBack(held.get(0));
+      assertEquals(rank == Health.Rank.PRIMARY, waiting.get(1).isDone());
+    }
+  }
+
+  @Test
   void readersLeaveConnectionsForWritersWhoPassTheirQueue() {
     Pool pool = client.gateway.poolOf(client.gateway.nodes.current(), 0);
-    var held = Stream.generate(() -> pool.take(true).join()).limit(Pool.READERS_MAX).toList();
+    var held = Stream.generate(() -> pool.take(STABLE).join()).limit(Pool.READERS_MAX).toList();
     assertEquals(1, client.next(A));
     var hasty = client.withTimeout(SHORT);
     assertFails(RedisConnectionException.class, "TIMEOUT", () -> hasty.stable(A, 0));
@@ -152,11 +167,11 @@ class SeqClientTest extends ClientFixture {
   @Test
   void readersAtTheirLimitTakeAnIdleConnectionOnlyInPlaceOfAFailedOne() {
     var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
-    var readers = Stream.generate(() -> pool.take(true)).limit(Pool.READERS_MAX).toList();
+    var readers = Stream.generate(() -> pool.take(STABLE)).limit(Pool.READERS_MAX).toList();
     Connection<?> failed = readers.stream().map(CompletableFuture::join).toList().get(0);
-    Connection<?> idle = pool.take(false).join();
+    Connection<?> idle = pool.take(RESERVE).join();
     pool.giveBack(idle);
-    var waiting = pool.take(true);
+    var waiting = pool.take(STABLE);
     assertFalse(waiting.isDone());
     failed.hasFailed = true;
     pool.giveBack(failed);
@@ -167,11 +182,11 @@ class SeqClientTest extends ClientFixture {
   void writerGetsANewConnectionAtOnceWhileACrowdOfReadersSharesTheOnlyOne() {
     var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
     var pool = new Pool(Pool.Limits.COMMANDS, () -> added(handshakes));
-    var crowd = Stream.generate(() -> pool.take(true)).limit(Pool.REUSED_MAX + 1).toList();
+    var crowd = Stream.generate(() -> pool.take(STABLE)).limit(Pool.REUSED_MAX + 1).toList();
     var shared = new Connection<>(redis.connect());
     handshakes.get(0).complete(shared);
     for (var turn : crowd) assertSame(shared, turn.getNow(null));
-    assertFalse(pool.take(false).isDone());
+    assertFalse(pool.take(RESERVE).isDone());
     assertEquals(2, handshakes.size());
   }
 
@@ -179,11 +194,11 @@ class SeqClientTest extends ClientFixture {
   void readersBeyondTheLimitOfACrowdWaitForAPlaceOrForItsConnectionToFail() {
     var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
     var pool = new Pool(UNPACED, () -> added(handshakes));
-    Stream.generate(() -> pool.take(true)).limit(Pool.SHARING_READERS_MAX).toList();
-    var next = pool.take(true);
+    Stream.generate(() -> pool.take(STABLE)).limit(Pool.SHARING_READERS_MAX).toList();
+    var next = pool.take(STABLE);
     var shared = new Connection<>(redis.connect());
     handshakes.get(0).complete(shared);
-    var last = pool.take(true);
+    var last = pool.take(STABLE);
     assertFalse(next.isDone());
     pool.giveBack(shared);
     assertSame(shared, next.getNow(null));
@@ -283,6 +298,19 @@ class SeqClientTest extends ClientFixture {
     gateway.script("SEQ.SETTLE", array("b"));
     assertEquals(List.of(1L, 3L), client.writeMany(List.of(A, B), stored::addAll));
     assertEquals(List.of(1L, 2L, 1L, 3L), stored);
+  }
+
+  @Test
+  void writeLogsALateRecordAtMostOnceAMinute() throws Exception {
+    var counts = new ArrayList<Integer>();
+    for (long atMs : List.of(0L, 59_000L, 61_000L)) {
+      nowMs.set(atMs);
+      gateway.script("SEQ.SETTLE", array("b"));
+      client.independent().writeMany(List.of(A, B), stored::addAll);
+      counts.add(warnings.size());
+    }
+    assertEquals(List.of(1, 1, 2), counts);
+    assertTrue(warnings.get(0).startsWith("a record of key 'b' was late, so it is stored again"));
   }
 
   @Test

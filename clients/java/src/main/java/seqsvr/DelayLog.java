@@ -1,0 +1,62 @@
+package seqsvr;
+
+import static java.lang.System.Logger.Level.WARNING;
+
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.Map;
+
+/** Logs the causes of late messages that no server can see. */
+final class DelayLog {
+  /** A client logs each cause at most this often. */
+  private static final long LOG_EVERY_MS = 60_000;
+
+  /** Ordinary transactions end within the write timeout, which is 10 s by default. */
+  private static final long HELD_MARK_MS = 15_000;
+
+  private static final long SLOW_SLOT_MS = 2_000;
+
+  private final Clock clock;
+  private final Map<String, Long> quietUntilMs = new HashMap<>();
+
+  DelayLog(Clock clock) {
+    this.clock = clock;
+  }
+
+  void noteLateRecord(Counter counter) {
+    log(
+        "a record of %s '%s' was late, so it is stored again under a new number. Look for locks"
+            + " and a full connection pool in its database, or allow more time with"
+            + " 'seqctl lease set --write-timeout'",
+        counter.isUid() ? "uid" : "key", counter.name());
+  }
+
+  /** A device waits for a mark that has not moved for {@code heldMs}. */
+  void noteHeldMark(String id, long mark, long heldMs) {
+    if (heldMs < HELD_MARK_MS) return;
+    log(
+        "the mark of %s has stayed at %d for %d s, because an open transaction has written to that"
+            + " counter. Its devices wait until you end that transaction; the page \"A message is"
+            + " late or missing\" has a query that finds it",
+        id, mark, heldMs / 1_000);
+  }
+
+  void noteSlotWait(String id, long waitedMs) {
+    if (waitedMs < SLOW_SLOT_MS) return;
+    log(
+        "a read of %s waited %d s for a slot of its feed. Make the feed's query faster, or raise"
+            + " its concurrency",
+        id, waitedMs / 1_000);
+  }
+
+  private void log(String format, Object... values) {
+    if (isDue(format)) SeqClient.LOG.log(WARNING, String.format(Locale.ROOT, format, values));
+  }
+
+  private synchronized boolean isDue(String cause) {
+    long nowMs = clock.now().monotonicMs();
+    if (nowMs < quietUntilMs.getOrDefault(cause, nowMs)) return false;
+    quietUntilMs.put(cause, nowMs + LOG_EVERY_MS);
+    return true;
+  }
+}

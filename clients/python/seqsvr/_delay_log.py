@@ -1,0 +1,52 @@
+"""Logs the causes of late messages that no server can see."""
+
+import math
+import time
+
+from ._errors import log
+
+LOG_EVERY_S = 60
+"""A client logs each cause at most this often."""
+HELD_MARK_S = 15
+"""Ordinary transactions end within the write timeout, which is 10 s by default."""
+SLOW_SLOT_S = 2
+
+
+class DelayLog:
+    def __init__(self) -> None:
+        self._logged_at: dict[str, float] = {}
+
+    def note_late_record(self, name: str) -> None:
+        self._log(
+            "a record of %r was late, so it is stored again under a new number. Look for locks "
+            "and a full connection pool in its database, or allow more time with "
+            "'seqctl lease set --write-timeout'",
+            name,
+        )
+
+    def note_held_mark(self, id: object, mark: int, held_s: float) -> None:
+        """A device waits for a mark that has not moved for `held_s`."""
+        if held_s >= HELD_MARK_S:
+            self._log(
+                "the mark of %r has stayed at %d for %d s, because an open transaction has written "
+                "to that counter. Its devices wait until you end that transaction; the page "
+                '"A message is late or missing" has a query that finds it',
+                id,
+                mark,
+                held_s,
+            )
+
+    def note_slot_wait(self, id: object, waited_s: float) -> None:
+        if waited_s >= SLOW_SLOT_S:
+            self._log(
+                "a read of %r waited %d s for a slot of its feed. Make the feed's query faster, "
+                "or raise its concurrency",
+                id,
+                waited_s,
+            )
+
+    def _log(self, text: str, *values: object) -> None:
+        now = time.monotonic()
+        if now - self._logged_at.get(text, -math.inf) >= LOG_EVERY_S:
+            self._logged_at[text] = now
+            log.warning(text, *values)

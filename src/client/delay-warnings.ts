@@ -1,0 +1,55 @@
+import type { Clock } from '../base/clock.js';
+import { show } from '../base/errors.js';
+
+/** A client warns of each cause at most this often. */
+const WARN_EVERY_MS = 60_000;
+/** Ordinary transactions end within the write timeout, which is 10 s by default. */
+export const HELD_MARK_MS = 15_000;
+export const SLOW_SLOT_MS = 2_000;
+
+type DelayCause = 'lateRecord' | 'heldMark' | 'slowSlot';
+
+/** Warns of the causes of late messages that no server can see. */
+export class DelayWarnings {
+  readonly #clock: Clock;
+  readonly #onWarning: ((message: string) => void) | undefined;
+  readonly #quietUntilMs = new Map<DelayCause, number>();
+
+  constructor(clock: Clock, onWarning: ((message: string) => void) | undefined) {
+    this.#clock = clock;
+    this.#onWarning = onWarning;
+  }
+
+  noteLateRecord(counters: string): void {
+    if (!this.#isDue('lateRecord')) return;
+    this.#onWarning?.(
+      `a record of ${counters} was late, so it is stored again under a new number. Look for locks and a full ` +
+        "connection pool in its database, or allow more time with 'seqctl lease set --write-timeout'",
+    );
+  }
+
+  /** A device waits for a mark that has not moved for `heldMs`. */
+  noteHeldMark(id: unknown, mark: bigint, heldMs: number): void {
+    if (heldMs < HELD_MARK_MS || !this.#isDue('heldMark')) return;
+    this.#onWarning?.(
+      `the mark of ${show(id)} has stayed at ${mark} for ${Math.floor(heldMs / 1_000)} s, because an open ` +
+        'transaction has written to that counter. Its devices wait until you end that transaction; ' +
+        'the page "A message is late or missing" has a query that finds it',
+    );
+  }
+
+  noteSlotWait(id: unknown, waitedMs: number): void {
+    if (waitedMs < SLOW_SLOT_MS || !this.#isDue('slowSlot')) return;
+    this.#onWarning?.(
+      `a read of ${show(id)} waited ${Math.floor(waitedMs / 1_000)} s for a slot of its feed. ` +
+        "Make the feed's query faster, or raise its concurrency",
+    );
+  }
+
+  #isDue(cause: DelayCause): boolean {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs < (this.#quietUntilMs.get(cause) ?? nowMs)) return false;
+    this.#quietUntilMs.set(cause, nowMs + WARN_EVERY_MS);
+    return true;
+  }
+}

@@ -1,0 +1,70 @@
+import { expect } from 'chai';
+import { refusalOf, type SeqError } from '../../../src/base/errors.js';
+import { mergeSamples } from '../../../src/cli/busiest.js';
+import { CallSampler } from '../../../src/service/call-sampler.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+
+const NEXT = { type: 'next', count: 5 } as const;
+
+describe('CallSampler', () => {
+  const clock = new VirtualClock();
+
+  async function sampleOf(node: string, calls: (sampler: CallSampler) => void, only?: string) {
+    const sampler = new CallSampler({ clock, node });
+    const counters = sampler.sample(1_000, only);
+    calls(sampler);
+    await clock.elapse(1_000);
+    expect(sampler.isActive).to.equal(false);
+    return { node, isGateway: false, counters: await counters };
+  }
+
+  it('counts calls, numbers and plain numbers, and joins the connections of a caller', async () => {
+    const sample = await sampleOf('alloc', (sampler) => {
+      sampler.note(['inbox'], NEXT, '10.0.0.1:1');
+      sampler.note(['inbox', 7n], { type: 'reserve' }, '10.0.0.1:2');
+      sampler.note(['inbox'], { type: 'stable' }, '10.0.0.2:1');
+    });
+    expect(mergeSamples([sample]).counters).to.deep.equal([
+      {
+        key: 'inbox',
+        ...{ calls: 3, numbers: 6, plainNumbers: 5 },
+        callers: [
+          { caller: '10.0.0.1:2', calls: 2, numbers: 6, plainNumbers: 5 },
+          { caller: '10.0.0.2:1', calls: 1, numbers: 0, plainNumbers: 0 },
+        ],
+      },
+      {
+        uid: 7n,
+        calls: 1,
+        numbers: 1,
+        plainNumbers: 0,
+        callers: [{ caller: '10.0.0.1:2', calls: 1, numbers: 1, plainNumbers: 0 }],
+      },
+    ]);
+  });
+
+  it('finds a hot key among 100,000 others, and returns few of them', async () => {
+    const { counters } = await sampleOf('alloc', (sampler) => {
+      for (let at = 0; at < 100_000; at++) sampler.note(at % 100 === 0 ? ['hot'] : [`user/${at}`], NEXT, 'host:1');
+    });
+    expect(counters).to.have.length(100);
+    expect([counters[0]?.counter?.value, counters[0]?.callers[0]?.callCount]).to.deep.equal(['hot', 1_000]);
+  });
+
+  it('can be limited to one counter, whose rare caller it then keeps among hundreds', async () => {
+    const calls = (sampler: CallSampler) => {
+      for (let at = 0; at < 500; at++) sampler.note(['inbox', 'other'], { type: 'stable' }, `host-${at}:1`);
+      sampler.note(['inbox'], NEXT, 'job:1');
+    };
+    const { counters } = mergeSamples([await sampleOf('alloc', calls, 'inbox')]);
+    expect(counters.map(({ key, callers }) => [key, callers[0]?.caller])).to.deep.equal([['inbox', 'job:1']]);
+  });
+
+  it('refuses a fifth sample at once, and one of more than a minute', async () => {
+    const sampler = new CallSampler({ clock, node: 'alloc' });
+    const samples = [60_001, 10, 10, 10, 10, 10].map((ms) => sampler.sample(ms, undefined).catch(refusalOf));
+    await clock.elapse(10);
+    const codes = (await Promise.all(samples)).map((it) => (it as SeqError).code);
+    expect(codes.join()).to.equal('INVALID_ARGUMENT,,,,,RESOURCE_EXHAUSTED');
+  });
+});
