@@ -37,6 +37,7 @@ const STAGES: readonly Stage[] = [
       'mark-mistakes-postgresql': 1.5,
       'mark-mistakes-mysql': 2.5,
       'mark-mistakes-mariadb': 2,
+      'sql-designs': 0.3,
     }),
     waiting: [
       { ...liveJob('mark-versions'), minutes: 14, cores: 0.9, watches: MARK_FILES },
@@ -90,7 +91,7 @@ const STAGES: readonly Stage[] = [
       'identity --only Java': [4, 1],
     }),
   },
-  { name: 'stores', usesBundle: true, serial: timed(clientsJob, { 'store-sends': 3 }) },
+  { name: 'stores', usesBundle: true, serial: timed(clientsJob, { 'store-sends': 4 }) },
   {
     name: 'kubernetes',
     waiting: shards('test:kubernetes', 14, {
@@ -123,7 +124,7 @@ const STAGES: readonly Stage[] = [
       'table --load light': 2,
       'table --load full': 2.2,
       'trail,cost': 0.7,
-      'sends --seconds 3': 8,
+      'sends --seconds 3': 11,
       chat: 10,
     }),
   },

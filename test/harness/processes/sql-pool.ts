@@ -50,13 +50,16 @@ export class SqlPool implements Sql {
     return connection.query(sql, ...values).finally(() => connection.release());
   }
 
-  /** Commits unless `work` fails. */
-  async transaction(work: (db: Sql) => Promise<unknown>): Promise<void> {
+  /** Commits unless `work` fails. `lastSql` is sent in one round trip with the COMMIT. */
+  async transaction(
+    work: (db: Sql) => Promise<unknown>,
+    { lastSql }: { readonly lastSql?: string } = {},
+  ): Promise<void> {
     const connection = await this.#driver.connect();
     try {
       await connection.query('BEGIN');
       await work(connection);
-      await connection.query('COMMIT');
+      await connection.query(lastSql === undefined ? 'COMMIT' : `${lastSql}; COMMIT`);
     } catch (error) {
       await connection.query('ROLLBACK');
       throw error;

@@ -5,7 +5,7 @@ import type { SqlPool } from '../../harness/processes/sql-pool.js';
 export type Message = Record<string, unknown>;
 
 const SELECT = 'id, seq, body FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq LIMIT ?';
-const SELECT_MANY = `SELECT place - 1 AS place, found.*
+export const SELECT_MANY = `SELECT place - 1 AS place, found.*
   FROM unnest(?::text[], ?::bigint[], ?::int[]) WITH ORDINALITY AS wanted (inbox, after, most, place),
   LATERAL (SELECT id, seq, body FROM messages WHERE inbox = wanted.inbox AND seq > after ORDER BY seq LIMIT most) found
   ORDER BY seq`;
@@ -40,10 +40,15 @@ export function read(pool: SqlPool, { id, after, limit }: RowsRequest, table = '
   return pool.query(`SELECT ${SELECT.replace('messages', table)}`, id, after, String(limit));
 }
 
-export async function readMany(pool: SqlPool, requests: readonly RowsRequest[]): Promise<Message[][]> {
+/** `selectMany` replaces the query on PostgreSQL. */
+export async function readMany(
+  pool: SqlPool,
+  requests: readonly RowsRequest[],
+  selectMany = SELECT_MANY,
+): Promise<Message[][]> {
   const column = (name: keyof RowsRequest) => `{${requests.map((request) => `"${request[name]}"`).join()}}`;
   const rows = await (pool.product === 'PostgreSQL'
-    ? pool.query(SELECT_MANY, column('id'), column('after'), column('limit'))
+    ? pool.query(selectMany, column('id'), column('after'), column('limit'))
     : pool.query(
         `${requests.map((_, at) => `(SELECT ${at} AS place, ${SELECT})`).join(' UNION ALL ')} ORDER BY seq`,
         ...requests.flatMap(({ id, after, limit }) => [id, after, String(limit)]),

@@ -25,7 +25,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
       table               the time from commit to the reader. Its rows: ${Object.keys(STALLS).join(', ')}
       load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
 drains and pauses; the same with plain next
-      sends (or mark)     whole sends with feeds and the mark beside a counter row, on PostgreSQL and MySQL
+      sends (or mark)     whole sends with feeds and the mark beside counter rows and transaction ids, in SQL
       feeds               statements, delays and memory of idle polls and a channel in each language, on PostgreSQL
       stores              whole sends in Cassandra and MongoDB beside their own counters; it needs Maven and mongod
       chat                examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
@@ -33,6 +33,7 @@ drains and pauses; the same with plain next
   --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
                           ${LIGHT_LOAD.writesPerSecond} writes a second, and all other checks also to the full one, \
 ${FULL_LOAD.writesPerSecond}
+  --workload TEXT         measures only the rows of sends with this text, such as 'MySQL' or 'groups'
   --records N             the least number of records in the load (default 1000000)
   --write-timeout-ms N    the cluster's write timeout (default ${DEFAULT_WRITE_TIMEOUT_MS})
   --seconds N             the length of each timed measurement (default 5)
@@ -48,6 +49,7 @@ interface Settings {
   readonly writeTimeoutMs: number;
   readonly measureMs: number;
   readonly seed: number;
+  readonly workloadText: string;
 }
 
 /** One part of the benchmark. It prints its results, and returns whether its checks passed. */
@@ -155,6 +157,7 @@ async function main(): Promise<void> {
       'write-timeout-ms': { type: 'string', default: String(DEFAULT_WRITE_TIMEOUT_MS) },
       seconds: { type: 'string', default: '5' },
       load: { type: 'string' },
+      workload: { type: 'string', default: '' },
       seed: { type: 'string', default: '1' },
       help: { type: 'boolean', default: false },
     },
@@ -169,6 +172,7 @@ async function main(): Promise<void> {
     writeTimeoutMs: whole('write-timeout-ms'),
     measureMs: 1000 * whole('seconds'),
     seed: whole('seed'),
+    workloadText: values.workload,
   };
   const names = [...new Set(values.only.split(',').flatMap((name) => ALIASES[name] ?? name))];
   const rows = Object.keys(STALLS).filter((name) => names.includes(name));

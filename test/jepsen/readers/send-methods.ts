@@ -1,16 +1,25 @@
 import pg from 'pg';
 import type { SeqClient } from '../../../src/client/client.js';
 import { type Database, outcomeOf, raise } from '../../harness/processes/mark-database.js';
-import type { Sql, SqlPool } from '../../harness/processes/sql-pool.js';
+import type { SqlPool } from '../../harness/processes/sql-pool.js';
 import { pause } from '../../harness/until.js';
 import { WRITER_IS_OPEN } from '../mark/device.js';
-import { type Message, openFeed, read, readMany, send } from '../mark/table-feed.js';
+import { type Message, openFeed, read, send } from '../mark/table-feed.js';
+import {
+  COUNTERS_TABLE,
+  rowFirst,
+  rowLast,
+  rowWithCommit,
+  rowWithNotify,
+  type SqlDesign,
+  transactionIds,
+} from './sql-designs.js';
 
-/** This delay simulates the application's other work between the insert and the commit. */
+/** This delay simulates the application's other work in the transaction. */
 export const WORK_MS = 2;
 /** Readers without a feed do not paginate, so they use a limit that they never reach. */
 const NO_LIMIT = 1_000_000;
-/** The counter-row variant batches its reads as a feed does. A batch must fit in a notification of 8,000 bytes. */
+/** The designs without seqsvr batch their reads as a feed does. A batch must fit in a notification of 8,000 bytes. */
 const BATCH_MAX = 100;
 const BATCH_EVERY_MS = 10;
 
@@ -38,8 +47,12 @@ export const SEND_METHODS: Readonly<Record<string, Method>> = {
   'mark, `read`': (run) => protect(run).then(() => withFeed(run, {})),
   'mark, `readMany`': (run) => protect(run).then(() => withFeed(run, { isBatched: true })),
   'no mark, `readMany`': async (run) => withFeed(run, { isBatched: true, hasMark: false }),
-  'row, `NOTIFY` inside': async (run) => (run.database.isPostgres ? withRow(run, 'inside') : undefined),
-  'row, notified afterwards': (run) => withRow(run, 'afterwards'),
+  'row first': (run) => withDesign(run, rowFirst),
+  'row last': (run) => withDesign(run, rowLast),
+  'row with `COMMIT`': (run) => withDesign(run, rowWithCommit),
+  'row with `NOTIFY` and `COMMIT`': async (run) =>
+    run.database.isPostgres ? withDesign(run, rowWithNotify) : undefined,
+  'transaction ids': async (run) => (run.database.isPostgres ? withDesign(run, transactionIds) : undefined),
 };
 
 /** Creates the mark or the counter row of every inbox in advance, because a running service would have them. */
@@ -81,22 +94,19 @@ async function loop({ client, reads, deliver }: Run, inbox: string): Promise<voi
 }
 
 /**
- * Numbers messages with a counter row in the database instead of seqsvr. NOTIFY inside the transaction is reliable, but
- * holds a global lock during the commit. Notifying afterwards in batches is faster, but the notification is lost if the
- * sender dies in between. MySQL has no NOTIFY, so its results include no notification cost.
+ * Numbers messages with the database alone. Unless the design notifies in its transaction, the sender does so
+ * afterwards in batches. That is faster, but the notification is lost if the sender dies in between. MySQL has no
+ * NOTIFY, so its results include no notification cost.
  */
-async function withRow(run: Run, notify: 'inside' | 'afterwards'): Promise<Side> {
+async function withDesign(run: Run, design: SqlDesign): Promise<Side> {
   const { database, reads, writes, deliver } = run;
-  await database.admin.query('CREATE TABLE counters (inbox varchar(64) PRIMARY KEY, seq bigint NOT NULL)');
+  await database.admin.query(COUNTERS_TABLE);
   await fill(run, 'counters');
   const cursors = new Map<string, bigint>();
   const changed = new Batches(async (inboxes) => {
-    const answers = await readMany(
-      reads,
-      inboxes.map((id) => ({ id, after: cursors.get(id) ?? 0n, limit: NO_LIMIT })),
-    );
-    for (const [at, rows] of answers.entries()) {
-      if (rows.length > 0) cursors.set(inboxes[at]!, BigInt(rows.at(-1)!['seq'] as string));
+    const requests = inboxes.map((id) => ({ id, after: cursors.get(id) ?? 0n, limit: NO_LIMIT }));
+    for (const [at, { rows, cursor }] of (await design.read(reads, requests)).entries()) {
+      cursors.set(inboxes[at]!, cursor);
       deliver(inboxes[at]!, rows);
     }
   });
@@ -106,11 +116,10 @@ async function withRow(run: Run, notify: 'inside' | 'afterwards'): Promise<Side>
     : changed;
   await listener?.on('notification', ({ payload = '' }) => changed.add(payload.split(','))).connect();
   await listener?.query('LISTEN news');
-  const store = database.isPostgres ? storeOnPostgres : storeOnMySql;
   return {
     async send(id, inboxes) {
-      await writes.transaction((db) => store(db, { id, inboxes, notify }).then(() => pause(WORK_MS)));
-      if (notify === 'afterwards') news.add(inboxes);
+      await design.send(writes, { id, inboxes, work: () => pause(WORK_MS) });
+      if (design !== rowWithNotify) news.add(inboxes);
     },
     async close() {
       await news.idle;
@@ -118,29 +127,6 @@ async function withRow(run: Run, notify: 'inside' | 'afterwards'): Promise<Side>
       await changed.idle;
     },
   };
-}
-
-type RowMessage = { readonly id: string; readonly inboxes: readonly string[]; readonly notify: string };
-
-const INSERT_TAKEN = "INSERT INTO messages (inbox, id, seq, body) SELECT inbox, ?, seq, 'hello' FROM";
-
-/** The upsert locks the rows in the given order, because overlapping groups would deadlock otherwise. */
-function storeOnPostgres(db: Sql, { id, inboxes, notify }: RowMessage): Promise<unknown> {
-  const take = `WITH taken AS (INSERT INTO counters VALUES ${inboxes.map(() => '(?, 1)').join()}
-    ON CONFLICT (inbox) DO UPDATE SET seq = counters.seq + 1 RETURNING *)`;
-  if (notify !== 'inside') return db.query(`${take} ${INSERT_TAKEN} taken`, ...inboxes, id);
-  return db.query(
-    `${take}, stored AS (${INSERT_TAKEN} taken) SELECT pg_notify('news', ?)`,
-    ...inboxes,
-    id,
-    inboxes.join(),
-  );
-}
-
-async function storeOnMySql(db: Sql, { id, inboxes }: RowMessage): Promise<unknown> {
-  const where = `WHERE inbox IN (${inboxes.map(() => '?').join()})`;
-  await db.query(`UPDATE counters SET seq = seq + 1 ${where}`, ...inboxes);
-  return db.query(`${INSERT_TAKEN} counters ${where}`, id, ...inboxes);
 }
 
 /** Handles one batch of inboxes at a time. Inboxes that are added meanwhile go into later batches. */

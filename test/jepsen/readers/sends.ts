@@ -7,6 +7,7 @@ import { type SqlServer, startSqlServer } from '../../harness/processes/sql-serv
 import { untilTrue } from '../../harness/until.js';
 import { type Method, type Run, SEND_METHODS, WORK_MS } from './send-methods.js';
 import { connect, writeTimeoutConfig } from './service.js';
+import { MESSAGES_TABLE } from './sql-designs.js';
 import { quantileOf } from './trail.js';
 
 const ROUND_COUNT = 3;
@@ -40,10 +41,12 @@ interface Result {
   readonly p99Ms: number;
 }
 
-/** Prints how fast messages are sent and delivered with seqsvr, and with a counter row. Throws if one is lost. */
+/** Prints how fast messages are sent and delivered with seqsvr, and with the database alone. Throws if one is lost. */
 export async function compareSends(settings: {
   readonly measureMs: number;
   readonly writeTimeoutMs: number;
+  /** Only the rows whose names contain this text are measured. */
+  readonly workloadText: string;
 }): Promise<boolean> {
   const storeConfig = writeTimeoutConfig(settings.writeTimeoutMs);
   const cluster = await TestCluster.start({ small: true, tls: true, storeConfig });
@@ -53,11 +56,13 @@ export async function compareSends(settings: {
   try {
     const certificate = await cluster.createClientCertificate('sends');
     for (const product of ['PostgreSQL', 'MySQL'] as const) {
+      const workloads = WORKLOADS[product].filter(({ name }) => `${product}, ${name}`.includes(settings.workloadText));
+      if (workloads.length === 0) continue;
       const server = await startSqlServer(product);
       try {
         if (server === undefined) console.log(`skipped: ${product} is not installed`);
         else
-          for (const workload of WORKLOADS[product])
+          for (const workload of workloads)
             await printRow({ ...settings, endpoints: cluster.endpoints, certificate, server, workload });
       } finally {
         await server?.stop();
@@ -95,8 +100,7 @@ async function measure(
   const { inboxCount, groupSize, writerCount } = workload;
   await using database = await Database.create(server);
   await using client = await connect(endpoints, certificate);
-  await database.admin.query(`CREATE TABLE messages (inbox varchar(64), id varchar(64), seq bigint, body text,
-    PRIMARY KEY (inbox, seq), UNIQUE (id, inbox))`);
+  await database.admin.query(MESSAGES_TABLE);
   const inboxes = Array.from({ length: inboxCount }, () => randomUUID()).sort();
   const undelivered = new Map<unknown, { readonly startMs: number; readonly members: Set<string> }>();
   const timesMs: number[] = [];
