@@ -20,12 +20,16 @@ import { type Site, TUNED } from './failover-systems.js';
 
 /** The time limit of one attempt, as in the Node client. */
 const ATTEMPT_MS = 1_000;
+/** A put that was forwarded to a dead leader is never answered, so a long attempt would delay etcd's recovery. */
+const PUT_ATTEMPT_MS = 100;
 const PUT_LIMIT_MS = 30_000;
 const ALLOC_OFFSET = 20;
 /** The ports that `init --hosts` uses above the port of a host. */
 const HOST_OFFSETS = [7, 9, 10, ALLOC_OFFSET, 100, 120];
 /** As in docs/operations/setup.md. */
 const FAST_PROFILE = { store: 'lease: 900ms\nelection: 200ms\nheartbeat: 60ms\n', alloc: 'renewEvery: 200ms\n' };
+/** The election timeout of that profile. etcd requires five heartbeats in it. */
+const FAST_ETCD_FLAGS = ' --election-timeout 200 --heartbeat-interval 40';
 
 export type Layout = 'plain' | 'tls' | 'fast' | 'single';
 export type LocalSite = Omit<Site, 'network'>;
@@ -98,7 +102,9 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
   };
 }
 
-/** Starts etcd with default settings and without TLS. Its victim is the leader, and its numbers are revisions. */
+/**
+ * Starts etcd without TLS, and tunes it if seqsvr is tuned. Its victim is the leader, and its numbers are revisions.
+ */
 export async function etcdSide(layout: Layout, site: LocalSite): Promise<Side> {
   const ports = await freePorts(layout === 'single' ? 1 : 3);
   const peers = (await freePorts(ports.length)).map((port) => `http://${at(port)}`);
@@ -107,20 +113,21 @@ export async function etcdSide(layout: Layout, site: LocalSite): Promise<Side> {
       `ExecStart=etcd --name ${index} --data-dir ${site.folder}/data-${index} ` +
       `--listen-client-urls http://${at(port)} --advertise-client-urls http://${at(port)} ` +
       `--listen-peer-urls ${peers[index]} --initial-advertise-peer-urls ${peers[index]} ` +
-      `--initial-cluster ${peers.map((url, name) => `${name}=${url}`).join()}`,
+      `--initial-cluster ${peers.map((url, name) => `${name}=${url}`).join()}` +
+      (layout === 'fast' ? FAST_ETCD_FLAGS : ''),
   );
-  const put = async (port: number): Promise<bigint> =>
-    BigInt(JSON.parse(await request(port, '/v3/kv/put', { key: btoa('orders') })).header.revision);
+  const put = async (port: number, timeoutMs = ATTEMPT_MS): Promise<bigint> =>
+    BigInt(JSON.parse(await request(port, '/v3/kv/put', { body: { key: btoa('orders') }, timeoutMs })).header.revision);
   const leads = async (port: number): Promise<boolean> => {
     await put(port);
-    const { header, leader } = JSON.parse(await request(port, '/v3/maintenance/status', {}));
+    const { header, leader } = JSON.parse(await request(port, '/v3/maintenance/status', { body: {} }));
     return header.member_id === leader;
   };
   return {
     services: await startServices(units, site),
     arrange: async () => soleIndex(await Promise.all(ports.map(leads))),
     connect: (victim) => ({
-      next: () => until('etcd commits', PUT_LIMIT_MS, () => put(ports[(victim + 1) % ports.length]!)),
+      next: () => until('etcd commits', PUT_LIMIT_MS, () => put(ports[(victim + 1) % ports.length]!, PUT_ATTEMPT_MS)),
     }),
   };
 }
@@ -182,9 +189,13 @@ async function startServices(units: readonly string[], { folder, onStop }: Local
   return services;
 }
 
-async function request(port: number, path: string, body?: object): Promise<string> {
+async function request(
+  port: number,
+  path: string,
+  { body, timeoutMs = ATTEMPT_MS }: { readonly body?: object; readonly timeoutMs?: number } = {},
+): Promise<string> {
   const post = body && { method: 'POST', body: JSON.stringify(body) };
-  const response = await fetch(`http://${at(port)}${path}`, { ...post, signal: AbortSignal.timeout(ATTEMPT_MS) });
+  const response = await fetch(`http://${at(port)}${path}`, { ...post, signal: AbortSignal.timeout(timeoutMs) });
   const text = await response.text();
   if (!response.ok) throw new Error(`${path}: ${text}`);
   return text;

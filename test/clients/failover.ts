@@ -26,8 +26,8 @@ The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s la
   --only     the systems whose names contain this text. Without --rows, it skips part 2
 
 Part 2 times crashes and freezes with the Node client, and measures idle CPU, beside ${TABLE_RELEASE} and etcd.
-The nodes run on loopback, with the commands and pauses of their systemd units. etcd always has its default settings
-and no TLS, and loses its leader. The last three rows compare instead with Redis, two replicas and tuned Sentinel,
+The nodes run on loopback, with the commands and pauses of their systemd units. etcd has no TLS, loses its leader,
+and is tuned only in the row fast. The last three rows compare instead with Redis, two replicas and tuned Sentinel,
 called by ioredis. Both sides have TLS there. In restarted and down, the Raft leader may be on any node.
   --rows     all, or some of ${Object.keys(ROWS).join()}.
              Without --only, it skips part 1

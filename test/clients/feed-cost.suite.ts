@@ -43,6 +43,7 @@ const HEADINGS = [
   'statements for an idle poll',
   'idle polls a second',
   'relative to the SQL query',
+  'relative to batches of it',
   `a send among ${showRounded(RUSH_SYNC_COUNT)} syncs (ms)`,
   'the median sync (ms)',
   'memory for a device (kB)',
@@ -58,7 +59,8 @@ const HEADINGS = [
  * - `memory` collects garbage, and answers with the bytes that are still in use.
  * - `poll feed|sql PREFIX INBOXES MS` polls those inboxes in turn for that long, with as many callers as suit the
  *   language. `sql` runs the feed's query instead. The first such request gets their cursors with a sync from 0, which
- *   it does not count. It answers `POLLS STATEMENTS ELAPSED_MS`.
+ *   it does not count. It answers `POLLS STATEMENTS ELAPSED_MS`. Node's program also has the way `batches`, in which
+ *   concurrent polls share a query.
  * - `rush PREFIX SYNCS` follows a `poll`. It begins that many syncs at once, and then writes to the key `other`. It
  *   answers `SEND_MS MEDIAN_SYNC_MS`, both from the start of that write. A call that fails ends the program.
  */
@@ -113,8 +115,7 @@ describe('the cost of a feed (long)', function () {
         const message = await inProgram(command, measureMessages);
         const [poll, rush] = await inProgram(
           command,
-          async (ask) =>
-            [await measurePolls(ask, name === 'Java' ? JAVA_WARM_UP_ROUND_COUNT : 1), await measureRush(ask)] as const,
+          async (ask) => [await measurePolls(ask, name), await measureRush(ask)] as const,
         );
         const memory = await inProgram(command, measureMemory);
         rows.push([
@@ -124,6 +125,7 @@ describe('the cost of a feed (long)', function () {
           poll.statementCount.toFixed(2),
           showRounded(Math.round(poll.rate)),
           poll.ratio.toFixed(2),
+          poll.batchesRatio?.toFixed(2) ?? '-',
           ...[rush.sendMs, rush.syncMs].map((ms) => ms.toFixed(0)),
           (memory.deviceBytes / 1000).toFixed(1),
         ]);
@@ -184,7 +186,8 @@ describe('the cost of a feed (long)', function () {
     return { statementCount: statementCount! / MESSAGE_COUNT, p50Ms: p50Ms!, p99Ms: p99Ms! };
   }
 
-  async function measurePolls(ask: Ask, warmUpRoundCount: number) {
+  async function measurePolls(ask: Ask, name: string) {
+    const warmUpRoundCount = name === 'Java' ? JAVA_WARM_UP_ROUND_COUNT : 1;
     const poll = async (way: string) => {
       const [pollCount, statementCount, elapsedMs] = await ask('poll', way, 'inbox/', INBOX_COUNT, POLL_MS);
       return { rate: (1000 * pollCount!) / elapsedMs!, statementCount: statementCount! / pollCount! };
@@ -192,7 +195,8 @@ describe('the cost of a feed (long)', function () {
     const rounds = [];
     for (let round = -warmUpRoundCount; round < POLL_ROUND_COUNT; round++) {
       const [feed, sql] = [await poll('feed'), await poll('sql')];
-      if (round >= 0) rounds.push({ ...feed, ratio: feed.rate / sql.rate });
+      const batchesRatio = name === 'Node' ? feed.rate / (await poll('batches')).rate : undefined;
+      if (round >= 0) rounds.push({ ...feed, ratio: feed.rate / sql.rate, batchesRatio });
     }
     return rounds.sort((one, other) => one.ratio - other.ratio)[POLL_ROUND_COUNT >> 1]!;
   }

@@ -1,11 +1,14 @@
 // Answers the requests of feed-cost.suite.ts with the Node client. It needs --expose-gc.
 import { createInterface } from 'node:readline';
-import { setTimeout as pause } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { SeqClient } from '../../../src/client/client.js';
 
 const CALLER_COUNT = 64;
 const SELECT = 'SELECT seq, sent FROM messages WHERE inbox = $1 AND seq > $2 ORDER BY seq LIMIT $3';
+const SELECT_MANY = `SELECT place, found.*
+  FROM unnest($1::text[], $2::bigint[]) WITH ORDINALITY AS polls (id, after, place),
+  LATERAL (SELECT seq, sent FROM messages WHERE inbox = id AND seq > after ORDER BY seq LIMIT 500) found`;
 
 const pool = new pg.Pool({ max: 10, idleTimeoutMillis: 0 });
 const client = SeqClient.lazy({ endpoints: [process.env['SEQSVR_ENDPOINTS']!] });
@@ -14,9 +17,15 @@ const feed = client.feed<{ seq: string; sent: number }>({
   read,
   raiseMarks: async (batch) => (await query('raise', 'CALL seqsvr_mark.try_raise_inboxes($1)', [batch]))[0].marks,
 });
+const POLLS: Record<string, (inbox: string, cursor: string) => Promise<unknown>> = {
+  feed: (inbox, cursor) => feed.sync(inbox, cursor),
+  sql: (inbox, cursor) => read(inbox, cursor, 500),
+  batches: readInBatch,
+};
 let cursors: string[];
 let statementCount = 0;
 let delaysMs: number[] = [];
+let batch: { inboxes: string[]; afters: string[]; rows: Promise<{ place: string }[]> } | undefined;
 
 async function query(name: string, text: string, values: unknown[]) {
   statementCount += 1;
@@ -25,6 +34,20 @@ async function query(name: string, text: string, values: unknown[]) {
 
 function read(inbox: string, after: bigint | string, limit: number) {
   return query('read', SELECT, [inbox, after, limit]);
+}
+
+/** Polls that begin in one turn share a query, as a feed's polls share a frame. */
+async function readInBatch(inbox: string, after: string) {
+  const send = async () => {
+    await nextTurn();
+    const { inboxes, afters } = batch!;
+    batch = undefined;
+    return query('read many', SELECT_MANY, [inboxes, afters]);
+  };
+  batch ??= { inboxes: [], afters: [], rows: send() };
+  batch.afters.push(after);
+  const place = String(batch.inboxes.push(inbox));
+  return (await batch.rows).filter((row) => row.place === place);
 }
 
 async function follow(inbox: string): Promise<void> {
@@ -53,7 +76,7 @@ async function poll(way: string, prefix: string, inboxCount: number, forMs: numb
   const pollInTurn = async () => {
     while (performance.now() < startMs + forMs) {
       const at = pollCount++ % inboxCount;
-      await (way === 'feed' ? feed.sync(prefix + at, cursors[at]) : read(prefix + at, cursors[at]!, 500));
+      await POLLS[way]!(prefix + at, cursors[at]!);
     }
   };
   await Promise.all(Array.from({ length: CALLER_COUNT }, pollInTurn));

@@ -10,6 +10,7 @@ const PAGE_SIZE = 500;
 const MESSAGES_PER_BATCH_MAX = 25;
 /** The rivals' readers batch and pause like a feed. */
 const READ_EVERY_MS = 10;
+const DUPLICATE_KEY = 11_000;
 
 export interface Run {
   /** Each has one follower. */
@@ -37,6 +38,8 @@ export function mongoDbWays(recipe: Recipe): Record<string, Way> {
   return {
     seqsvr: (run) => recipe.createIndexes().then(() => withSeqsvr(recipe.inboxes, run)),
     'counter in a transaction': (run) => withTransactions(recipe, run),
+    'unique index': (run) => withUniqueIndex(recipe, run, { hasOwner: false }),
+    'one owner that batches': (run) => withUniqueIndex(recipe, run, { hasOwner: true }),
     'change stream': (run) => withChangeStream(recipe, run),
   };
 }
@@ -84,6 +87,14 @@ async function withLightweightTransactions(
     }
     notify(inbox);
   }
+  const enqueue = batchByInbox(append);
+  return (to, id) => Promise.all(to.map((inbox) => (hasOwner ? enqueue(inbox, id) : append(inbox, [id]))));
+}
+
+/** Returns a function that queues a message. Each inbox has one `append` in flight, for the messages that waited. */
+function batchByInbox(
+  append: (inbox: string, ids: readonly string[]) => Promise<void>,
+): (inbox: string, id: string) => Promise<void> {
   const queues = new Map<string, { readonly id: string; readonly done: () => void }[]>();
   async function drain(inbox: string): Promise<void> {
     for (const queue = queues.get(inbox)!; queue.length > 0; ) {
@@ -96,27 +107,21 @@ async function withLightweightTransactions(
     }
     queues.delete(inbox);
   }
-  const enqueue = (inbox: string, id: string) =>
+  return (inbox, id) =>
     new Promise<void>((done) => {
       if (queues.get(inbox)?.push({ id, done }) !== undefined) return;
       queues.set(inbox, [{ id, done }]);
       void drain(inbox);
     });
-  return (to, id) => Promise.all(to.map((inbox) => (hasOwner ? enqueue(inbox, id) : append(inbox, [id]))));
 }
 
-/** The number commits with its row, so even a former primary would hide nothing, and the reads need no confirmation. */
 async function withTransactions({ mongo }: Recipe, run: Run): ReturnType<Way> {
-  const [messages, counters] = await Promise.all([createMessages(mongo), createCollection(mongo)]);
+  const [messages, counters] = await Promise.all([
+    createMessages(mongo, { key: { inbox: 1, seq: 1 } }),
+    createCollection(mongo),
+  ]);
   await counters.insertMany(run.inboxes.map((_id) => ({ _id, seq: 0 })));
-  const read = async (requests: RowsRequest[]) => {
-    const filter = { $or: requests.map(({ id, after }) => ({ inbox: id, seq: { $gt: after } })) };
-    const rows: (Numbered & { inbox: string })[] = await messages
-      .find(filter, { sort: { seq: 1 }, batchSize: 5_000 })
-      .toArray();
-    return requests.map(({ id }) => rows.filter(({ inbox }) => inbox === id));
-  };
-  const notify = startReaders(run, { read, batchMax: 100, concurrency: 8 });
+  const notify = startMongoDbReaders(messages, run);
   async function take(to: string[], session: unknown): Promise<{ _id: string; seq: number }[]> {
     const increment = { $inc: { seq: 1 } };
     if (to.length === 1)
@@ -134,6 +139,64 @@ async function withTransactions({ mongo }: Recipe, run: Run): ReturnType<Way> {
     await session.withTransaction(store, { readConcern: { level: 'local' } });
     to.forEach(notify);
   };
+}
+
+/**
+ * A writer inserts the number after the last that it knows, and tries the next if the unique index refuses it. That
+ * needs no counter and no transaction. Writers remember the last number, so they need not read it.
+ */
+async function withUniqueIndex({ mongo }: Recipe, run: Run, { hasOwner }: { hasOwner: boolean }): ReturnType<Way> {
+  const messages = await createMessages(mongo, { key: { inbox: 1, seq: 1 }, unique: true });
+  const notify = startMongoDbReaders(messages, run);
+  const lasts = new Map<string, number>();
+  const next = (inbox: string, id: string, at = 0) => ({
+    inbox,
+    id,
+    seq: (lasts.get(inbox) ?? 0) + at + 1,
+    body: BODY,
+  });
+  const noteTaken = ({ inbox, seq }: { inbox: string; seq: number }): void => {
+    lasts.set(inbox, Math.max(seq, lasts.get(inbox) ?? 0));
+    notify(inbox);
+  };
+  async function insert(to: readonly string[], id: string): Promise<void> {
+    for (let left = to; left.length > 0; ) {
+      const rows = left.map((inbox) => next(inbox, id));
+      const refused = await refusedIndexesOf(messages.insertMany(rows, { ordered: false }));
+      rows.forEach(noteTaken);
+      left = refused.map((at) => rows[at]!.inbox);
+    }
+  }
+  const enqueue = batchByInbox(async (inbox, ids) => {
+    const rows = ids.map((id, at) => next(inbox, id, at));
+    await messages.insertMany(rows);
+    noteTaken(rows.at(-1)!);
+  });
+  return hasOwner ? (to, id) => Promise.all(to.map((inbox) => enqueue(inbox, id))) : insert;
+}
+
+/** Returns the places of the documents that a unique index refused. Throws any other error. */
+async function refusedIndexesOf(inserting: Promise<unknown>): Promise<number[]> {
+  try {
+    await inserting;
+    return [];
+  } catch (error) {
+    const { writeErrors = [] } = error as { writeErrors?: { code: number; index: number }[] };
+    if (writeErrors.length === 0 || writeErrors.some(({ code }) => code !== DUPLICATE_KEY)) throw error;
+    return writeErrors.map(({ index }) => index);
+  }
+}
+
+/** The number commits with its row, so even a former primary would hide nothing, and the reads need no confirmation. */
+function startMongoDbReaders(messages: Recipe, run: Run): (inbox: string) => void {
+  const read = async (requests: RowsRequest[]) => {
+    const filter = { $or: requests.map(({ id, after }) => ({ inbox: id, seq: { $gt: after } })) };
+    const rows: (Numbered & { inbox: string })[] = await messages
+      .find(filter, { sort: { seq: 1 }, batchSize: 5_000 })
+      .toArray();
+    return requests.map(({ id }) => rows.filter(({ inbox }) => inbox === id));
+  };
+  return startReaders(run, { read, batchMax: 100, concurrency: 8 });
 }
 
 /** One stream serves all followers. A device that was offline has no cursor in its own inbox. */
@@ -154,9 +217,9 @@ async function createCollection(mongo: Recipe): Promise<Recipe> {
   return mongo.db().collection(collectionName, { readConcern: { level: 'local' } });
 }
 
-async function createMessages(mongo: Recipe): Promise<Recipe> {
+async function createMessages(mongo: Recipe, ...indexes: readonly object[]): Promise<Recipe> {
   const messages = await createCollection(mongo);
-  await messages.createIndexes([{ key: { inbox: 1, id: 1 }, unique: true }, { key: { inbox: 1, seq: 1 } }]);
+  await messages.createIndexes([{ key: { inbox: 1, id: 1 }, unique: true }, ...indexes]);
   return messages;
 }
 
