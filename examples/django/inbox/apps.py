@@ -13,7 +13,7 @@ def is_visible(counter: str, seq: int) -> bool:
 if settings.SEQSVR_URL:
     seqsvr_redis = redis.Redis.from_url(settings.SEQSVR_URL)
 else:
-    seqsvr_redis = redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT)
+    seqsvr_redis = redis.Redis(host=settings.SEQSVR_HOST, port=int(settings.SEQSVR_PORT))
 client = seqsvr.Client(
     seqsvr_redis,
     nodes=settings.SEQSVR_NODES,
