@@ -9,6 +9,8 @@ import { until } from '../../harness/until.js';
 import type { Library, LibraryCall } from '../library.js';
 
 const LIMIT_MS = 60_000;
+/** A follow without news may have to wait a minute for the feed's next sample. */
+const PAGE_LIMIT_MS = 2 * LIMIT_MS;
 const WARNING = 'warning ';
 const RESULT = 'result ';
 
@@ -90,7 +92,7 @@ export class DrivenFeed implements TestedFeed {
       async next() {
         if (hasPage && !hasLeft) call.reply('ok');
         hasPage = true;
-        const line = await until('a page arrives', LIMIT_MS, () => (hasLeft ? '' : call.events.shift()));
+        const line = await until('a page arrives', PAGE_LIMIT_MS, () => (hasLeft ? '' : call.events.shift()));
         return line === '' ? undefined : pageOf(line);
       },
       hangUp() {
