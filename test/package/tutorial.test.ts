@@ -8,12 +8,14 @@ import { blocksOf } from '../harness/blocks.js';
 import { freeServePort } from '../harness/cluster/served-node.js';
 import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
-import { until } from '../harness/until.js';
+import { pause, until } from '../harness/until.js';
 import { packedPackage } from './installation.js';
 import { atEnd, environment, run, strangerFolder } from './project.js';
 
 const PAGE = readFileSync(join(projectRoot, 'docs/tutorial.md'), 'utf8');
 const OUTPUT_LIMIT_MS = 120_000;
+/** A reader leaves the node down for longer than the write timeout, which must not change the numbers. */
+const DOWNTIME_MS = 15_000;
 
 describe('the tutorial', function () {
   this.timeout(600_000);
@@ -49,6 +51,7 @@ describe('the tutorial', function () {
       const terminal = [server, commands, laptop][Number(number) - 1] ?? expect.fail(`line ${block.line}: no terminal`);
       if (block.language === 'sh') terminal.type(text.replace('PID', () => /"pid":(\d+).*\n$/.exec(server.shown)![1]!));
       else await terminal.expectNext(text);
+      if (text.startsWith('kill ')) await pause(DOWNTIME_MS);
     }
     await Promise.all([commands.close(), laptop.close()]);
     expect([commands.unread, laptop.unread]).to.deep.equal(['', '']);

@@ -95,7 +95,7 @@ const CLIENTS: Stage = {
     go: [5, 1],
     'identity --only Go': [3, 0.7],
     stacks: [2.8, 0.7],
-    'sync-clients': [2.5, 0.4],
+    'sync-clients': [3, 0.4],
     transactions: [2.5, 0.4],
     libraries: [2.3, 0.7],
     migrations: [1, 1],
