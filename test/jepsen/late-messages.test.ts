@@ -310,7 +310,7 @@ async function startMachines(): Promise<Site> {
     client: { endpoints: cluster.endpoints, tls },
     flags: ['--endpoints', cluster.storeEndpoints, '--ca', admin.ca, '--cert', admin.cert, '--tls-key', admin.key],
     redis: () => new RespClient(connect({ host, port: Number(port), ...tls })),
-    log: () => cluster.logOf(active),
+    log: () => readFileSync(cluster.logOf(active), 'utf8'),
     crashOwner: () => cluster.failOver(),
     stop: () => cluster.dispose(),
   };

@@ -54,7 +54,7 @@ const LIVE: Stage = {
     certificates: [2, 0.7],
     'reused-addresses': [1.5, 1],
     'old-disks': [1.5, 1],
-    'late-messages': [3, 0.7],
+    'late-messages': [4, 0.7],
     'dead-set': [1.4, 0.6],
     serve: [1.3, 1],
     surroundings: [1, 1],
