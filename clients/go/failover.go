@@ -51,8 +51,10 @@ func (config Config) NewFailover(options *redis.Options, addresses ...string) (*
 	for _, it := range c.nodes.listed {
 		checked := optionsFor(it.address, *options)
 		c.nodes.checkOnConnect(it, checked)
-		it.connectThrough(redis.NewClient(checked))
-		checker := newChecker(c.follower.ctx, optionsFor(it.address, *options))
+		rdb, checker := redis.NewClient(checked), newChecker(c.follower.ctx, optionsFor(it.address, *options))
+		skipMaintenanceHandshake(rdb)
+		skipMaintenanceHandshake(checker)
+		it.connectThrough(rdb)
 		owned = append(owned, it.redis, checker)
 		go c.nodes.monitor(c.follower.ctx, it, checker)
 	}

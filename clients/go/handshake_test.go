@@ -8,7 +8,7 @@ import (
 
 // go-redis would change its options after each refusal, which the race detector reports.
 func TestConcurrentFirstCallsAskForNoMaintenanceNotifications(t *testing.T) {
-	test(t, func(t *testing.T, g *gateway) {
+	testBothConstructors(t, "", "", clusterA, func(t *testing.T, g *gateway) {
 		g.on("CLIENT", rule{delay: time.Millisecond})
 		var calls sync.WaitGroup
 		for range 20 {
