@@ -90,7 +90,15 @@ async function connectRedis({
   });
   await once(redis, 'ready');
   const incr = (index: number) => redis.incr(`user/${index}`);
-  const incrAndWait = (index: number) => Promise.all([incr(index), redis.wait(1, 0)]);
+  // One WAIT covers all earlier writes of its connection, so the callers of a turn share it.
+  let turnsWait: Promise<unknown> | undefined;
+  const waitAfterTurn = async (): Promise<unknown> => {
+    await new Promise((resolve) => setImmediate(resolve));
+    turnsWait = undefined;
+    return redis.wait(1, 0);
+  };
+  const wait = () => (callers > 1 ? (turnsWait ??= waitAfterTurn()) : redis.wait(1, 0));
+  const incrAndWait = (index: number) => Promise.all([incr(index), wait()]);
   return { call: protocol === 'redis' ? incr : incrAndWait, close: () => redis.disconnect() };
 }
 
