@@ -1,27 +1,103 @@
-// `npm run docs:api` generates the client's API reference in dist/api. TypeDoc needs an older TypeScript than ours and
-// is rarely used, so npm fetches both just for this command.
-import { spawnSync } from 'node:child_process';
-import { join } from 'node:path';
-import { npmCommand } from './npm.mjs';
+// `npm run docs:api` generates the API references in dist/api: Node's at the top, and the others in their folders.
+// It fails on a public type, function or method without a comment, and on a comment's link to a missing name.
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { delimiter, join, resolve } from 'node:path';
+import { goReference } from './site/go-reference.mjs';
+import { run, runNpm, runPython } from './site/tools.mjs';
 
-const PACKAGES = ['typedoc@0.28.20', 'typescript@6.0.3'];
-const OUT = join('dist', 'api');
+export const API_FOLDER = join('dist', 'api');
+/** TypeDoc needs an older TypeScript than ours, so npm fetches both just for this command. */
+const TYPEDOC_PACKAGES = ['typedoc@0.28.20', 'typescript@6.0.3'];
 /** The package's entry points (`exports` in package.json). */
-const DOORS = ['src/client/client.ts', 'src/client/testing.ts'];
+const ENTRY_POINTS = ['src/client/client.ts', 'src/client/testing.ts'];
 /** Types that the API mentions but callers never need to name. Any other unexported type fails the build. */
-const UNNAMED = ['ERRORS', 'Redirect', 'SeenVersion', 'Wire', 'Instant', 'RoutingTable'];
+const UNNAMED = ['ERRORS', 'Redirect', 'SeenVersion', 'Transport', 'Instant', 'RoutingTable'];
+const DOCUMENTED_KINDS = ['Class', 'Interface', 'TypeAlias', 'Function', 'Variable', 'Method', 'Accessor'];
+/** The library describes parameters and results in its sentences. */
+const MISSING_TAG = /warning: no @(param|return|throws)/;
 
-const FLAGS = '--tsconfig tsconfig.json --readme none --excludePrivate --disableSources --treatWarningsAsErrors'.split(
-  ' ',
-);
+/** Each library's generator, and the programs that it needs. TypeDoc is first, because it empties its folder. */
+const LIBRARIES = [
+  { name: 'Node', programs: [], generate: generateNode },
+  { name: 'Python', programs: ['python3'], generate: generatePython },
+  { name: 'Go', programs: ['go'], generate: generateGo },
+  { name: 'Java', programs: ['mvn', 'javadoc'], generate: generateJava },
+];
 
-/** Must run in the project folder with the dependencies installed. Returns the exit code. */
-export function makeApiDocs() {
-  const doors = DOORS.flatMap((door) => ['--entryPoints', door]);
-  const unnamed = UNNAMED.flatMap((name) => ['--intentionallyNotExported', name]);
-  const command = ['typedoc', ...doors, ...unnamed, ...FLAGS, '--out', OUT, '--name', 'seqsvr-client'];
-  const npm = npmCommand(['exec', '--yes', ...PACKAGES.map((name) => `--package=${name}`), '--', ...command]);
-  const { status } = spawnSync(npm.command, npm.args, { stdio: 'inherit', ...npm.options });
-  if (status === 0) console.log(`the pages begin at ${join(OUT, 'index.html')}`);
-  return status ?? 1;
+/**
+ * Must run in the project folder with the dependencies installed. A library whose programs are missing is skipped,
+ * unless `needsAll` is set. Throws with the problems of the first library that has any.
+ */
+export function makeApiDocs({ needsAll = false } = {}) {
+  for (const { name, programs, generate } of LIBRARIES) {
+    const missing = programs.filter((program) => !isInstalled(program));
+    if (missing.length > 0 && needsAll) throw new Error(`the reference for ${name} needs ${missing.join(' and ')}`);
+    console.log(missing.length > 0 ? `${name}: skipped without ${missing.join(' and ')}` : `${name}: ${generate()}`);
+  }
+}
+
+function generateNode() {
+  const each = (flag, values) => values.flatMap((value) => [flag, value]);
+  runNpm([
+    'exec',
+    '--yes',
+    ...each('--package', TYPEDOC_PACKAGES),
+    '--',
+    'typedoc',
+    ...each('--entryPoints', ENTRY_POINTS),
+    ...each('--intentionallyNotExported', UNNAMED),
+    ...each('--requiredToBeDocumented', DOCUMENTED_KINDS),
+    ...'--tsconfig tsconfig.json --readme none --excludePrivate --excludeExternals --disableSources'.split(' '),
+    ...`--validation.notDocumented --treatWarningsAsErrors --name seqsvr-client --out ${API_FOLDER}`.split(' '),
+  ]);
+  return join(API_FOLDER, 'index.html');
+}
+
+function generatePython() {
+  const [out, library] = [join(API_FOLDER, 'python'), [resolve('clients', 'python')]];
+  requireNone('Python', runPython([join('scripts', 'site', 'undocumented.py')], library).stdout.split('\n'));
+  runPython(['-m', 'pdoc', '--no-show-source', '--output-directory', out, 'seqsvr', 'seqsvr.asyncio'], library);
+  return join(out, 'index.html');
+}
+
+function generateGo() {
+  const { page, undocumented } = goReference(run('go', ['doc', '-all', '.'], { cwd: join('clients', 'go') }).stdout);
+  requireNone('Go', undocumented);
+  const file = join(API_FOLDER, 'go', 'README.md');
+  mkdirSync(join(file, '..'), { recursive: true });
+  writeFileSync(file, page);
+  return file;
+}
+
+function generateJava() {
+  const [out, jars] = [join(API_FOLDER, 'java'), resolve(API_FOLDER, 'class-path.txt')];
+  const goal = ['dependency:build-classpath', `-Dmdep.outputFile=${jars}`, '-Dmdep.includeScope=compile'];
+  run('mvn', ['-B', '-q', '-f', join('clients', 'java'), ...goal]);
+  const sources = ['-cp', readFileSync(jars, 'utf8'), '-sourcepath', join('clients', 'java', 'src', 'main', 'java')];
+  rmSync(jars);
+  const { stderr } = run('javadoc', [
+    '-quiet',
+    '-Xdoclint:all',
+    '-Xmaxwarns',
+    '10000',
+    ...sources,
+    '-d',
+    out,
+    'seqsvr',
+  ]);
+  requireNone(
+    'Java',
+    stderr.split('\n').filter((line) => line.includes('warning:') && !MISSING_TAG.test(line)),
+  );
+  return join(out, 'index.html');
+}
+
+function requireNone(library, problems) {
+  const lines = problems.filter((line) => line !== '');
+  if (lines.length > 0) throw new Error(`the ${library} library has undocumented names:\n${lines.join('\n')}`);
+}
+
+function isInstalled(program) {
+  const folders = (process.env['PATH'] ?? '').split(delimiter);
+  return folders.some((folder) => ['', '.exe'].some((ending) => existsSync(join(folder, `${program}${ending}`))));
 }

@@ -45,9 +45,12 @@ var (
 // LateError is the ErrLate of [Reservation.Settle]. Store the record again under new numbers of these counters.
 type LateError struct{ Counters []Counter }
 
+// Error says how many counters were late.
 func (e *LateError) Error() string {
 	return fmt.Sprintf("%v for %d counters", ErrLate, len(e.Counters))
 }
+
+// Unwrap returns ErrLate.
 func (e *LateError) Unwrap() error { return ErrLate }
 
 // LateCommitError is the ErrLate of [Transaction] and [Client.Scope], and wraps a [*LateError]. The transaction IS
@@ -57,9 +60,12 @@ type LateCommitError struct {
 	Seqs     []int64
 }
 
+// Error says how many records were late.
 func (e *LateCommitError) Error() string {
 	return fmt.Sprintf("seqsvr: the transaction committed, but too late for %d of its records; renumber them", len(e.Seqs))
 }
+
+// Unwrap returns a *LateError with the same counters.
 func (e *LateCommitError) Unwrap() error { return &LateError{e.Counters} }
 
 // handledRollback wraps an ErrRolledBack that an inner write or scope has already acted on.

@@ -45,10 +45,10 @@ type busyCounter struct {
 	pause      time.Duration
 	restsUntil time.Time
 	// Devices have waited for this mark since heldSince. The newest of them waits until wantedBy ends.
-	wantedBy context.Context
+	wantedBy  context.Context
 	heldSince time.Time
-	changed    chan struct{}
-	report     func(error)
+	changed   chan struct{}
+	report    func(error)
 }
 
 func newMarks(raises *raises, delays *delayLog) *marks {

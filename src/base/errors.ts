@@ -68,6 +68,7 @@ export const ERRORS = {
   CLOSED: { definite: true, retryable: false, doc: 'This client, server or node was closed.' },
 } as const satisfies Record<string, { definite: boolean; retryable: boolean; doc: string }>;
 
+/** The kind of a SeqError. docs/reference/errors.md says what each means, and whether a retry can help. */
 export type ErrorCode = keyof typeof ERRORS;
 
 /** The node to call instead: the section's owner for NOT_OWNER, or the Raft leader for NOT_LEADER. */
@@ -83,6 +84,7 @@ export interface SeenVersion {
   readonly value: number;
 }
 
+/** The details of a new SeqError, which become its fields of the same names. */
 export interface SeqErrorOptions {
   readonly cause?: unknown;
   /** Overrides the code's default when it is known whether the operation may have happened. */

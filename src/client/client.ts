@@ -40,19 +40,29 @@ import { type Reservations, type StoreRecords } from './writing/writer.js';
 
 export type { Clock } from '../base/clock.js';
 export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
+export type { ConnectionFault, FeedArgument, Misdirection } from '../base/errors.js';
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
+export type { VisibilityCheck } from './core.js';
 export type { Counter, Stability } from './counter.js';
 export { Expired, RolledBack } from './errors.js';
 export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.js';
 export type { ClosableFeed, Feed, SyncManyFeed, SyncOptions } from './feed/feed.js';
-export type { FeedCursors, FeedId, FeedOptions, RowsRequest } from './feed/options.js';
+export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest } from './feed/options.js';
 export type { Page } from './feed/paging.js';
 export { LateCommit } from './writing/late-commit.js';
 export type { Scope } from './writing/scope.js';
 export type { Begin, Work } from './writing/transaction.js';
 export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writing/writer.js';
-export type { EarlyRange, StableRange, Subscription } from './reading/reader.js';
+export type {
+  EarlyRange,
+  ErrorHandler,
+  RangeOf,
+  StableRange,
+  Subscription,
+  WatchOf,
+  WatchOptionsOf,
+} from './reading/reader.js';
 export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
@@ -74,6 +84,7 @@ export type {
   WriteOptions,
 } from './options.js';
 
+/** The options of SeqClient.connect() and SeqClient.lazy(). */
 export interface SeqClientOptions extends ClientCoreOptions {
   /**
    * Tests the application's writes, for development. Just before a record is settled, it must tell within 2 s whether
@@ -85,6 +96,7 @@ export interface SeqClientOptions extends ClientCoreOptions {
 
 /** Follows many counters at once; see SeqClient.watch(). */
 export type Watch<Range = StableRange> = WatchOf<Counter, Range>;
+/** The options of SeqClient.watch(). */
 export type WatchOptions = WatchOptionsOf<Counter>;
 
 /** One counter of SeqClient.stabilityMany(). The fields are those of Counter.stability(). */
@@ -94,7 +106,8 @@ export interface StabilityQuery {
   readonly token?: bigint | undefined;
 }
 
-type Cursors = Iterable<{ readonly counter: Counter; readonly after: SeqLike }>;
+/** The counters that a watch begins with, each with its cursor. */
+export type Cursors = Iterable<{ readonly counter: Counter; readonly after: SeqLike }>;
 
 /** A user number: bigint, safe integer or decimal string, in [0, 2^64). */
 export type UidLike = bigint | number | string;
@@ -348,6 +361,7 @@ export class SeqClient {
       : { id: owner.alloc.id, address: owner.alloc.address, epoch: owner.epoch };
   }
 
+  /** Returns what the client knows about its cluster, without a call. */
   status(): SeqClientStatus {
     const { home, map, all } = this.#core.sets;
     const { table, version } = home.cache;
@@ -408,6 +422,7 @@ export class SeqClient {
     return this.#core.close();
   }
 
+  /** Calls close(), for `await using`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }

@@ -28,7 +28,7 @@ import { plainLastsMsOf, Writer } from './writing/writer.js';
 /** The conditions of an operation. Its floor is part of the operation itself. */
 export type OperationTerms = Omit<CallTerms, 'floor' | 'span'>;
 
-/** See SeqClientOptions.isVisible. */
+/** Tells whether another connection sees a record. See SeqClientOptions.isVisible. */
 export type VisibilityCheck = (counter: Counter, seq: bigint) => boolean | PromiseLike<boolean>;
 
 /**

@@ -104,6 +104,7 @@ export interface Counter {
    * With `early`, records behind an open number can be shown at once, and only the cursor waits: see EarlyRange.
    */
   follow(after: SeqLike, options: FollowOptions & { readonly early: true }): AsyncIterableIterator<EarlyRange>;
+  /** Follows the counter without early ranges. */
   follow(after: SeqLike, options?: FollowOptions): AsyncIterableIterator<StableRange>;
 
   /** The first step of write(). A repeat with the same id returns the same number while the owner remembers it. */

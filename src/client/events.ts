@@ -27,6 +27,7 @@ export interface SeqClientEvents {
   readonly closed: { readonly callsCutCount: number };
 }
 
+/** The name of an event that a client emits. */
 export type SeqClientEventName = keyof SeqClientEvents;
 
 /** A minimal typed emitter. Handlers run in microtasks, so a handler that throws cannot corrupt the client's state. */

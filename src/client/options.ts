@@ -14,6 +14,7 @@ import type { CallerEnd } from '../rpc/local-stream.js';
 import type { Transport } from '../rpc/transport.js';
 import type { Scope } from './writing/scope.js';
 
+/** How often and how soon a call is retried within its timeout. Times are in ms. */
 export interface RetryOptions {
   /** Maximum attempts per call, including the first and excluding redirects; in [1, 1000]. Default 32. */
   readonly maxAttempts?: number;
@@ -23,6 +24,7 @@ export interface RetryOptions {
   readonly maxMs?: number;
 }
 
+/** Certificates and the private key, as PEM text. */
 export interface ClientTls {
   /** The CA certificates used to verify servers. */
   readonly ca: string;
@@ -74,6 +76,7 @@ export interface ClientCoreOptions {
   readonly wire?: Transport;
 }
 
+/** The options of every call. */
 export interface CallOptions {
   /** Ends the call with ABORTED; `cause` is the signal's reason. */
   readonly signal?: AbortSignal;
@@ -83,6 +86,7 @@ export interface CallOptions {
   readonly strict?: boolean;
 }
 
+/** The options of advance(). */
 export interface AdvanceOptions extends CallOptions {
   /**
    * On whose behalf you ask. The audit line of a large advance shows its first 200 characters beside your own identity.
@@ -90,6 +94,7 @@ export interface AdvanceOptions extends CallOptions {
   readonly requestedBy?: string | undefined;
 }
 
+/** The options of a call for one counter. */
 export interface UidCallOptions extends CallOptions {
   /**
    * The highest number that the caller has seen for the uid, for example in its database. The call either returns a
@@ -106,18 +111,22 @@ export interface ScopeOptions {
   readonly independent?: boolean | undefined;
 }
 
+/** The options of Counter.write(). */
 export interface WriteOptions extends UidCallOptions, ScopeOptions {}
 
+/** The options of SeqClient.writeMany(). */
 export interface WriteManyOptions extends CallOptions, ScopeOptions {}
 
 /** A cursor as databases return it: a bigint, a safe integer or a decimal string, in [0, 2^63-1]. */
 export type SeqLike = bigint | number | string;
 
+/** The options of Counter.reserve(). */
 export interface ReserveOptions extends UidCallOptions {
   /** Names the reservation: 1 to 128 bytes that no other write uses. Default: a new unique id. */
   readonly id?: string | undefined;
 }
 
+/** The options of Counter.settle(). */
 export interface SettleOptions extends CallOptions {
   /**
    * The number that reserve() returned. If the owner has reserved another, that stays open and the outcome is
@@ -130,6 +139,7 @@ export interface SettleOptions extends CallOptions {
   readonly cancel?: boolean | undefined;
 }
 
+/** The options of Counter.stable(). */
 export interface StableOptions extends CallOptions {
   /** The reader's cursor: a stable number that this reader got earlier, or 0. NEVER the highest number it has read. */
   readonly after: SeqLike;
@@ -137,6 +147,7 @@ export interface StableOptions extends CallOptions {
   readonly waitMs?: number | undefined;
 }
 
+/** The options of Counter.stability(). */
 export interface StabilityOptions extends Partial<StableOptions> {
   /**
    * The `token` of an earlier answer. The wait then also ends when a record above the cursor may have been committed.
@@ -144,6 +155,7 @@ export interface StabilityOptions extends Partial<StableOptions> {
   readonly token?: bigint | undefined;
 }
 
+/** The options of Counter.follow(). */
 export interface FollowOptions {
   /** If true, a range has `showUpTo`, and also comes when a record above the stable number may have been committed. */
   readonly early?: boolean | undefined;

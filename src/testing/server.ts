@@ -50,6 +50,7 @@ export type MemorySeqFault =
   /** Serves the call but drops the reply. The caller sees a broken connection and cannot know the outcome. */
   | { readonly type: 'dropReply' };
 
+/** A fault, and the calls that it affects. */
 export interface MemorySeqInjection {
   readonly method: MemorySeqMethod;
   readonly fault: MemorySeqFault;
@@ -60,6 +61,7 @@ export interface MemorySeqInjection {
   readonly times?: number;
 }
 
+/** The options of MemorySeqServer.start(). */
 export interface MemorySeqServerOptions {
   readonly faults?: readonly MemorySeqInjection[];
   /** First uid of the set. Default 0. */
@@ -203,6 +205,7 @@ export class MemorySeqServer {
     return this.#closing;
   }
 
+  /** Calls close(), for `await using`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }

@@ -20,10 +20,12 @@ export interface SyncManyResult<Row, Id = string> {
   readonly more: boolean;
 }
 
+/** The page of one id. */
 export interface IdPage<Row, Id = string> extends Page<Row> {
   readonly id: Id;
 }
 
+/** Says why one id got no page. */
 export interface IdFailure<Id = string> {
   readonly id: Id;
   /** The code of `error`, or UNAVAILABLE for a callback's own error. */

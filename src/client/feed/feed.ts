@@ -66,6 +66,7 @@ export interface SyncManyFeed<Row, Id = string> extends ClosableFeed<Row, Id> {
   syncMany(cursors: FeedCursors<Id>, options?: Pick<SyncOptions, 'signal'>): Promise<SyncManyResult<Row, Id>>;
 }
 
+/** The options of Feed.sync(). follow() and syncMany() take only the signal. */
 export interface SyncOptions {
   /** How long to wait for news, in [0, 600000]. Early rows alone end the wait only after a second. Default 0. */
   readonly waitMs?: number | undefined;

@@ -16,6 +16,7 @@ export interface RowsRequest<Id = string> {
 /** How many ids one call of syncMany() takes. */
 export const SYNC_IDS_MAX = 10_000;
 
+/** An id and its cursor. A device that has no cursor yet passes 0, `null` or `undefined`. */
 export type IdCursor<Id> = readonly [id: Id, cursor: SeqLike | null | undefined];
 
 /** The cursor of each id: a Map, a list of pairs, or an object if the ids are strings. */
@@ -23,8 +24,10 @@ export type FeedCursors<Id = string> =
   | Iterable<IdCursor<Id>>
   | (Id extends string ? { readonly [Key in Id]?: SeqLike | null | undefined } : never);
 
-type Awaitable<Value> = Value | PromiseLike<Value>;
+/** A value, or a promise of it. */
+export type Awaitable<Value> = Value | PromiseLike<Value>;
 
+/** The options of SeqClient.feed(). It needs either `read` or `readMany`. */
 export interface FeedOptions<Row, Id = string> {
   /**
    * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number, from the primary

@@ -51,13 +51,15 @@ export interface Subscription {
   close(): void;
 }
 
-type RangeOf<Counter, Range = StableRange> = Range & {
+/** A range of a watch, with the counter that it belongs to. */
+export type RangeOf<Counter, Range = StableRange> = Range & {
   readonly counter: Counter;
   /** What subscribe() returned for this cursor. Absent if the cursor came from add(). */
   readonly subscription?: Subscription;
 };
 
-type ErrorHandler<Counter> = (error: SeqError, counter: Counter, subscription?: Subscription) => void;
+/** Receives the failure of one cursor in a watch. */
+export type ErrorHandler<Counter> = (error: SeqError, counter: Counter, subscription?: Subscription) => void;
 
 /**
  * Yields the stable ranges of many counters in turn. Nothing queues up behind a slow consumer; its ranges get longer.
@@ -87,6 +89,7 @@ export interface WatchOf<Counter, Range = StableRange> extends AsyncIterableIter
   close(): void;
 }
 
+/** The options of a watch. */
 export interface WatchOptionsOf<Counter> extends FollowOptions {
   /**
    * Called in a microtask for a counter that cannot be watched, such as a uid outside the cluster's range. Its cursor

@@ -6,6 +6,7 @@ import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallMethod } from '../metrics.js';
 import type { AnswerExtras, Intent } from './frame.js';
 
+/** Consecutive numbers of one counter, which all belong to the caller. */
 export interface SeqRange {
   /** The first allocated number. */
   readonly first: bigint;
@@ -13,6 +14,7 @@ export interface SeqRange {
   readonly last: bigint;
 }
 
+/** Where a counter stands. It is NEVER a cursor, because lower records may still appear. */
 export interface CurrentSeq {
   /** The last allocated number, or 0n if there is none. */
   readonly seq: bigint;

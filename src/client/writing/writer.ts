@@ -39,6 +39,7 @@ export type StoreRecord = (seq: bigint, signal: AbortSignal) => unknown;
  */
 export type StoreRecords = (seqs: bigint[], signal: AbortSignal) => unknown;
 
+/** A number that holds its readers back until its writer settles or cancels `id`. */
 export interface Reservation {
   readonly seq: bigint;
   readonly id: string;

@@ -24,6 +24,7 @@ export function python(): Language {
     join(HERE, 'python'),
     ...examples,
     join(LIBRARIES, 'python'),
+    join(HERE, '../../scripts/site'),
     join(HERE, '../compat/programs/python'),
   ];
   const ruff = (...args: string[]) =>

@@ -64,7 +64,12 @@ class Marks:
     """Only the thread or loop of its runtime uses it, so it needs no lock."""
 
     def __init__(
-        self, runtime: Runtime, make: Callable[[float], Raises], timeout_s: float, report: Report, delays: DelayLog
+        self,
+        runtime: Runtime,
+        make: Callable[[float], Raises],
+        timeout_s: float,
+        report: Report,
+        delays: DelayLog,
     ) -> None:
         self._runtime = runtime
         self._raises = make(timeout_s)

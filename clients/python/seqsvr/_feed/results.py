@@ -14,6 +14,7 @@ class IdPage(Page):
 
     @property
     def id(self) -> GivenId:
+        """The id as the caller has passed it."""
         return self["id"]
 
 
@@ -33,6 +34,7 @@ class IdFailure(dict[str, Any]):
 
     @property
     def id(self) -> GivenId:
+        """The id as the caller has passed it."""
         return self["id"]
 
     @property
@@ -56,6 +58,7 @@ class SyncManyResult(dict[str, Any]):
 
     @property
     def errors(self) -> list[IdFailure]:
+        """The ids that got no page. They keep their cursors."""
         return cast(list[IdFailure], self["errors"])
 
     @property

@@ -51,18 +51,21 @@ public final class Feed<Id, Row> implements AutoCloseable {
    */
   @FunctionalInterface
   public interface Read<Id, Row> {
+    /** Runs the query. An exception fails the call that needs these rows. */
     List<Row> read(Id id, long after, int limit) throws Exception;
   }
 
   /** Calls the mark's try_raise procedure outside any transaction, and returns its result. */
   @FunctionalInterface
   public interface RaiseMarks {
+    /** Passes the JSON text {@code batch} unchanged, and returns the column {@code marks}. */
     String raise(String batch) throws Exception;
   }
 
   /** Sends a page to a device. It may block. An exception ends the subscription. */
   @FunctionalInterface
   public interface Deliver<Row> {
+    /** Returns once the device has room for the next page. */
     void deliver(Page<Row> page) throws Exception;
   }
 

@@ -78,7 +78,10 @@ final class FeedRuntime<Row> {
               only.get(0).answer.complete(null);
               return only.get(0).request;
             });
-    marks = raiseMarks == null ? null : new Marks(loop, new Raises(this, raiseMarks, timeoutMs), client.delays);
+    marks =
+        raiseMarks == null
+            ? null
+            : new Marks(loop, new Raises(this, raiseMarks, timeoutMs), client.delays);
     watches = new Watches(client, loop);
     owners = new Owners(client, loop);
     check = new CounterCheck(owners);

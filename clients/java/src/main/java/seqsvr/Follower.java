@@ -60,12 +60,15 @@ public final class Follower implements AutoCloseable {
   /** Reads a range before it returns. If it throws, the range comes again after a second. */
   @FunctionalInterface
   public interface Read extends Serializable {
+    /** Reads the records above {@code after}, up to and including {@code upTo}. */
     void read(Range range) throws Exception;
   }
 
   /** A cursor is above its counter, so its reader would skip new records. Start it from 0. */
   public static final class CursorAheadException extends RuntimeException implements SeqError {
     private static final long serialVersionUID = 1;
+
+    /** The feed's argument that was wrong, or null. */
     String argument;
 
     CursorAheadException(Throwable cause) {

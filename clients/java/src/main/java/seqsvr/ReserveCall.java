@@ -18,7 +18,9 @@ import seqsvr.Connection.Command;
 final class ReserveCall {
   private static final long CANCEL_MAX_MS = 2_000;
 
-  /** Lets a node forward the reservations of one connection together. Callers use any connection. */
+  /**
+   * Lets a node forward the reservations of one connection together. Callers use any connection.
+   */
   private static final String UNORDERED_PREFIX = "unordered-";
 
   private static final int ID_RANDOM_BYTES = 16;

@@ -35,8 +35,11 @@ public final class SeqClient implements AutoCloseable {
   /** Throw it in a store or scope after your ROLLBACK has succeeded, never for a failed COMMIT. */
   public static final class RolledBack extends RuntimeException {
     private static final long serialVersionUID = 1;
+
+    /** Whether a write or scope has already taken it for its own rollback. */
     final AtomicBoolean isClaimed = new AtomicBoolean();
 
+    /** Wraps the error that made the transaction roll back. */
     public RolledBack(Throwable cause) {
       super("rolled back", cause);
     }
@@ -112,6 +115,7 @@ public final class SeqClient implements AutoCloseable {
    */
   @FunctionalInterface
   public interface Store<Seqs, Failure extends Exception> extends Serializable {
+    /** Stores the record under its number, or the records under theirs. */
     void store(Seqs seqs) throws Failure;
   }
 
@@ -121,30 +125,35 @@ public final class SeqClient implements AutoCloseable {
    */
   @FunctionalInterface
   public interface Begin<Tx, Failure extends Exception> {
+    /** Begins the transaction, passes it to {@code run}, and commits. */
     void around(Consumer<Tx> run) throws Failure;
   }
 
   /** The statements of a transaction. It gets what {@link Begin} has passed to {@code run}. */
   @FunctionalInterface
   public interface TxWork<Tx, Result, Failure extends Exception> {
+    /** Runs the statements, and does not commit. */
     Result run(Tx tx) throws Failure, InterruptedException;
   }
 
   /** Runs one transaction, and returns only AFTER its commit. */
   @FunctionalInterface
   public interface Work<Result, Failure extends Exception> {
+    /** Begins, runs and commits the transaction. */
     Result run() throws Failure, InterruptedException;
   }
 
   /** A {@link Work} without a result. */
   @FunctionalInterface
   public interface VoidWork<Failure extends Exception> {
+    /** Begins, runs and commits the transaction. */
     void run() throws Failure, InterruptedException;
   }
 
   /** Asks ANOTHER connection whether the counter has a record with this number or a higher one. */
   @FunctionalInterface
   public interface VisibilityCheck {
+    /** Returns whether that connection sees such a record. */
     boolean isVisible(Counter counter, long seq) throws Exception;
   }
 

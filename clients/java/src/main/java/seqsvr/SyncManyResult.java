@@ -23,6 +23,7 @@ public record SyncManyResult<Id, Row>(
     private final String argument;
     private final transient RuntimeException error;
 
+    /** Takes the code and the argument from {@code error}. */
     public IdFailure(Id id, RuntimeException error) {
       this.id = id;
       this.error = error;
@@ -30,6 +31,7 @@ public record SyncManyResult<Id, Row>(
       argument = SeqError.argumentOf(error);
     }
 
+    /** Returns the id as the caller has passed it. */
     public Id getId() {
       return id;
     }

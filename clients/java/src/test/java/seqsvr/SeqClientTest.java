@@ -8,11 +8,11 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static seqsvr.FakeGateway.HANG_UP;
-import static seqsvr.FakeGateway.LASTS_MS;
 import static seqsvr.Connection.Command.NEXT;
 import static seqsvr.Connection.Command.RESERVE;
 import static seqsvr.Connection.Command.STABLE;
+import static seqsvr.FakeGateway.HANG_UP;
+import static seqsvr.FakeGateway.LASTS_MS;
 import static seqsvr.FakeGateway.SILENCE;
 import static seqsvr.FakeGateway.array;
 import static seqsvr.FakeGateway.error;
@@ -215,7 +215,7 @@ class SeqClientTest extends ClientFixture {
     var pool = new Pool(Pool.Limits.COMMANDS, () -> added(handshakes));
     var served = new ArrayList<Boolean>();
     for (boolean isReader : List.of(true, true, false, false))
-      pool.take(isReader).thenRun(() -> served.add(isReader));
+      pool.take(isReader ? STABLE : RESERVE).thenRun(() -> served.add(isReader));
     var connection = new Connection<>(redis.connect());
     handshakes.get(0).complete(connection);
     for (int count = 0; count < 3; count++) pool.giveBack(connection);
