@@ -31,6 +31,8 @@ interface CallTotals {
   calls: number;
   numbers: number;
   plainNumbers: number;
+  /** Settles and cancels. */
+  settles: number;
 }
 type BusyCaller = CallTotals & { readonly caller: string };
 type BusyCounter = CounterName & CallTotals & { readonly callers: readonly BusyCaller[] };
@@ -131,11 +133,11 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
   const unsampled = new Set<string>();
   const byCounter = new Map<bigint | string, Map<string, BusyCaller>>();
   for (const { counter, callers } of [...byNode.values()].flatMap(({ counters }) => counters)) {
-    for (const { caller, forwarder, callCount, numberCount, plainCount } of callers) {
+    for (const { caller, forwarder, callCount, numberCount, plainCount, settleCount } of callers) {
       if (counter === undefined || byNode.has(forwarder)) continue;
       if (forwarder !== '') unsampled.add(forwarder);
       const known = byCounter.get(counter.value) ?? new Map<string, BusyCaller>();
-      const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount };
+      const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount, settles: settleCount };
       const group = callerGroupOf(caller);
       known.set(group, { caller: caller || 'others', ...sumOf([counts, known.get(group) ?? []].flat()) });
       byCounter.set(counter.value, known);
@@ -153,7 +155,7 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
 
 function sumOf(all: readonly CallTotals[]): CallTotals {
   const sum = (field: keyof CallTotals): number => all.reduce((total, counts) => total + counts[field], 0);
-  return { calls: sum('calls'), numbers: sum('numbers'), plainNumbers: sum('plainNumbers') };
+  return { calls: sum('calls'), numbers: sum('numbers'), plainNumbers: sum('plainNumbers'), settles: sum('settles') };
 }
 
 function byCalls(one: CallTotals, other: CallTotals): number {
@@ -167,6 +169,10 @@ const COLUMNS: readonly TableColumn<BusyRow>[] = [
   { title: 'CALLS', cell: ({ calls }) => String(calls) },
   { title: 'NUMBERS', cell: ({ numbers }) => String(numbers) },
   { title: 'PLAIN', cell: ({ plainNumbers }) => String(plainNumbers) },
+  {
+    title: 'UNSETTLED',
+    cell: ({ numbers, plainNumbers, settles }) => String(Math.max(0, numbers - plainNumbers - settles)),
+  },
   { title: 'CALLER', cell: ({ caller }) => caller },
 ];
 

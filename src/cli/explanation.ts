@@ -46,11 +46,12 @@ async function askRedirected<Answer>(
 /** Returns one line for the present hold, and one for each reservation that expired or was late. */
 export function explanationLines(name: CounterName, explanation: ExplainCounterResponse): string[] {
   const { owner, keySlot, leftMs, overdue } = explanation;
-  const counter = `${keySlot === undefined ? `uid ${name.uid}` : `key slot ${keySlot}`} on ${owner}`;
+  const what = keySlot === undefined ? `uid ${name.uid}` : `key ${JSON.stringify(name.key)} in key slot ${keySlot}`;
+  const counter = `${what} on ${owner}`;
   const hold = holdText(name, explanation);
   const lines = [
     hold === undefined
-      ? `${counter}: nothing holds it back`
+      ? `${counter}: no reservation or plain number holds it back now`
       : `${counter} is held back for up to ${secondsText(leftMs)} more, by ${hold}`,
   ];
   for (const { settledAfterMs, ...reservation } of overdue) {

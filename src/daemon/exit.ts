@@ -234,7 +234,7 @@ function tlsAdvice(error: unknown): string | undefined {
   if (fault === 'closed')
     return (
       'the server closed the connection: does the port speak TLS? then give --ca, ' +
-      '--cert and --key; otherwise the node may be starting or stopping'
+      '--cert and --key (--tls-key if the command takes a counter); otherwise the node may be starting or stopping'
     );
   return undefined;
 }

@@ -106,6 +106,7 @@ class RunningSample {
     counts.callCount += 1;
     counts.numberCount += numberCount;
     if (call.type !== 'reserve') counts.plainCount += numberCount;
+    if (call.type === 'settle') counts.settleCount += 1;
   }
 
   result(): SampledCounter[] {
@@ -133,7 +134,14 @@ class RunningSample {
     const key = isFull ? forwarderIn(caller) : group;
     let counts = callers.get(key);
     if (counts === undefined) {
-      counts = { caller: '', forwarder: forwarderIn(caller), callCount: 0, numberCount: 0, plainCount: 0 };
+      counts = {
+        caller: '',
+        forwarder: forwarderIn(caller),
+        callCount: 0,
+        numberCount: 0,
+        plainCount: 0,
+        settleCount: 0,
+      };
       if (callers.size >= 2 * CALLERS_MAX.ofOne) return counts;
       callers.set(key, counts);
     }

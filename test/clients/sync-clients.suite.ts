@@ -25,7 +25,8 @@ const UNEVEN_WRITES = [...times(30, () => 1), 500, 500];
 /** A transaction that stores the body 'slow ...' commits half a second after it has got its number. */
 const SLOW_WRITERS = `
   CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.5); RETURN NULL; END $$;
-  CREATE TRIGGER delay AFTER INSERT OR UPDATE ON notes FOR EACH ROW WHEN (NEW.body LIKE 'slow%') EXECUTE FUNCTION delay()`;
+  CREATE TRIGGER delay AFTER INSERT OR UPDATE ON notes
+    FOR EACH ROW WHEN (NEW.body LIKE 'slow%') EXECUTE FUNCTION delay()`;
 
 describe('the recipes of docs/sync-clients.md (long)', function () {
   this.timeout(LIMIT_MS);
@@ -138,7 +139,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
     expect(Object.keys(await device.notes())).to.have.length(30);
   });
 
-  /** Creates, edits and deletes notes, and syncs after each change. The devices compete for the first 60 seeded notes. */
+  /** Creates, edits and deletes notes, and syncs after each change. All devices edit the first 60 seeded notes. */
   async function use(device: Device, seedOfChoices: number, created: string[]): Promise<void> {
     const random = new SeededRandom(seedOfChoices + 1);
     for (let step = 0; step < CHANGES_PER_PHASE; step++, await pause(random.below(50))) {

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -48,7 +49,6 @@ describe('the page "A message is late or missing"', function () {
       let key: string;
       let warnings: string[];
       let ended: AbortController;
-      let caseCount = 0;
 
       const seqctl = (command: string): Promise<Ran> => {
         const words = command.trim().replace('inbox/ada', key).split(' ').slice(1);
@@ -67,7 +67,7 @@ describe('the page "A message is late or missing"', function () {
         const { stderr } = await seqctl(STABLE);
         const byOwner = causesIn(stderr, 1);
         if (byOwner.length > 0) return { causes: byOwner, text: stderr };
-        expect(stderr).to.include('nothing holds it back');
+        expect(stderr).to.include('no reservation or plain number holds it back now');
         const byLog = causesIn(warnings.join(), 2);
         if (byLog.length > 0) return { causes: byLog, text: warnings.join() };
         const { stdout } = await seqctl(BUSIEST);
@@ -103,7 +103,7 @@ describe('the page "A message is late or missing"', function () {
       after(() => site?.stop());
 
       beforeEach(async () => {
-        [key, warnings, ended] = [`inbox/user-${++caseCount}`, [], new AbortController()];
+        [key, warnings, ended] = [`inbox/${randomUUID()}`, [], new AbortController()];
         client = await SeqClient.connect({ ...site.client, onWarning: (text) => warnings.push(text) });
         const seq = await client.key(key).write(() => undefined);
         await client.key(key).stability({ after: seq - 1n, waitMs: 30_000 });
@@ -126,6 +126,23 @@ describe('the page "A message is late or missing"', function () {
           .and.not.to.match(/inbox\/|job-4711/);
       });
 
+      it('tells a caller that never settles from one that does, also behind a forwarding node', async () => {
+        await repeat('exporter', `SEQ.RESERVE KEY ${key}`);
+        const redis = site.redis();
+        await redis.say('CLIENT SETNAME chat');
+        const sample = seqctl('seqctl seq busiest --key inbox/ada --for 1s');
+        void sample.then(() => ended.abort());
+        while (!ended.signal.aborted) {
+          const [ticket] = (await redis.say(`SEQ.RESERVE KEY ${key}`)) as string[];
+          await redis.say(`SEQ.CANCEL ${ticket}`).then(() => pause(20));
+        }
+        redis.socket.destroy();
+        const { stdout } = await sample;
+        expect(stdout)
+          .to.match(/ (\d+) +\1 +0 +\1 +.*'exporter'/)
+          .and.to.match(/ 0 +[01] +.*'chat'/);
+      });
+
       it('names a slow writer, and so does its own log', async () => {
         let roundCount = 0;
         await client.key(key).write(() => pause(roundCount++ === 0 ? 2 * WRITE_TIMEOUT_MS : 0));
@@ -138,7 +155,7 @@ describe('the page "A message is late or missing"', function () {
         await repeat('forgotten-job', `INCR ${key}`);
         await expectCause('somebody-takes-plain-numbers', /seq busiest/);
         const { stdout } = await seqctl('seqctl seq busiest --key inbox/ada --for 1s');
-        expect(stdout).to.match(/ (\d+) +\1 +\1 +.*'forgotten-job'/);
+        expect(stdout).to.match(/ (\d+) +\1 +\1 +0 +.*'forgotten-job'/);
       });
 
       it('names a hot key and its caller, and counts each call once', async () => {
@@ -182,7 +199,7 @@ describe('the page "A message is late or missing"', function () {
     const site = await startNode();
     try {
       await site.damage();
-      const answers = [String(await site.redis().say('INCR orders'))];
+      const answers = [(await site.redis().say('INCR orders')) as string];
       expect(answers[0]).to.match(/^-LOADING /);
       for (const [offset, path] of [
         [SERVE_OFFSETS.http, '/v1/uids/1:next'],

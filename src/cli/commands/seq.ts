@@ -386,6 +386,7 @@ async function seqStable(
     },
     table: `${stable}\n`,
   });
+  if (latest === 0n && isHumanReadable(args.output)) output.talk('it has no numbers yet');
   if (latest > stable && isHumanReadable(args.output))
     output.talk(`the latest number is ${latest}; it is stable in ${formatDuration(latestStableInMs)} at most`);
   return EXIT.ok;

@@ -15,7 +15,7 @@ const RESERVATION = {
   key: 'text?',
   caller: 'text?',
 };
-const CALL_TOTALS = { calls: 'number', numbers: 'number', plainNumbers: 'number' };
+const CALL_TOTALS = { calls: 'number', numbers: 'number', plainNumbers: 'number', settles: 'number' };
 const OTHER_HISTORY = { ofOtherHistory: ['text'], warnings: ['text'] } as const;
 const VERSION = { generation: 'uint64', value: 'uint64' };
 const GEOMETRY = { firstUid: 'uint64', lastUid: 'uint64', uidsPerSection: 'number' };

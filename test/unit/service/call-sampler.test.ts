@@ -22,15 +22,18 @@ describe('CallSampler', () => {
     const sample = await sampleOf('alloc', (sampler) => {
       sampler.note(['inbox'], NEXT, '10.0.0.1:1');
       sampler.note(['inbox', 7n], { type: 'reserve' }, '10.0.0.1:2');
-      sampler.note(['inbox'], { type: 'stable' }, '10.0.0.2:1');
+      sampler.note(['inbox'], { type: 'settle' }, '10.0.0.2:1');
     });
     expect(mergeSamples([sample]).counters).to.deep.equal([
       {
         key: 'inbox',
-        ...{ calls: 3, numbers: 6, plainNumbers: 5 },
+        calls: 3,
+        numbers: 6,
+        plainNumbers: 5,
+        settles: 1,
         callers: [
-          { caller: '10.0.0.1:2', calls: 2, numbers: 6, plainNumbers: 5 },
-          { caller: '10.0.0.2:1', calls: 1, numbers: 0, plainNumbers: 0 },
+          { caller: '10.0.0.1:2', calls: 2, numbers: 6, plainNumbers: 5, settles: 0 },
+          { caller: '10.0.0.2:1', calls: 1, numbers: 0, plainNumbers: 0, settles: 1 },
         ],
       },
       {
@@ -38,7 +41,8 @@ describe('CallSampler', () => {
         calls: 1,
         numbers: 1,
         plainNumbers: 0,
-        callers: [{ caller: '10.0.0.1:2', calls: 1, numbers: 1, plainNumbers: 0 }],
+        settles: 0,
+        callers: [{ caller: '10.0.0.1:2', calls: 1, numbers: 1, plainNumbers: 0, settles: 0 }],
       },
     ]);
   });

@@ -23,7 +23,7 @@ const MAY: Readonly<Record<Role, RegExp>> = {
   store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot)$|RouteService\/|Health\/)/,
   admin: /^(SeqService\/|InspectService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,
   monitor:
-    /^(InspectService\/Explain|RouteService\/|AdminService\/(GetStatus|ListMembers)$|PlacementService\/(Get|List|Diff)|Health\/)/,
+    /^(Inspect.*Explain|RouteService\/|AdminService\/(GetStatus|ListMembers)$|Placement.*\/(Get|List|Diff)|Health\/)/,
 };
 
 describe('access rules', () => {

@@ -119,6 +119,8 @@ export interface SampledCaller {
   numberCount: number;
   /** The part of `number_count` that has no reservation. An advance counts as one such number. */
   plainCount: number;
+  /** Its settles and cancels. */
+  settleCount: number;
 }
 
 function createBaseExplainCounterRequest(): ExplainCounterRequest {
@@ -614,7 +616,7 @@ export const SampledCounter: MessageFns<SampledCounter> = {
 };
 
 function createBaseSampledCaller(): SampledCaller {
-  return { caller: "", forwarder: "", callCount: 0, numberCount: 0, plainCount: 0 };
+  return { caller: "", forwarder: "", callCount: 0, numberCount: 0, plainCount: 0, settleCount: 0 };
 }
 
 export const SampledCaller: MessageFns<SampledCaller> = {
@@ -633,6 +635,9 @@ export const SampledCaller: MessageFns<SampledCaller> = {
     }
     if (message.plainCount !== 0) {
       writer.uint32(41).double(message.plainCount);
+    }
+    if (message.settleCount !== 0) {
+      writer.uint32(49).double(message.settleCount);
     }
     return writer;
   },
@@ -688,6 +693,14 @@ export const SampledCaller: MessageFns<SampledCaller> = {
             }
 
             message.plainCount = reader.double();
+            continue;
+          }
+          case 6: {
+            if (tag !== 49) {
+              break;
+            }
+
+            message.settleCount = reader.double();
             continue;
           }
         }
