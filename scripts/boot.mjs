@@ -25,6 +25,7 @@ const TASKS = {
   'test:docker': () => runMocha('machines/docker.test'),
   'test:kubernetes': () => runHere(built('kubernetes/main')),
   'docs:api': apiDocs,
+  site,
   bench: () => runHere(built('bench/main')),
   readers: () => runHere(built('jepsen/readers/main')),
   scale: () => runHere(built('scale/main')),
@@ -113,8 +114,14 @@ async function runMatrix() {
   process.exitCode = await testMatrix(args);
 }
 
-/** The client's interface as pages; see scripts/api-docs.mjs. */
+/** Generates the libraries' API references; see scripts/api-docs.mjs. */
 async function apiDocs() {
   const { makeApiDocs } = await import('./api-docs.mjs');
-  process.exitCode = makeApiDocs();
+  makeApiDocs();
+}
+
+/** Builds the manual as a static site; see scripts/site/build.mjs. */
+async function site() {
+  const { buildSite } = await import('./site/build.mjs');
+  buildSite();
 }

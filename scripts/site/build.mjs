@@ -1,0 +1,78 @@
+// `npm run site` builds the manual and the API references as a static site in dist/site. It fails on a broken link.
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { dirname, extname, join, posix } from 'node:path';
+import { API_FOLDER, makeApiDocs } from '../api-docs.mjs';
+import { brokenLinksIn } from './links.mjs';
+import { adaptPage } from './markdown.mjs';
+import { runNpm, runPython } from './tools.mjs';
+
+const CONFIG = 'mkdocs.yml';
+const SOURCE = join('dist', 'site-source');
+const PAGES = join(SOURCE, 'pages');
+const SITE = join('dist', 'site');
+/** Without its own copy, the theme would load Mermaid from another host. */
+const MERMAID = { package: '@mermaid-js/tiny@12.4.0', file: '@mermaid-js/tiny/dist/mermaid.tiny.js' };
+const IMAGE = /\.(png|svg)$/;
+/** The pages of source files would crowd out those of the manual. */
+const NOT_SEARCHED = '---\nsearch:\n  exclude: true\n---\n\n';
+
+export function buildSite() {
+  makeApiDocs({ needsAll: true });
+  for (const folder of [SOURCE, SITE]) rmSync(folder, { recursive: true, force: true });
+  cpSync(API_FOLDER, join(PAGES, 'api'), { recursive: true });
+  cpSync(CONFIG, join(SOURCE, CONFIG));
+  cpSync(fetchMermaid(), join(PAGES, 'assets', 'mermaid.js'));
+  for (const [, page] of readFileSync(CONFIG, 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)) copyPage(page);
+  runPython(['-m', 'zensical', 'build', '--strict', '--config-file', join(SOURCE, CONFIG)]);
+  renameSync(join(SOURCE, 'site'), SITE);
+  const broken = brokenLinksIn(SITE);
+  if (broken.length > 0) throw new Error(`the site has broken links:\n${broken.join('\n')}`);
+  console.log(`the site is in ${SITE}; to read it, run: python3 -m http.server --bind 127.0.0.1 --directory ${SITE}`);
+}
+
+function copyPage(page) {
+  const relink = (link) => {
+    const [path, anchor] = link.split('#');
+    if (path === '' || /^\w+:/.test(path)) return link;
+    const target = copyTarget(posix.join(posix.dirname(page), path).replace(/\/$/, ''));
+    return (
+      posix.relative(posix.dirname(page), target) + (anchor !== undefined && path.endsWith('.md') ? `#${anchor}` : '')
+    );
+  };
+  write(page, adaptPage(readFileSync(page, 'utf8'), relink));
+}
+
+/** Returns where the site has what a link names. A source file or a folder gets a page that shows it. */
+function copyTarget(path) {
+  if (path.endsWith('.md')) return path;
+  if (existsSync(join(path, 'README.md'))) return posix.join(path, 'README.md');
+  if (IMAGE.test(path)) return write(path, readFileSync(path));
+  const text = statSync(path).isDirectory() ? `${readdirSync(path).join('\n')}\n` : readFileSync(path, 'utf8');
+  const fence = '`'.repeat(6);
+  const page = `${NOT_SEARCHED}# ${path}\n\n${fence}${extname(path).slice(1)}\n${text}${fence}\n`;
+  // The generator skips hidden files and folders.
+  return write(`source/${path.replaceAll('.', '-')}.md`, page);
+}
+
+function write(path, content) {
+  mkdirSync(dirname(join(PAGES, path)), { recursive: true });
+  writeFileSync(join(PAGES, path), content);
+  return path;
+}
+
+function fetchMermaid() {
+  const folder = join('node_modules', '.cache', MERMAID.package.replaceAll(/\W/g, '-'));
+  const file = join(folder, 'node_modules', MERMAID.file);
+  if (!existsSync(file)) runNpm(['install', '--prefix', folder, '--no-save', '--no-audit', MERMAID.package]);
+  return file;
+}
