@@ -61,7 +61,7 @@ try_as_unit() {
 
 [ "$(id -u)" = 0 ] || fail 'run this as root'
 [ -d /run/systemd/system ] ||
-  fail 'this machine does not run systemd; see "Other service managers" in docs/operations/setup.md'
+  fail 'this machine does not run systemd; see "Other service managers" in docs/operations/services.md'
 command -v node >/dev/null || fail 'Node.js is not in /usr/local/bin or /usr/bin, where the units look for it'
 node -e 'const [a, b] = process.versions.node.split(".").map(Number);
   process.exit(a > 22 || (a === 22 && b >= 12) || (a === 20 && b >= 19) ? 0 : 1)' ||
@@ -81,7 +81,7 @@ else
     chmod -R u=rwX,go=rX "$release.part"
     (cd "$release.part" && sha256sum --check --quiet SHA256SUMS) || fail "$source is damaged; unpack it again"
     (cd "$release.part" && node -e 'require("classic-level")') ||
-      fail 'the storage engine does not load on this platform; see docs/operations/setup.md'
+      fail 'the storage engine does not load on this platform; see docs/operations/services.md'
     sync -f "$release.part"
     mv -T "$release.part" "$release"
   fi

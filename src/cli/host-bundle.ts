@@ -107,7 +107,7 @@ async function readRelease(
   const notARelease = (why: string, cause?: unknown): SeqError =>
     new SeqError(
       'INVALID_ARGUMENT',
-      `--release must be a seqsvr-server-VERSION.tgz (docs/operations/setup.md), got '${file}': ${why}`,
+      `--release must be a seqsvr-server-VERSION.tgz (docs/operations/services.md), got '${file}': ${why}`,
       { cause },
     );
   let archive: Uint8Array;

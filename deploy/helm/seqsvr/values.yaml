@@ -62,7 +62,7 @@ alloc:
   config: {}
   spread: preferred
   storage: { size: 1Gi, className: '' }
-  # Memory grows with the number of counters in use: see docs/operations/setup.md.
+  # Memory grows with the number of counters in use: see docs/operations/sizing.md.
   resources:
     requests: { cpu: '1', memory: 512Mi }
     limits: { memory: 2Gi }

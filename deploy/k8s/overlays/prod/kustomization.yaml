@@ -34,7 +34,7 @@ patches:
       - op: replace
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
         value: 20Gi
-  # An AllocSvr's memory grows with the number of counters in use: see docs/operations/setup.md.
+  # An AllocSvr's memory grows with the number of counters in use: see docs/operations/sizing.md.
   - target: { kind: StatefulSet, name: alloc }
     patch: |
       - op: replace
