@@ -10,7 +10,6 @@ const PAGES = [
   ...readdirSync(join(projectRoot, FOLDER))
     .filter((name) => name !== 'kubernetes.md')
     .map((name) => `${FOLDER}/${name}`),
-  'SECURITY.md',
 ];
 
 export const ONE_NODE = [`${FOLDER}/one-node.md`];

@@ -21,7 +21,7 @@ import { droppedFrom, issueLeaf, type KeyedCertificate } from './x509.js';
 const BUNDLED = /^(.*hosts[\\/][^\\/]+)[\\/]etc[\\/]tls[\\/]/;
 /** A bundle that a newer one has replaced. */
 const OLD_BUNDLE = /\.old-\d+[\\/]/;
-const ROTATE = 'see "Rotate a CA" in SECURITY.md';
+const ROTATE = 'see "Rotate a CA" in docs/operations/certificates.md';
 
 interface RenewArgs {
   /** Certificate files, or directories that are searched for them. Each NAME.crt needs its NAME.key. */

@@ -71,7 +71,8 @@ export function isExpiring({ fromMs, toMs }: Lifetime, wallMs: number): boolean 
 
 /** Names the command that renews the certificate of `holder`. */
 export function renewalOf(holder: string): string {
-  if (holder.startsWith('ca/')) return `run 'seqctl cert create-ca', and follow "Rotate a CA" in SECURITY.md`;
+  if (holder.startsWith('ca/'))
+    return `run 'seqctl cert create-ca', and follow "Rotate a CA" in docs/operations/certificates.md`;
   if (/^(store\/|alloc\/|admin\/admin$)/.test(holder))
     return "run 'seqctl cert renew nodes' on the directory that init wrote, and install the result on each machine";
   return "run 'seqctl cert renew FILE --ca-cert CA.crt --ca-key CA.key', and install the new certificate and key";

@@ -48,7 +48,7 @@ export class TlsCluster {
     this.cluster = cluster;
   }
 
-  /** Creates the certificates and the token, as SECURITY.md describes. */
+  /** Creates the certificates and the token, as the manual describes. */
   static async prepare(options: ClusterOptions = {}): Promise<TlsCluster> {
     const cluster = await TestCluster.prepare({
       extraPorts: ['redisListen'],
