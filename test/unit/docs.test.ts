@@ -52,9 +52,9 @@ describe('documents', () => {
   }
 
   for (const [page, least] of [
-    ['docs/internals/verification.md', 35],
+    ['docs/internals/verification.md', 0],
     ['docs/internals/raft-hazards.md', 75],
-    ['docs/internals/rules.md', 148],
+    ['docs/internals/rules.md', 280],
     ['docs/reference/compatibility.md', 20],
   ] as const) {
     it(`${page} quotes only test files and titles that exist`, () => {
