@@ -31,7 +31,9 @@ const pages = [
   ...readdirSync(join(projectRoot, 'docs'), { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith('.md'))
     .map((name) => `docs/${name}`),
-  ...readdirSync(join(projectRoot, 'examples')).map((name) => `examples/${name}/README.md`),
+  ...readdirSync(join(projectRoot, 'examples'), { withFileTypes: true }).map((entry) =>
+    entry.isDirectory() ? `examples/${entry.name}/README.md` : `examples/${entry.name}`,
+  ),
 ];
 
 describe('the code blocks in the documentation', function () {

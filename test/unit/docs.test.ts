@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path/posix';
+import { basename, dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
 import { EXCERPT } from '../harness/blocks.js';
 import { hasCommit, RELEASES } from '../harness/releases/released.js';
@@ -18,6 +18,7 @@ const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(f
 const BESIDE_CODE = [
   'deploy',
   'clients',
+  'examples',
   'test',
   'test/sim/corpus',
   ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn),
@@ -129,6 +130,11 @@ describe('documents', () => {
     const links = [...textOf('docs/README.md').matchAll(/\]\(([^)#]+)/g)].map(([, path]) => join('docs', path!));
     // docs/services.md only points to its successor.
     expect(MANUAL.filter((page) => !links.includes(page))).to.have.members(['docs/README.md', 'docs/services.md']);
+  });
+
+  it('has every example in the index of examples', () => {
+    const index = textOf('examples/README.md');
+    for (const folder of foldersIn('examples')) expect(index).to.include(`](${basename(folder)}/README.md)`);
   });
 
   it('names every script in the pages for contributors', () => {
