@@ -28,8 +28,8 @@ type FeedID interface {
 // FeedOptions describes a table to [NewFeed]. Only Read and Seq are required.
 type FeedOptions[ID FeedID, Row any] struct {
 	// Read returns the first limit rows of id whose numbers are above after, ordered by number, from the primary
-	// database. It may return fewer, but not a part of one number's rows, and none ONLY at the end. It runs in the
-	// caller's goroutine, unless the feed is Shared.
+	// database. It may return fewer, but must not split the rows of one number. An empty result MUST mean that no
+	// rows remain. It runs in the caller's goroutine, unless the feed is Shared.
 	Read func(ctx context.Context, id ID, after int64, limit int) ([]Row, error)
 	// Seq returns the number of a row.
 	Seq func(Row) int64

@@ -185,8 +185,9 @@ class Client:
         """Returns the feed of one table, to share. Raises INVALID_ARGUMENT for an invalid option.
 
         `read(id, after, limit)` returns the first `limit` rows of `id` above `after`, ordered by
-        number, from the primary. It may return fewer, but not a part of one number's rows, and none
-        ONLY at the end. `seq(row)` replaces a row's attribute or key `seq`.
+        number, from the primary. It may return fewer, but must not split the rows of one number.
+        An empty result MUST mean that no rows remain.
+        `seq(row)` replaces a row's attribute or key `seq`.
 
         `read` runs in the caller's context, unless `shared` declares that it does not depend on who
         asks: NEVER set that under row-level security. Devices that wait for the same rows then

@@ -31,8 +31,8 @@ export type Awaitable<Value> = Value | PromiseLike<Value>;
 export interface FeedOptions<Row, Id = string> {
   /**
    * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number, from the primary
-   * database. It may return fewer, but not a part of one number's rows, and none ONLY at the end. It runs in the
-   * caller's context, unless the feed is `shared`.
+   * database. It may return fewer, but must not split the rows of one number. An empty result MUST mean that no rows
+   * remain. It runs in the caller's context, unless the feed is `shared`.
    */
   readonly read?: ((id: Id, after: bigint, limit: number) => Awaitable<readonly Row[]>) | undefined;
   /**

@@ -47,7 +47,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   /**
    * Returns the first {@code limit} rows above {@code after}, ordered by number, from the primary
-   * database. It may return fewer, but not a part of one number's rows, and none ONLY at the end.
+   * database. It may return fewer, but must not split the rows of one number. An empty result MUST
+   * mean that no rows remain.
    */
   @FunctionalInterface
   public interface Read<Id, Row> {
