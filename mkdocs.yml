@@ -13,6 +13,7 @@ theme:
 extra_javascript: [assets/mermaid.js]
 markdown_extensions:
   - tables
+  - sane_lists
   - pymdownx.highlight
   - pymdownx.superfences:
       custom_fences:

@@ -23,7 +23,7 @@ const SITE = join('dist', 'site');
 /** Without its own copy, the theme would load Mermaid from another host. */
 const MERMAID = { package: '@mermaid-js/tiny@12.4.0', file: '@mermaid-js/tiny/dist/mermaid.tiny.js' };
 const IMAGE = /\.(png|svg)$/;
-/** The pages of source files would crowd out those of the manual. */
+/** The changelog and the pages of source files would crowd out those of the manual. */
 const NOT_SEARCHED = '---\nsearch:\n  exclude: true\n---\n\n';
 
 export function buildSite() {
@@ -49,7 +49,7 @@ function copyPage(page) {
       posix.relative(posix.dirname(page), target) + (anchor !== undefined && path.endsWith('.md') ? `#${anchor}` : '')
     );
   };
-  write(page, adaptPage(readFileSync(page, 'utf8'), relink));
+  write(page, (page === 'CHANGELOG.md' ? NOT_SEARCHED : '') + adaptPage(readFileSync(page, 'utf8'), relink));
 }
 
 /** Returns where the site has what a link names. A source file or a folder gets a page that shows it. */

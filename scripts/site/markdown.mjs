@@ -25,10 +25,15 @@ export function adaptPage(text, relink) {
     if (item === null && columns.length < depthBefore) lines.push('');
     const own = line.slice(columns.at(-1) ?? 0);
     const isCode = fence !== undefined || opens !== undefined;
-    lines.push(indent < 0 ? '' : ' '.repeat(LEVEL_WIDTH * columns.length) + (isCode ? own : own.replace(LINK, relink)));
+    lines.push(indent < 0 ? '' : ' '.repeat(LEVEL_WIDTH * columns.length) + (isCode ? own : adaptText(own, relink)));
     if (item !== null) columns.push(item[0].length);
     if (opens !== undefined) fence = opens;
     else if (line.trim() === fence) fence = undefined;
   }
   return lines.join('\n');
+}
+
+/** In a table, GitHub needs a backslash before a pipe even inside code, where Python's Markdown would show it. */
+function adaptText(line, relink) {
+  return line.replace(LINK, relink).replaceAll(/`[^`]*`/g, (code) => code.replaceAll(String.raw`\|`, '|'));
 }

@@ -151,6 +151,7 @@ export const RELEASE: readonly Stage[] = [
     serial: timed(files, { 'package/': 7, 'console/': 0.8, 'bench/': 0.1 }),
     waiting: waiting(files, { 'cli/': [2.8, 1], 'plain-grpc/': [2.7, 0.5] }),
   },
+  { name: 'site', serial: timed(files, { 'site/': 2 }) },
   {
     name: 'deploy',
     usesBundle: true,

@@ -137,6 +137,11 @@ describe('documents', () => {
     for (const folder of foldersIn('examples')) expect(index).to.include(`](${basename(folder)}/README.md)`);
   });
 
+  it("has every page in the site's navigation", () => {
+    const listed = [...readFileSync('mkdocs.yml', 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)].map(([, page]) => page);
+    expect(listed).to.have.members([...new Set(PAGES)]);
+  });
+
   it('names every script in the pages for contributors', () => {
     const contributing = ['CONTRIBUTING.md', 'docs/internals/releasing.md', 'test/README.md']
       .map((page) => readFileSync(page, 'utf8'))

@@ -1,0 +1,143 @@
+import { once } from 'node:events';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, type Server } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { extname, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { expect } from 'chai';
+import type { Browser, Page } from 'playwright-core';
+import { launchChromium } from '../harness/processes/chromium.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+import { eventually } from '../harness/until.js';
+
+const SITE = join(projectRoot, 'dist', 'site');
+const SCREENSHOTS = join(projectRoot, 'dist', 'site-screenshots');
+const BUILD_LIMIT_MS = 600_000;
+/** A host of many sites serves each below a path. */
+const BASE = '/seqsvr/';
+const TYPES: Record<string, string> = { '.html': 'text/html', '.css': 'text/css', '.js': 'text/javascript', '.svg': 'image/svg+xml' };
+const SEARCHES = { 'late message': 'docs/late-messages/', backup: 'docs/operations/backups/', unread: 'docs/messenger/' };
+const API_NAMES = {
+  'api/classes/client.SeqClient.html': 'writeMany',
+  'api/python/seqsvr.html': 'write_many',
+  'api/go/': 'Client.WriteMany',
+  'api/java/seqsvr/SeqClient.html': 'writeMany',
+};
+
+const importScript = (name: string) => import(pathToFileURL(join(projectRoot, 'scripts', 'site', name)).href);
+
+describe('the site', function () {
+  this.timeout(60_000);
+  let browser: Browser | undefined;
+  let server: Server | undefined;
+  let root: string;
+
+  before(async function () {
+    this.timeout(BUILD_LIMIT_MS);
+    browser = (await launchChromium()) ?? skip(this, 'Chromium is not installed');
+    await run([process.execPath, 'scripts/boot.mjs', 'site'], { cwd: projectRoot, limitMs: BUILD_LIMIT_MS });
+    server = createServer(({ url = '' }, response) => {
+      const path = new URL(url, 'http://site').pathname.replace(/\/$/, '/index.html');
+      const file = join(SITE, path.slice(BASE.length));
+      if (!path.startsWith(BASE) || !existsSync(file)) response.writeHead(404).end();
+      else response.writeHead(200, { 'content-type': TYPES[extname(file)] ?? 'text/plain' }).end(readFileSync(file));
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    root = `http://127.0.0.1:${(server.address() as AddressInfo).port}${BASE}`;
+  });
+
+  after(async () => {
+    await browser?.close();
+    server?.close();
+  });
+
+  for (const [device, width] of [['phone', 375], ['desktop', 1_280]] as const) {
+    describe(`on a ${device}`, () => {
+      let page: Page;
+      /** The page's errors, its failed requests, and its requests to other hosts. */
+      let complaints: string[];
+
+      const screenshot = (name: string) => page.screenshot({ path: join(SCREENSHOTS, `${device}-${name}.png`) });
+
+      beforeEach(async () => {
+        complaints = [];
+        page = await browser!.newPage({ viewport: { width, height: 800 } });
+        page.on('pageerror', (error) => complaints.push(error.message));
+        page.on('response', (response) => response.status() >= 400 && complaints.push(response.url()));
+        await page.route(({ href }) => !href.startsWith(root), (route) => (complaints.push(route.request().url()), route.abort()));
+      });
+
+      afterEach(async () => {
+        await page.close();
+        expect(complaints).to.deep.equal([]);
+      });
+
+      it('groups the pages by task, and is no wider than the screen', async () => {
+        await page.goto(root);
+        const groups = (await page.locator('.md-tabs__link').allTextContents()).map((text) => text.trim());
+        expect(groups.join(', ')).to.equal('Start, Concepts, Guides for applications, Operations, Reference, Internals');
+        expect(await page.evaluate('document.documentElement.scrollWidth')).to.be.at.most(width);
+        await screenshot('start');
+      });
+
+      it('draws every diagram of the concepts within the screen', async () => {
+        const count = readFileSync(join(projectRoot, 'docs/concepts.md'), 'utf8').split('```mermaid').length - 1;
+        await page.goto(`${root}docs/concepts/`);
+        // The theme replaces each block of code once Mermaid has drawn it.
+        const diagrams = page.locator('div.mermaid');
+        await diagrams.nth(count - 1).waitFor();
+        for (const diagram of await diagrams.all()) {
+          const box = (await diagram.boundingBox())!;
+          expect([box.height > 150, box.x + box.width <= width]).to.deep.equal([true, true]);
+        }
+        await diagrams.nth(1).scrollIntoViewIfNeeded();
+        await screenshot('diagram');
+      });
+
+      for (const [words, wanted] of Object.entries(SEARCHES))
+        it(`finds ${wanted} first for "${words}"`, async () => {
+          await page.goto(root);
+          await page.locator('.md-search__button, .md-header__button[for=__search]').filter({ visible: true }).first().click();
+          await page.getByPlaceholder('Search').fill(words);
+          const first = page.locator('a[href*="?h="]').first();
+          await eventually('the first result fits', async () => expect(await first.getAttribute('href')).to.include(wanted));
+          await screenshot(words.replace(' ', '-'));
+          await first.click();
+          await page.waitForURL(({ pathname }) => pathname === `${BASE}${wanted}`);
+        });
+
+      it('has a reference for each library', async () => {
+        for (const [path, name] of Object.entries(API_NAMES)) {
+          await page.goto(`${root}${path}`);
+          expect(await page.locator('body').textContent(), path).to.include(name);
+          await screenshot(`api-${path.split('/')[1]}`);
+        }
+      });
+    });
+  }
+});
+
+describe("the checks of the site's build", () => {
+  it('report a link to a missing file or anchor', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-site-'));
+    try {
+      mkdirSync(join(folder, 'page'));
+      writeFileSync(join(folder, 'page', 'index.html'), '<h1 id="top">');
+      const links = ['page/', 'page/#top', 'page/#gone', 'gone/', 'https://example.org/'];
+      writeFileSync(join(folder, 'index.html'), links.map((link) => `<a href="${link}">`).join(''));
+      const { brokenLinksIn } = await importScript('links.mjs');
+      expect(brokenLinksIn(folder)).to.deep.equal(['index.html: page/#gone', 'index.html: gone/']);
+    } finally {
+      rmSync(folder, { recursive: true });
+    }
+  });
+
+  it('report the public names of Go that have no comment', async () => {
+    const { goReference } = await importScript('go-reference.mjs');
+    const text = 'package a\n\nText.\n\nvar (\n\t// A is one.\n\tA = 1\n\tB = 2\n)\n\ntype T struct{}\n    T is empty.\n\nfunc (t *T) Run()\n';
+    expect(goReference(text).undocumented).to.deep.equal(['B = 2', 'T.Run']);
+  });
+});
