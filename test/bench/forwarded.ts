@@ -12,8 +12,8 @@ import type { Stage } from './stage.js';
 /** Each way between the gateway and the owner takes this long. */
 const DELAY_MS = 5;
 const WARM_UP_SECONDS = 0.7;
-/** Java's pool of 0.9.0 is fastest at its full size, which takes some seconds with no more callers than that. */
-const JAVA_POOL = { size: 60, growthSeconds: 7 };
+/** Java's pool is fastest at its full size, which takes some seconds with no more callers than that. */
+const JAVA_POOL = { size: 60, growthSeconds: 11 };
 const BURSTS_PER_ROUND = 5;
 const WARM_UP_BURSTS = 10;
 

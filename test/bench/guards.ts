@@ -71,6 +71,8 @@ const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, turn: 2 };
 
 /** Behind a distant gateway, a rate may be lower by these factors than in 0.9.0, and than with fewer callers. */
 const FORWARDED_BOUNDS = { release: 1.3, callers: 2 };
+/** Blocking Python has one command on each connection, and since 0.10.0 keeps a quarter of them for writers. */
+const READERS_SHARE = 0.75;
 
 /** The longest turn of a background task on a fast processor, unless it includes a full garbage collection. */
 export const CHORE_TURN_MAX_MS = 8;
@@ -217,8 +219,12 @@ function forwardedGuards(load: ForwardedLoad): Guard[] {
   return FORWARDED_CALLER_COUNTS.flatMap((callerCount, at) => {
     const name = forwardedName(load, callerCount);
     const slowdown = ratio('callsPerSecond', name, [released, own]);
+    const isCapped = load.library === 'Python with threads' && load.load === 'poll' && callerCount > 1;
+    const bound = isCapped
+      ? Math.round((10 * FORWARDED_BOUNDS.release) / READERS_SHARE) / 10
+      : FORWARDED_BOUNDS.release;
     const beside = hasBaseline(load, callerCount)
-      ? [atMost(`${name}: time for a call relative to ${released}`, FORWARDED_BOUNDS.release, slowdown)]
+      ? [atMost(`${name}: time for a call relative to ${released}`, bound, slowdown)]
       : [];
     const fewer = FORWARDED_CALLER_COUNTS[at - 1];
     if (fewer === undefined) return beside;

@@ -18,8 +18,17 @@ const SCREENSHOTS = join(projectRoot, 'dist', 'site-screenshots');
 const BUILD_LIMIT_MS = 600_000;
 /** A host of many sites serves each below a path. */
 const BASE = '/seqsvr/';
-const TYPES: Record<string, string> = { '.html': 'text/html', '.css': 'text/css', '.js': 'text/javascript', '.svg': 'image/svg+xml' };
-const SEARCHES = { 'late message': 'docs/late-messages/', backup: 'docs/operations/backups/', unread: 'docs/messenger/' };
+const TYPES: Record<string, string> = {
+  '.html': 'text/html',
+  '.css': 'text/css',
+  '.js': 'text/javascript',
+  '.svg': 'image/svg+xml',
+};
+const SEARCHES = {
+  'late message': 'docs/late-messages/',
+  backup: 'docs/operations/backups/',
+  unread: 'docs/messenger/',
+};
 const API_NAMES = {
   'api/classes/client.SeqClient.html': 'writeMany',
   'api/python/seqsvr.html': 'write_many',
@@ -54,7 +63,10 @@ describe('the site', function () {
     server?.close();
   });
 
-  for (const [device, width] of [['phone', 375], ['desktop', 1_280]] as const) {
+  for (const [device, width] of [
+    ['phone', 375],
+    ['desktop', 1_280],
+  ] as const) {
     describe(`on a ${device}`, () => {
       let page: Page;
       /** The page's errors, its failed requests, and its requests to other hosts. */
@@ -67,7 +79,10 @@ describe('the site', function () {
         page = await browser!.newPage({ viewport: { width, height: 800 } });
         page.on('pageerror', (error) => complaints.push(error.message));
         page.on('response', (response) => response.status() >= 400 && complaints.push(response.url()));
-        await page.route(({ href }) => !href.startsWith(root), (route) => (complaints.push(route.request().url()), route.abort()));
+        await page.route(
+          ({ href }) => !href.startsWith(root),
+          (route) => (complaints.push(route.request().url()), route.abort()),
+        );
       });
 
       afterEach(async () => {
@@ -78,7 +93,9 @@ describe('the site', function () {
       it('groups the pages by task, and is no wider than the screen', async () => {
         await page.goto(root);
         const groups = (await page.locator('.md-tabs__link').allTextContents()).map((text) => text.trim());
-        expect(groups.join(', ')).to.equal('Start, Concepts, Guides for applications, Operations, Reference, Internals');
+        expect(groups.join(', ')).to.equal(
+          'Start, Concepts, Guides for applications, Operations, Reference, Internals',
+        );
         expect(await page.evaluate('document.documentElement.scrollWidth')).to.be.at.most(width);
         await screenshot('start');
       });
@@ -100,10 +117,16 @@ describe('the site', function () {
       for (const [words, wanted] of Object.entries(SEARCHES))
         it(`finds ${wanted} first for "${words}"`, async () => {
           await page.goto(root);
-          await page.locator('.md-search__button, .md-header__button[for=__search]').filter({ visible: true }).first().click();
+          await page
+            .locator('.md-search__button, .md-header__button[for=__search]')
+            .filter({ visible: true })
+            .first()
+            .click();
           await page.getByPlaceholder('Search').fill(words);
           const first = page.locator('a[href*="?h="]').first();
-          await eventually('the first result fits', async () => expect(await first.getAttribute('href')).to.include(wanted));
+          await eventually('the first result fits', async () =>
+            expect(await first.getAttribute('href')).to.include(wanted),
+          );
           await screenshot(words.replace(' ', '-'));
           await first.click();
           await page.waitForURL(({ pathname }) => pathname === `${BASE}${wanted}`);
@@ -137,7 +160,8 @@ describe("the checks of the site's build", () => {
 
   it('report the public names of Go that have no comment', async () => {
     const { goReference } = await importScript('go-reference.mjs');
-    const text = 'package a\n\nText.\n\nvar (\n\t// A is one.\n\tA = 1\n\tB = 2\n)\n\ntype T struct{}\n    T is empty.\n\nfunc (t *T) Run()\n';
+    const text =
+      'package a\n\nText.\n\nvar (\n\t// A is one.\n\tA = 1\n\tB = 2\n)\n\ntype T struct{}\n    T is empty.\n\nfunc (t *T) Run()\n';
     expect(goReference(text).undocumented).to.deep.equal(['B = 2', 'T.Run']);
   });
 });

@@ -138,7 +138,9 @@ describe('documents', () => {
   });
 
   it("has every page in the site's navigation", () => {
-    const listed = [...readFileSync('mkdocs.yml', 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)].map(([, page]) => page);
+    const listed = [...readFileSync('mkdocs.yml', 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)].map(
+      ([, page]) => page,
+    );
     expect(listed).to.have.members([...new Set(PAGES)]);
   });
 
