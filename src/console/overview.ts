@@ -556,13 +556,13 @@ function certificateCheck(statuses: readonly GetStatusResponse[]): OverviewCheck
 
 function readerCheck({ stableLagMs, plainHeldCount = 0, isPartial }: Traffic, table: RoutingTable): OverviewCheck {
   const check = { title: 'Readers', details: [], runbook: 'SeqsvrStableTrails' };
-  if (stableLagMs === undefined) return { ...check, value: 'unknown', verdict: 'none' };
   const value = stableLagMs === 0 ? 'no open reservation' : `trail by ${stableLagMs} ms`;
-  const isTrailing = stableLagMs > writeTimeoutMsOf(table) / 2;
+  const isTrailing = (stableLagMs ?? 0) > writeTimeoutMsOf(table) / 2;
   const plain = `wait for plain numbers on ${plainHeldCount} ${plainHeldCount === 1 ? 'counter' : 'counters'}`;
   if (plainHeldCount > 0) return { ...check, value: isTrailing ? `${value}, and ${plain}` : plain, verdict: 'warn' };
   if (isTrailing) return { ...check, value, verdict: 'warn' };
-  return { ...check, ...(isPartial ? { value: 'unknown', verdict: 'none' } : { value, verdict: 'ok' }) };
+  if (stableLagMs === undefined || isPartial) return { ...check, value: 'unknown', verdict: 'none' };
+  return { ...check, value, verdict: 'ok' };
 }
 
 function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus | undefined): OverviewCheck {

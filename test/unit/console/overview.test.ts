@@ -59,6 +59,7 @@ describe('the console overview', () => {
     ['Certificates', 'expired', 'bad', { vitals: { certificateSecondsLeft: { listen: -1 } } }],
     ['Certificates', 'not reported', 'none', { status: { vitals: undefined } }],
     ['Readers', 'trail by 6000 ms', 'warn', { vitals: { stableLagMs: 6_000 } }],
+    ['Readers', 'wait for plain numbers on 6 counters', 'warn', { vitals: { stableLagMs: 0, plainHeldCount: 3 } }],
     ['Versions', '0.2.0, level 2', 'ok', {}],
     ['Alarm', 'NOSPACE', 'bad', { status: { alarms } }],
   ];
