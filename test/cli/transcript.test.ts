@@ -73,6 +73,8 @@ const STEPS: readonly Step[] = [
   { line: 'seq current 42', kind: 'CurrentSequence' },
   { line: 'seq tail 42 -n 1', kind: 'CurrentSequence' },
   { line: 'seq stable 42', kind: 'StableSequence' },
+  { line: 'seq busiest --for 100ms', kind: 'BusiestCounters' },
+  { line: 'seq busiest --for 2m', codes: [2], says: '--for must be between' },
   { line: 'seq stable 42 --wait 2m', codes: [2], says: '--wait must be at most' },
   { line: 'seq next --key invoice-2026', kind: 'Sequence' },
   { line: 'seq next --key 007 -n 5', kind: 'Sequence' },

@@ -235,7 +235,7 @@ describe('the backups of a single node that has started on an empty volume', fun
   it('keep the snapshots of the cluster that had the counters', async () => {
     const [data, folder] = [production.path('data'), production.path('backup')];
     const metrics = production.path('backup.prom');
-    const flags = `--dir ${folder} --metrics-file ${metrics} -o json --endpoints ${production.addressOf(1)}`;
+    const flags = `--dir ${folder} --metrics-file ${metrics} --endpoints ${production.addressOf(1)}`;
     const line = `snapshot schedule --once --keep 2 ${flags}`;
     mkdirSync(folder);
     for (const isEmptied of [false, true]) {
@@ -243,15 +243,15 @@ describe('the backups of a single node that has started on an empty volume', fun
       production.running.set(1, node);
       await node.logged('processReady');
       for (let hour = 0; hour < 3; hour += 1) {
-        const { code, stdout, stderr } = await runProgram(PROGRAM, line.split(' '));
+        const { code, stderr } = await runProgram(PROGRAM, line.split(' '));
         expect([code, stderr.includes('holds another history')], stderr).to.deep.equal([0, isEmptied]);
-        expect(JSON.parse(stdout).ofOtherHistory).to.have.length(isEmptied ? 2 : 0);
       }
       expect(readFileSync(metrics, 'utf8')).to.include(
         `\nseqsvr_backup_other_history_snapshots ${isEmptied ? 2 : 0}\n`,
       );
       const listed = await runProgram(PROGRAM, ['snapshot', 'list', folder, '-o', 'json']);
-      expect(JSON.parse(listed.stdout).warnings).to.have.length(isEmptied ? 1 : 0);
+      const { ofOtherHistory, warnings } = JSON.parse(listed.stdout);
+      expect([ofOtherHistory.length, warnings.length]).to.deep.equal(isEmptied ? [2, 1] : [0, 0]);
       await production.kill(1);
       rmSync(data, { recursive: true });
     }

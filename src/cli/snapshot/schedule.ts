@@ -143,24 +143,17 @@ export async function snapshotList(
     }
   }
   const isFresh = youngestMs <= (maxAgeMs ?? Number.MAX_VALUE);
-  const history = historyReportOf(backups);
+  const newest = backups.find((backup) => backup.state === 'good');
+  const warnings = newest === undefined ? [] : otherHistoryWarnings(backups, newest.history);
+  const ofOtherHistory = ofOtherHistories(backups).map(({ path }) => path);
   print(output, format, {
     kind: 'SnapshotList',
-    body: { folder, isFresh, snapshots: rows, ...history },
+    body: { folder, isFresh, snapshots: rows, ofOtherHistory, warnings },
     table: renderTable(COLUMNS, rows),
   });
-  for (const warning of history.warnings) output.talk(`warning: ${warning}`);
+  for (const warning of warnings) output.talk(`warning: ${warning}`);
   if (!isFresh) output.talk(staleText(folder, youngestMs, maxAgeMs));
   return isFresh ? EXIT.ok : EXIT.unhealthy;
-}
-
-/** Names the snapshots that the newest good one does not continue, as after a node has lost its volume. */
-function historyReportOf(backups: readonly Backup[]): { ofOtherHistory: string[]; warnings: string[] } {
-  const newest = backups.find((backup) => backup.state === 'good');
-  return {
-    ofOtherHistory: ofOtherHistories(backups).map(({ path }) => path),
-    warnings: newest === undefined ? [] : otherHistoryWarnings(backups, newest.history),
-  };
 }
 
 /** Returns the delay until the next backup. A failure is retried early, so a short outage skips no whole interval. */
@@ -222,12 +215,7 @@ async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Prom
   const removed = await prune(backups, { keep: args.keep, current: backup.history });
   const more = removed.length === 0 ? '' : `; removed ${removed.length} old`;
   voices.output.talk(`saved ${path}: ${saved.fileBytes} bytes at index ${saved.index}${more}`);
-  const history = historyReportOf(backups);
-  if (!isHumanReadable(args.output)) {
-    const body = { file: path, index: saved.index, clusterId: backup.history.clusterId, removed, ...history };
-    printStreamed(voices.output, args.output, { kind: 'ScheduledSnapshot', body, table: '' });
-  }
-  for (const warning of history.warnings) voices.output.talk(`warning: ${warning}`);
+  for (const warning of otherHistoryWarnings(backups, backup.history)) voices.output.talk(`warning: ${warning}`);
 }
 
 /** Returns the exit code of a stopped schedule, and warns if the backups are stale. */

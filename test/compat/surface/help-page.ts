@@ -44,10 +44,16 @@ export function lostSince(before: HelpPage, now: HelpPage): string[] {
   });
   const gone = before.words.slice(now.words.length).map((word) => `${word} is gone`);
   const flags = [...before.flags].flatMap(([name, flag]) =>
-    lostOf(flag, now.flags.get(name)).map((what) => `--${name} ${what}`),
+    lostOf(flag, flagIn(now, name)).map((what) => `--${name} ${what}`),
   );
   const demanded = [...now.flags].filter(([name, { marks }]) => marks.has('required') && !before.flags.has(name));
   return [...words, ...gone, ...flags, ...demanded.map(([name]) => `--${name} must be given, and was not there`)];
+}
+
+/** For a command on a counter, --key is also --tls-key, and the help lists their variable only with the latter. */
+function flagIn({ flags }: HelpPage, name: string): Flag | undefined {
+  const flag = flags.get(name);
+  return flag && name === 'key' ? { ...flag, variable: flag.variable ?? flags.get('tls-key')?.variable } : flag;
 }
 
 function lostOf(before: Flag, now: Flag | undefined): string[] {

@@ -16,7 +16,6 @@ const RESERVATION = {
   caller: 'text?',
 };
 const CALL_TOTALS = { calls: 'number', numbers: 'number', plainNumbers: 'number', settles: 'number' };
-const OTHER_HISTORY = { ofOtherHistory: ['text'], warnings: ['text'] } as const;
 const VERSION = { generation: 'uint64', value: 'uint64' };
 const GEOMETRY = { firstUid: 'uint64', lastUid: 'uint64', uidsPerSection: 'number' };
 const KEY_RUN = { firstSection: 'number', lastSection: 'number' };
@@ -266,6 +265,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
       raisesPerSecond: 'number?',
       latencyP99Ms: 'number?',
       stableLagMs: 'number?',
+      plainHeldCount: 'number?',
       ...CALL_RATES,
       errorRate: 'number?',
       isPartial: 'boolean',
@@ -555,9 +555,9 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     folder: 'text',
     isFresh: 'boolean',
     snapshots: [{ file: 'text', state: 'text', age: 'text', index: 'text', clusterId: 'text', note: 'text' }],
-    ...OTHER_HISTORY,
+    ofOtherHistory: ['text'],
+    warnings: ['text'],
   },
-  ScheduledSnapshot: { file: 'text', index: 'uint64', clusterId: 'text', removed: ['text'], ...OTHER_HISTORY },
   Import: {
     source: 'text',
     mode: 'text',
