@@ -160,8 +160,8 @@ describe("the checks of the site's build", () => {
 
   it('report the public names of Go that have no comment', async () => {
     const { goReference } = await importScript('go-reference.mjs');
-    const text =
-      'package a\n\nText.\n\nvar (\n\t// A is one.\n\tA = 1\n\tB = 2\n)\n\ntype T struct{}\n    T is empty.\n\nfunc (t *T) Run()\n';
+    const variables = 'var (\n\t// A is one.\n\tA = 1\n\tB = 2\n)';
+    const text = ['package a', variables, 'type T struct{}\n    T is empty.', 'func (t *T) Run()'].join('\n\n');
     expect(goReference(text).undocumented).to.deep.equal(['B = 2', 'T.Run']);
   });
 });

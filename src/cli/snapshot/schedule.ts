@@ -16,15 +16,7 @@ import {
   verifyBackup,
 } from '../../store/snapshot/retention.js';
 import type { ConnectionArgs } from '../connection.js';
-import {
-  type TableColumn,
-  type Format,
-  isHumanReadable,
-  type Output,
-  print,
-  printStreamed,
-  renderTable,
-} from '../output.js';
+import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
 import type { Streams } from '../terminal.js';
 import { requireFolder, save } from './save.js';
