@@ -117,11 +117,7 @@ describe('the site', function () {
       for (const [words, wanted] of Object.entries(SEARCHES))
         it(`finds ${wanted} first for "${words}"`, async () => {
           await page.goto(root);
-          await page
-            .locator('.md-search__button, .md-header__button[for=__search]')
-            .filter({ visible: true })
-            .first()
-            .click();
+          await page.getByRole('button', { name: 'Search' }).click();
           await page.getByPlaceholder('Search').fill(words);
           const first = page.locator('a[href*="?h="]').first();
           await eventually('the first result fits', async () =>

@@ -29,6 +29,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -141,10 +142,15 @@ class SeqClientTest extends ClientFixture {
   @Test
   void callersOfNextShareSoonerAtThePrimaryThanAtANodeThatForwards() {
     for (var rank : List.of(Health.Rank.PRIMARY, Health.Rank.READY)) {
-      var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
+      Supplier<CompletableFuture<? extends Connection<?>>> connect =
+          () -> {
+            var connection = new Connection<>(redis.connect());
+            connection.report = new Health(rank, null, false);
+            return completedFuture(connection);
+          };
+      var pool = new Pool(UNPACED, connect);
       var held = Stream.generate(() -> pool.take(NEXT).join()).limit(Pool.REUSED_MAX).toList();
       var waiting = List.of(pool.take(NEXT), pool.take(NEXT));
-      held.get(0).report = new Health(rank, null, false);
       pool.giveBack(held.get(0));
       assertEquals(rank == Health.Rank.PRIMARY, waiting.get(1).isDone());
     }
