@@ -190,6 +190,22 @@ describe('the console in a browser', function () {
     await sees('#stableLagMs .big', 'unknown');
   });
 
+  it('counts the counters that plain numbers hold back, in the singular and the plural', async () => {
+    let plainHeldCount = 1;
+    const sample = () => sampleOf({ allocCount: 1, owners: [0], vitals: { stableLagMs: 0, plainHeldCount } });
+    const monitor = new Monitor(clock, async () => sample());
+    const handler = new ConsoleHandler({ overview: () => monitor.overview() });
+    const server = await AdminServer.startConsole({ address: '127.0.0.1:0', clock, console: handler, onBug: fail });
+    try {
+      await open(`http://${server.address}/`);
+      await sees('#plainHeldCount .big', /\b1counter$/);
+      plainHeldCount = 2;
+      await sees('#plainHeldCount .big', /\b2counters$/);
+    } finally {
+      await server.close();
+    }
+  });
+
   describe('of a cluster with TLS', () => {
     let cluster: Awaited<ReturnType<typeof startSecureCluster>>;
     before(async () => {

@@ -45,9 +45,12 @@ export class Tile {
    * `isTrouble`: any value above 0 is bad. `isCount`: the figure is a sum, so it is a lower bound if nodes are missing.
    * `isState`: the figure has a meaning even while there are no calls.
    */
-  constructor(field, { unit = '', scale = 1, isTrouble = false, isCount = false, isState = false } = {}) {
+  constructor(
+    field,
+    { unit = '', singular = unit, scale = 1, isTrouble = false, isCount = false, isState = false } = {},
+  ) {
     this.#field = field;
-    this.#options = { unit, scale, isTrouble, isCount, isState };
+    this.#options = { unit, singular, scale, isTrouble, isCount, isState };
     const box = find(`#${field} .chart`);
     const colour = isTrouble ? UNSERVED : PALETTE[0];
     const clockTime = (atMs) => new Date(atMs).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' });
@@ -103,7 +106,7 @@ export class Tile {
   #showValue() {
     const latest = this.#points.at(-1);
     if (latest === undefined) return;
-    const { unit, isTrouble, isCount, isState } = this.#options;
+    const { unit, singular, isTrouble, isCount, isState } = this.#options;
     const { atMs, value, traffic } = this.#points[this.#plot.cursor.idx] ?? latest;
     const age = atMs < latest.atMs && ` ${Math.round((latest.atMs - atMs) / 1000)} s ago`;
     const isIdle = traffic.isPartial === false && traffic.numbersPerSecond === 0 && !isState;
@@ -116,7 +119,7 @@ export class Tile {
             isCount && traffic.isPartial && '≥ ',
             numberText(value),
           );
-    render(`#${this.#field} .big`, figure, element('span', {}, value !== null && unit, age));
+    render(`#${this.#field} .big`, figure, element('span', {}, value !== null && (value === 1 ? singular : unit), age));
   }
 }
 

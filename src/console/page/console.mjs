@@ -16,7 +16,7 @@ const tiles = [
   new Tile('latencyP99Ms', { unit: 'ms' }),
   new Tile('raisesPerSecond'),
   new Tile('stableLagMs', { unit: 'ms', isState: true }),
-  new Tile('plainHeldCount', { unit: 'counters', isCount: true, isState: true }),
+  new Tile('plainHeldCount', { unit: 'counters', singular: 'counter', isCount: true, isState: true }),
 ];
 const drawings = [...tiles, new OwnershipMap()];
 let overview;
