@@ -11,6 +11,7 @@ import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { RespClient } from '../harness/interfaces/resp.js';
+import { freePorts } from '../harness/ports.js';
 import { Database, insert, tryRaise } from '../harness/processes/mark-database.js';
 import type { Product } from '../harness/processes/sql-pool.js';
 import { startSqlServer } from '../harness/processes/sql-server.js';
@@ -194,6 +195,40 @@ describe('the page "A message is late or missing"', function () {
       });
     });
   }
+
+  it("names a separate gateway's caller, or says how to find it if the stores have no admin port", async () => {
+    const cluster = await TestCluster.start({ stores: 1, allocs: 2, gateways: 1, extraPorts: ['redisListen'] });
+    const redis = new RespClient(cluster.addressOf('gateway-1', 'redisListen'));
+    const sampleAt = async (endpoint: string): Promise<Ran> => {
+      const ended = new AbortController();
+      const sample = runProgram(PROGRAM, ['seq', 'busiest', '--for', '1s', '--endpoints', endpoint]);
+      void sample.then(() => ended.abort());
+      while (!ended.signal.aborted) await redis.say('INCR stats/views').then(() => pause(5));
+      return sample;
+    };
+    const onlyTracker = /^COUNTER.*\nkey stats\/views .*'tracker'.*\n$/;
+    try {
+      await redis.say('CLIENT SETNAME tracker');
+      const hidden = await sampleAt(cluster.storeEndpoints);
+      expect(hidden.stdout).to.include('key stats/views').and.not.to.include('tracker');
+      expect(hidden.stderr).to.match(/gateway-1.* hides its callers/);
+      expect((await sampleAt(cluster.addressOf('gateway-1'))).stdout).to.match(onlyTracker);
+
+      await cluster.stop('store-1');
+      const [adminPort] = await freePorts(1);
+      cluster.editConfig('store-1', (config) => ({ ...config, adminListen: `127.0.0.1:${adminPort}` }));
+      await cluster.startAll();
+      const found = await until('the gateway has checked in', LIMIT_MS, async () => {
+        const sample = await sampleAt(cluster.storeEndpoints);
+        return sample.stdout.includes('tracker') ? sample : undefined;
+      });
+      expect(found.stdout).to.match(onlyTracker);
+      expect(found.stderr).not.to.include('warning');
+    } finally {
+      redis.socket.destroy();
+      await cluster.dispose();
+    }
+  });
 
   it('names damaged data on every port of a node, without a path', async () => {
     const site = await startNode();
