@@ -1,4 +1,5 @@
 import { EventEmitter } from 'node:events';
+import { Metadata } from '@grpc/grpc-js';
 import type { Service } from '../../src/rpc/server/service.js';
 import type { SeededRandom } from '../harness/seeded-random.js';
 import type { Frame } from './frames.js';
@@ -62,6 +63,7 @@ export class Call {
       handle(
         {
           request,
+          metadata: new Metadata(),
           getDeadline: () => deadline,
           getPeer: () => '10.0.0.1:1',
           getAuthContext: () => ({}),
