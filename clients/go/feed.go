@@ -129,7 +129,7 @@ func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.D
 // More is true.
 //
 // Ids fail individually. The whole call returns the code INVALID_ARGUMENT for too many ids or inside a [Transaction],
-// ErrClosed, the cause of ctx, or the error of [Client.Stable] if seqsvr answers for no id.
+// ErrClosed, the cause of ctx, or the error of [Client.Stable] if that call would fail for every id.
 func (f *Feed[ID, Row]) SyncMany(ctx context.Context, cursors iter.Seq2[ID, string]) (SyncManyResult[ID, Row], error) {
 	if cursors == nil {
 		return SyncManyResult[ID, Row]{}, invalid("SyncMany needs cursors, got nil")

@@ -61,7 +61,7 @@ export interface SyncManyFeed<Row, Id = string> extends ClosableFeed<Row, Id> {
    * further read once it has `pageSize` rows or has read 100 ids, so call it again while `more` is true.
    *
    * Ids fail individually. The whole call rejects with INVALID_ARGUMENT for too many ids or inside a transaction, with
-   * ABORTED or CLOSED, and like Counter.stable() if seqsvr answers for no id.
+   * ABORTED or CLOSED, and like Counter.stable() if that call would fail for every id.
    */
   syncMany(cursors: FeedCursors<Id>, options?: Pick<SyncOptions, 'signal'>): Promise<SyncManyResult<Row, Id>>;
 }

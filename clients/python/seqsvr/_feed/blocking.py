@@ -51,7 +51,7 @@ class Feed:
         `page_size` rows or has read 100 ids, so call it again while `more` is true.
 
         Ids fail individually. The whole call raises INVALID_ARGUMENT for too many ids or inside a
-        transaction, CLOSED, or the error of `Client.stable` if seqsvr answers for no id.
+        transaction, CLOSED, or the error of `Client.stable` if that would fail for every id.
         """
         return run(BatchPoll(self._table, copy_context()).run(cursors))
 

@@ -210,7 +210,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
    * ids, so call it again while the result has {@code more}.
    *
    * <p>Ids fail individually. The whole call fails with CLOSED, and like {@link
-   * SeqClient#stable(Counter, long)} if seqsvr answers for no id.
+   * SeqClient#stable(Counter, long)} if that call would fail for every id.
    *
    * @throws IllegalArgumentException for too many ids, and inside a transaction like sync
    */
