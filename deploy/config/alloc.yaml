@@ -75,7 +75,7 @@ limits:
 # adminListen: 127.0.0.1:7092
 
 # The listen address for HTTP/JSON, which serves every counter. Default: none. It accepts the same
-# certificates and tokens as `listen` and rejects requests from web pages. OPERATIONS.md describes its endpoints.
+# certificates and tokens as `listen` and rejects requests from web pages. docs/http.md describes its endpoints.
 # httpListen: 127.0.0.1:7093
 
 # The listen address of the Redis port, which serves every counter. Default: none. It accepts the same certificates

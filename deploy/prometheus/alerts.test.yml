@@ -922,7 +922,7 @@ tests:
           - exp_labels: { severity: warning, set: s }
             exp_annotations:
               summary: The newest backup of set 's' is 2h 10m 0s old
-              description: Twice as old as the schedule of OPERATIONS.md makes it. Change the number with the schedule.
+              description: The default schedule saves one every hour. If yours differs, change this alert's limit.
               runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
   # Nobody ever takes one.

@@ -1,4 +1,4 @@
-# Alerts on seqsvr's own metrics (OPERATIONS.md, "Metrics and probes"). Load recording.yml too. severity is critical
+# Alerts on seqsvr's own metrics (docs/operations/monitoring.md). Load recording.yml too. severity is critical
 # (numbers do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in
 # this package: put the address in front of it at which your people read it. Give the targets of each cluster their own
 # label `set`.
@@ -639,7 +639,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The newest backup of set '{{ $labels.set }}' is {{ $value | humanizeDuration }} old
-          description: Twice as old as the schedule of OPERATIONS.md makes it. Change the number with the schedule.
+          description: The default schedule saves one every hour. If yours differs, change this alert's limit.
           runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
       - alert: SeqsvrBackupMissing

@@ -148,7 +148,7 @@ export const checkCommand = defineNoun({
           default: 's',
           describe:
             'Load size: s, m, l or xl (1,000, 20,000, 100,000 or 500,000 numbers per second); ' +
-            'see Sizing in OPERATIONS.md',
+            'see docs/operations/sizing.md',
           requiresArg: true,
         },
       },
