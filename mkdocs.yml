@@ -11,6 +11,7 @@ theme:
     - { media: '(prefers-color-scheme: light)', scheme: default }
     - { media: '(prefers-color-scheme: dark)', scheme: slate }
 extra_javascript: [assets/mermaid.js]
+extra_css: [assets/style.css]
 markdown_extensions:
   - tables
   - sane_lists
@@ -93,13 +94,13 @@ nav:
           - docs/reference/config.md
           - docs/reference/metrics.md
           - docs/reference/events.md
-      - APIs:
+      - Generated API references:
           - Node: api/index.html
           - Python: api/python/seqsvr.html
           - Go: api/go/README.md
           - Java: api/java/seqsvr/package-summary.html
       - Clients:
-          - docs/client-reference.md
+          - More on the Node client: docs/client-reference.md
           - docs/reference/errors.md
           - docs/reference/scopes.md
       - Protocols:
@@ -116,7 +117,6 @@ nav:
       - docs/internals/rules.md
       - docs/internals/raft-hazards.md
       - docs/internals/timeouts.md
-      - docs/services.md
       - Source folders:
           - src/raft/README.md
           - src/store/README.md
@@ -131,3 +131,4 @@ nav:
           - test/clients/README.md
           - test/bench/README.md
           - test/sim/corpus/README.md
+      - Moved pages: docs/services.md

@@ -48,7 +48,8 @@ function generateNode() {
     ...each('--intentionallyNotExported', UNNAMED),
     ...each('--requiredToBeDocumented', DOCUMENTED_KINDS),
     ...'--tsconfig tsconfig.json --readme none --excludePrivate --excludeExternals --disableSources'.split(' '),
-    ...`--validation.notDocumented --treatWarningsAsErrors --name seqsvr-client --out ${API_FOLDER}`.split(' '),
+    ...`--validation.notDocumented --treatWarningsAsErrors --out ${API_FOLDER}`.split(' '),
+    ...['--name', 'seqsvr/client and seqsvr/testing'],
   ]);
   return join(API_FOLDER, 'index.html');
 }

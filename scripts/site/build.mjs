@@ -10,7 +10,7 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, extname, join, posix } from 'node:path';
+import { dirname, extname, join, posix, sep } from 'node:path';
 import { API_FOLDER, makeApiDocs } from '../api-docs.mjs';
 import { brokenLinksIn } from './links.mjs';
 import { adaptPage } from './markdown.mjs';
@@ -25,12 +25,16 @@ const MERMAID = { package: '@mermaid-js/tiny@12.4.0', file: '@mermaid-js/tiny/di
 const IMAGE = /\.(png|svg)$/;
 /** The changelog and the pages of source files would crowd out those of the manual. */
 const NOT_SEARCHED = '---\nsearch:\n  exclude: true\n---\n\n';
+const BACK_LINK_STYLE =
+  'position: fixed; right: 12px; bottom: 12px; z-index: 99; padding: 6px 12px; border-radius: 6px; ' +
+  'background: #4051b5; color: #fff; font: 14px sans-serif; text-decoration: none';
 
 export function buildSite() {
   makeApiDocs({ needsAll: true });
   for (const folder of [SOURCE, SITE]) rmSync(folder, { recursive: true, force: true });
-  cpSync(API_FOLDER, join(PAGES, 'api'), { recursive: true });
+  copyApiReferences();
   cpSync(CONFIG, join(SOURCE, CONFIG));
+  cpSync(join('scripts', 'site', 'style.css'), join(PAGES, 'assets', 'style.css'));
   cpSync(fetchMermaid(), join(PAGES, 'assets', 'mermaid.js'));
   for (const [, page] of readFileSync(CONFIG, 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)) copyPage(page);
   runPython(['-m', 'zensical', 'build', '--strict', '--config-file', join(SOURCE, CONFIG)]);
@@ -38,6 +42,16 @@ export function buildSite() {
   const broken = brokenLinksIn(SITE);
   if (broken.length > 0) throw new Error(`the site has broken links:\n${broken.join('\n')}`);
   console.log(`the site is in ${SITE}; to read it, run: python3 -m http.server --bind 127.0.0.1 --directory ${SITE}`);
+}
+
+/** The generators write sites of their own, so each of their pages gets a link back to the manual. */
+function copyApiReferences() {
+  const folder = join(PAGES, 'api');
+  cpSync(API_FOLDER, folder, { recursive: true });
+  for (const name of readdirSync(folder, { recursive: true }).filter((each) => each.endsWith('.html'))) {
+    const link = `<a href="${'../'.repeat(name.split(sep).length)}" style="${BACK_LINK_STYLE}">Back to the manual</a>`;
+    writeFileSync(join(folder, name), readFileSync(join(folder, name), 'utf8').replace('</body>', `${link}</body>`));
+  }
 }
 
 function copyPage(page) {

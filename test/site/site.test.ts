@@ -26,6 +26,7 @@ const TYPES: Record<string, string> = {
 };
 const SEARCHES = {
   'late message': 'docs/late-messages/',
+  'message arrived late': 'docs/late-messages/',
   backup: 'docs/operations/backups/',
   unread: 'docs/messenger/',
 };
@@ -123,16 +124,28 @@ describe('the site', function () {
           await eventually('the first result fits', async () =>
             expect(await first.getAttribute('href')).to.include(wanted),
           );
-          await screenshot(words.replace(' ', '-'));
+          await screenshot(words.replaceAll(' ', '-'));
           await first.click();
           await page.waitForURL(({ pathname }) => pathname === `${BASE}${wanted}`);
         });
 
-      it('has a reference for each library', async () => {
+      it('keeps each name in a table on one line', async () => {
+        await page.goto(`${root}docs/reference/metrics/`);
+        const names = page.locator('td:first-child > code');
+        const lineCounts = await names.evaluateAll((all) => all.map((name) => name.getClientRects().length));
+        expect([...new Set(lineCounts)]).to.deep.equal([1]);
+        await names.first().scrollIntoViewIfNeeded();
+        await screenshot('table');
+      });
+
+      it('has a reference for each library, which leads back to the manual', async () => {
         for (const [path, name] of Object.entries(API_NAMES)) {
           await page.goto(`${root}${path}`);
           expect(await page.locator('body').textContent(), path).to.include(name);
           await screenshot(`api-${path.split('/')[1]}`);
+          // The reference for Go is a page of the manual itself.
+          if (path.endsWith('.html')) await page.getByRole('link', { name: 'Back to the manual' }).click();
+          await page.locator('.md-header').waitFor();
         }
       });
     });
