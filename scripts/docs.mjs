@@ -102,7 +102,7 @@ async function commandsPage() {
 
 Generated from each command's \`--help\` by \`npm run docs\`. \`seqctl\` and \`seqsvr\` are the same program.
 Run a command with \`--help\` for examples.
-[Output for programs](#output-for-programs) describes exit codes, contexts and the JSON output.
+See also the [exit codes](#exit-codes-of-commands), and [contexts and the JSON output](#output-for-programs).
 
 ${Object.keys(NOUNS)
   .map((noun) => `[${noun}](#${noun})`)
@@ -206,7 +206,20 @@ function outputSection() {
   const kinds = Object.entries(JSON_SHAPES).map(
     ([kind, shape]) => `${kind}: ${shapeText(shape, { path: kind, seen })}`,
   );
-  return `## Output for programs
+  return `## Exit codes of commands
+
+| exit code | meaning |
+|---|---|
+| 0 | Success |
+| 1 | Failure |
+| 2 | Wrong usage |
+| 3 | Unreachable, timed out, or health \`unavailable\` or \`unknown\` |
+| 4 | Health \`degraded\`, or a check found a difference |
+| 5 | Refused for safety; nothing was changed |
+| 6 | Denied |
+| 130 | Interrupted |
+
+## Output for programs
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
   \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. \
@@ -221,9 +234,6 @@ A command that prints no list
 - **\`--quiet\`** prints only the result and errors. \`--verbose\` logs each call and its node to stderr. \
 An error names the
   last node called and the request id, which also appears in that node's audit trail (\`request\`).
-- **Exit codes**: 0 ok; 1 failed; 2 usage; 3 unreachable, timed out, or health \`unavailable\` or \`unknown\`; \
-4 health \`degraded\`, or a check that found a difference; 5 refused for safety, nothing was changed; 6 denied; \
-130 interrupted.
 - **Health** is \`healthy\`, \`degraded\` (serving despite a fault), \`unavailable\` (not serving) or \`unknown\` (no \
 response, or
   permission denied).
