@@ -49,6 +49,8 @@ export function runTranscript(root: string, release: Release, folder: string): T
   const reporter = ['--reporter', 'json', '--reporter-option', `output=${report}`];
   const { stderr } = spawnSync(process.execPath, ['--import', 'tsx', mocha, file, '--grep', PROMISED, ...reporter], {
     cwd: folder,
+    // Since 0.10.0, the released harness reads this variable too, but its folder has only the modules.
+    env: { ...process.env, SEQSVR_TEST_BUNDLE: 'false' },
     encoding: 'utf8',
     stdio: ['ignore', 'ignore', 'pipe'],
   });
