@@ -49,7 +49,8 @@ function generateNode() {
     ...each('--requiredToBeDocumented', DOCUMENTED_KINDS),
     ...'--tsconfig tsconfig.json --readme none --excludePrivate --excludeExternals --disableSources'.split(' '),
     ...`--validation.notDocumented --treatWarningsAsErrors --out ${API_FOLDER}`.split(' '),
-    ...['--name', 'seqsvr/client and seqsvr/testing'],
+    '--name',
+    'seqsvr/client and seqsvr/testing',
   ]);
   return join(API_FOLDER, 'index.html');
 }
