@@ -67,7 +67,7 @@ const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = S
  * The factors by which the CPU time of a call, and the longest turn, may exceed those of the newest release. Two
  * processes with the same client can differ by a third for their whole life, because V8 has compiled them differently.
  */
-const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, turn: 2 };
+const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, write: 1.2, turn: 2 };
 
 /** Behind a distant gateway, a rate may be lower by these factors than in 0.9.0, and than with fewer callers. */
 const FORWARDED_BOUNDS = { release: 1.3, callers: 2 };
@@ -90,9 +90,10 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
   '1x256': [
     atMost('1 × 256: CPU of client and server relative to Redis', 0.31, ratio('totalUs', '1 × 256', [one, redis])),
   ],
+  // These ratios differ by half between processors, so they only limit drift. `previous` has the narrower bounds.
   write: [
-    atMost('`write()` of a key: CPU of client and server relative to `key().next()`', 7.1, writeCost('key write')),
-    atMost('`write()` of a uid: CPU of client and server relative to `key().next()`', 5.3, writeCost('uid write')),
+    atMost('`write()` of a key: CPU of client and server relative to `key().next()`', 9.8, writeCost('key write')),
+    atMost('`write()` of a uid: CPU of client and server relative to `key().next()`', 7.9, writeCost('uid write')),
   ],
   redis: [
     atMost(
@@ -113,6 +114,7 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
   previous: Object.entries(PREVIOUS_LOADS).flatMap(([load, { shape }]) => [
     previousGuard(load, 'server'),
     ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
+    ...(shape?.method === undefined ? [] : [previousWriteGuard(load)]),
   ]),
   go: callerGuards('Go', 0.52),
   asyncio: callerGuards('asyncio', 0.55),
@@ -196,6 +198,14 @@ function previousGuard(load: string, side: 'server' | 'client'): Guard {
     `${load}: ${side} CPU relative to ${BUILDS[1]}`,
     PREVIOUS_BOUNDS[side],
     ratio(`${side}Us`, load, BUILDS),
+  );
+}
+
+function previousWriteGuard(load: string): Guard {
+  return atMost(
+    `${load}: CPU of client and server relative to ${BUILDS[1]}`,
+    PREVIOUS_BOUNDS.write,
+    ratio('totalUs', load, BUILDS),
   );
 }
 

@@ -22,10 +22,15 @@ interface Load {
 export const PREVIOUS_LOADS: Readonly<Record<string, Load>> = {
   '`next`, 50 × 1': { node: 'alloc-1', protocol: 'seqsvr', shape: { clientCount: 50, callers: 1 } },
   '`next`, 1 × 256': { node: 'alloc-1', protocol: 'seqsvr', shape: { clientCount: 1, callers: 256 } },
-  '`write`, 1 × 256': {
+  '`write` of a key, 1 × 256': {
     node: 'alloc-1',
     protocol: 'seqsvr',
     shape: { clientCount: 1, callers: 256, method: 'key write' },
+  },
+  '`write` of a uid, 1 × 256': {
+    node: 'alloc-1',
+    protocol: 'seqsvr',
+    shape: { clientCount: 1, callers: 256, method: 'uid write' },
   },
   '`INCR`, `-P 1`': { node: 'alloc-1', protocol: 'redis', pipeline: 1 },
   '`INCR`, `-P 16`': { node: 'alloc-1', protocol: 'redis', pipeline: 16 },
