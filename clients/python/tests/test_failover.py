@@ -1,7 +1,9 @@
 import asyncio
 import os
 import pickle
+import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis.asyncio
@@ -196,6 +198,29 @@ def test_write_resends_the_same_reserve_when_its_node_freezes(pair, client):
     pair[0].is_frozen = True
     assert client.write("a", lambda _: None) == 1_000_001
     assert pair[0].got["SEQ.RESERVE"] == pair[1].got["SEQ.RESERVE"]
+
+
+def test_crowd_of_long_polls_wakes_less_often_and_still_leaves_a_frozen_node(
+    pair, client, monkeypatch
+):
+    waits_s = {}
+
+    def note_wait(sock, wait_s):
+        waits_s[threading.current_thread()] = wait_s
+        super(socket.socket, sock).settimeout(wait_s)
+
+    monkeypatch.setattr(socket.socket, "settimeout", note_wait)
+    pair[0].script["SEQ.STABLE"] = [SILENCE] * 200
+    pair[1].script["SEQ.STABLE"] = [[["counter", 7]]] * 200
+    with ThreadPoolExecutor(200) as threads:
+        polls = [threads.submit(client.stable, at, 0, wait_s=60) for at in range(200)]
+        try:
+            until(lambda: list(waits_s.values()).count(0.5) == 200)
+            assert client.next("a") == 1
+            assert waits_s[threading.current_thread()] == 0.25
+        finally:
+            pair[0].is_frozen = True
+    assert [poll.result() for poll in polls] == [7] * 200
 
 
 def test_next_leaves_a_node_that_is_cut_off_during_the_handshake(pair, client):

@@ -19,6 +19,7 @@ from .._waiting import Latch, add_waker, remove_waker
 from .connections import CONNECTIONS_MAX, Call, Connections
 from .guard import Guard
 from .io import (
+    ABANDON_POLL_S,
     INFO,
     Connection,
     Io,
@@ -33,16 +34,23 @@ from .io import (
     address_of,
     connection_options,
     connections_max,
+    is_from_reader,
     waits_until,
 )
 from .tls import clear_thread_errors, open_socket
 
 POLL_S = 0.02
 """A connection of redis-py belongs to one thread, which looks for new readers this often."""
+READER_WAKES_PER_S_MAX = 400
+"""Limits how often the waiting readers of a process, together, check for an abandoned node.
+
+At ten times this rate, hundreds of threads can pile up at the GIL and keep each other from running.
+"""
 NEEDS_NODE = "the connection must lead to a real node (in tests, run `seqsvr serve --port 0`)"
 
 # Clients of one pool share their connections, so a client for each request stays cheap.
 _by_pool: PerProcess[WeakKeyDictionary[Pool | Target, Connections]] = PerProcess(WeakKeyDictionary)
+_waiting_readers: PerProcess[set["_DeadlineSocket"]] = PerProcess(set)
 
 
 def run(work: Work[T]) -> T:
@@ -127,6 +135,7 @@ class BlockingIo:
         if not connection._sock:
             _refuse_reconnect()
         connection._sock.end = end
+        connection._sock.has_reader = is_from_reader(words)
         if words is not INFO and (client := self._real_client()):
             return _execute(client, connection, words)
         connection.send_command(*words)
@@ -215,6 +224,7 @@ class _DeadlineSocket:
         self._inner = inner
         self._target = target and proxy(target)  # A value of _by_pool must not keep its key alive.
         self.end = end
+        self.has_reader = False
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._inner, name)
@@ -233,11 +243,21 @@ class _DeadlineSocket:
         return self._receive(self._inner.recv_into, *args)
 
     def _receive(self, receive: Callable[..., T], *args: object) -> T:
-        for wait_s in waits_until(self.end, self._target):
-            self._inner.settimeout(wait_s)
-            with contextlib.suppress(TimeoutError):
-                return receive(*args)
-        raise TimeoutError
+        # Writers are limited by their connections, so they keep the shortest interval.
+        crowd = _waiting_readers.get() if self.has_reader else set()
+
+        def check_every_s() -> float:
+            return max(ABANDON_POLL_S, len(crowd) / READER_WAKES_PER_S_MAX)
+
+        try:
+            crowd.add(self)
+            for wait_s in waits_until(self.end, self._target, check_every_s):
+                self._inner.settimeout(wait_s)
+                with contextlib.suppress(TimeoutError):
+                    return receive(*args)
+            raise TimeoutError
+        finally:
+            crowd.discard(self)
 
 
 def _refuse_reconnect() -> None:

@@ -117,11 +117,13 @@ def check_not_abandoned(target: Target | None) -> None:
         raise redis.ConnectionError(f"{target} failed its health check")
 
 
-def waits_until(end: float, target: Target | None) -> Iterator[float]:
+def waits_until(
+    end: float, target: Target | None, check_every_s: Callable[[], float] = lambda: ABANDON_POLL_S
+) -> Iterator[float]:
     """Yields the seconds of each wait. Raises ConnectionError once the target is abandoned."""
     while (left_s := end - time.monotonic()) > 0:
         check_not_abandoned(target)
-        yield min(left_s, ABANDON_POLL_S) if target else left_s
+        yield min(left_s, check_every_s()) if target else left_s
 
 
 async def read_info(link: Link, limit_s: float, target: Target | None = None) -> str:
