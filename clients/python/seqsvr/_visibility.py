@@ -11,12 +11,13 @@ from . import _django
 from ._errors import DeadlineError, NotVisibleError, SeqError, UsageError
 from ._transport.commands import Commands, Counter
 from ._transport.io import PerProcess
-from ._waiting import Latch
+from ._waiting import Latch, Slots
 
 CHECK_MAX_S = 2
 RUNNING_MAX = 8
 """Further checks wait, within the client's timeout. One that hangs in a thread keeps its slot."""
 SLOT_POLL_S = 0.005
+_NO_SLOT = f"{RUNNING_MAX} other checks are still running"
 _CAUSES = (
     "other connections cannot see the record. It commits outside client.transaction, "
     "its work was only queued, or its query never ran"
@@ -33,6 +34,8 @@ class VisibilityCheck:
         self._is_visible = is_visible
         self._lock = PerProcess(lambda: threading.Lock())
         self._running: PerProcess[set[int]] = PerProcess(set)
+        # Only the first waiter polls, because a crowd of polling threads would pile up at the GIL.
+        self._queue = PerProcess(lambda: Slots(1))
 
     async def verify(self, numbers: Sequence[Number]) -> None:
         """Raises NotVisibleError unless every record is visible."""
@@ -63,11 +66,20 @@ class VisibilityCheck:
 
     async def _start(self, answers: dict[Number, Latch[object]]) -> None:
         end = time.monotonic() + self._wait_max_s
-        try:
+
+        async def wait(turn: Latch[None]) -> None:
+            await self.io.wait(turn, end - time.monotonic())
+            if not turn.is_set:
+                raise DeadlineError(_NO_SLOT)
+
+        async def poll() -> None:
             while not self._take_slot(id(answers)):
                 if time.monotonic() >= end:
-                    raise DeadlineError(f"{RUNNING_MAX} other checks are still running")
+                    raise DeadlineError(_NO_SLOT)
                 await self.io.sleep(SLOT_POLL_S)
+
+        try:
+            await self._queue.get().run(poll, wait)
             # Frameworks find the writer's connection through its thread or its context.
             contextvars.Context().run(self.io.spawn, self._ask(answers))
         except BaseException:

@@ -1,12 +1,14 @@
 import asyncio
 import contextvars
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis.asyncio
-from support import LIMIT_S, eventually, fail
+from support import LIMIT_S, eventually, fail, until
 
 import seqsvr
+from seqsvr._transport.blocking_io import BlockingIo
 from seqsvr._visibility import RUNNING_MAX
 
 
@@ -56,6 +58,25 @@ def test_hung_checks_time_out_and_occupy_a_limited_number_of_threads(gateway, mo
             client.write("a", str, timeout_s=LIMIT_S)
     released.set()
     assert gateway.ended() == {}
+
+
+def test_only_the_first_writer_in_the_queue_polls_for_a_free_slot(gateway, monkeypatch):
+    released, sleepers, sleep = threading.Event(), [], BlockingIo.sleep
+
+    def note_sleep(io, seconds):
+        sleepers.append(threading.current_thread())
+        return sleep(io, seconds)
+
+    monkeypatch.setattr("seqsvr._visibility.CHECK_MAX_S", LIMIT_S)
+    monkeypatch.setattr(BlockingIo, "sleep", note_sleep)
+    client, count = blocking(gateway, lambda *_: released.wait(LIMIT_S)), 3 * RUNNING_MAX
+    with ThreadPoolExecutor(count) as threads:
+        writes = [threads.submit(client.write, uid, str) for uid in range(count)]
+        until(lambda: len(gateway.got["SEQ.RESERVE"]) == count and len(sleepers) > 100)
+        pollers = set(sleepers)
+        released.set()
+    assert len(pollers) == 1
+    assert len([write.result() for write in writes]) == len(gateway.ended()) == count
 
 
 async def test_hung_async_check_is_cancelled(gateway, monkeypatch):
