@@ -221,6 +221,9 @@ def test_crowd_of_long_polls_wakes_less_often_and_still_leaves_a_frozen_node(
         finally:
             pair[0].is_frozen = True
     assert [poll.result() for poll in polls] == [7] * 200
+    waits_s.clear()
+    client.stable(0, 0)
+    assert waits_s[threading.current_thread()] == 0.25
 
 
 def test_next_leaves_a_node_that_is_cut_off_during_the_handshake(pair, client):
