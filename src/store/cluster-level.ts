@@ -209,17 +209,22 @@ export class LevelKeeper {
   /** Throws INVALID_ARGUMENT, naming the nodes that are behind, unless the cluster has the level that `what` needs. */
   requireLevel(level: number, what: string): void {
     if (this.#port.level() >= level) return;
-    const behind = this.behind(level);
-    const advice =
-      behind.length > 0
-        ? `${behind.join(', ')}: upgrade them first`
-        : "every node knows it: 'seqctl cluster level raise' raises it";
-    throw refusal(`${what} needs level ${level} of the cluster, and it is at ${this.#port.level()}. ${advice}`);
+    throw refusal(
+      `${what} needs level ${level} of the cluster, and it is at ${this.#port.level()}. ${this.#adviceFor(level)}`,
+    );
   }
 
   /** Resolves when pending writes have finished. */
   async stop(): Promise<void> {
     await this.#saving;
+  }
+
+  #adviceFor(level: number): string {
+    const behind = this.behind(level);
+    if (behind.length > 0) return `${behind.join(', ')}: upgrade them first`;
+    if (this.#allocsUnknownForMs(level) > 0)
+      return "not every AllocSvr has reported its version yet: once all are upgraded, run 'seqctl cluster level raise'";
+    return "every node knows it: 'seqctl cluster level raise' raises it";
   }
 
   #raiseCommand(reason: string): Command {
@@ -251,16 +256,18 @@ export class LevelKeeper {
     );
   }
 
+  /** How much longer a new leader may be unaware of a running AllocSvr that does not support `level`. */
+  #allocsUnknownForMs(level: number): number {
+    // An incarnation never changes its program, so there is nothing to wait for once all have reported the level.
+    if (this.#port.allocs().every(({ incarnation }) => (this.#allocLevels.get(incarnation)?.knownLevel ?? 0) >= level))
+      return 0;
+    const nowMs = this.#clock.nowMs();
+    return Math.max(0, (this.#leadsSinceMs ?? nowMs) + ALLOC_SEEN_MS - nowMs);
+  }
+
   #requireAllocsSeen(): void {
-    const leftMs = (this.#leadsSinceMs ?? this.#clock.nowMs()) + ALLOC_SEEN_MS - this.#clock.nowMs();
-    if (leftMs <= 0) return;
-    // An incarnation never changes its program, so there is nothing to wait for once all have reported the new level.
-    if (
-      this.#port
-        .allocs()
-        .every(({ incarnation }) => (this.#allocLevels.get(incarnation)?.knownLevel ?? 0) >= this.#knownLevel)
-    )
-      return;
+    const leftMs = this.#allocsUnknownForMs(this.#knownLevel);
+    if (leftMs === 0) return;
     throw new SeqError(
       'UNAVAILABLE',
       'this store has just become the leader and has not heard from every AllocSvr yet',

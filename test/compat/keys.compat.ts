@@ -81,7 +81,12 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     for (const line of ['keys enable --yes', 'lease set --write-timeout 20s --yes'])
       expect(await refusal(line)).to.match(/ended with 2.*store-1.*store-2.*store-3/s);
     await restart(cluster.storeNames);
-    expect(await refusal('keys enable --yes')).to.include('alloc-1 runs 0.1.0, alloc-2 runs 0.1.0');
+    // A new leader learns the version of an AllocSvr from its next renewal.
+    const named = await until('the refusal names both AllocSvrs', HEALTHY_LIMIT_MS, async () => {
+      const message = await refusal('keys enable --yes');
+      return /not every AllocSvr has reported|\. alloc-\d runs 0\.1\.0:/.test(message) ? undefined : message;
+    });
+    expect(named).to.include('alloc-1 runs 0.1.0, alloc-2 runs 0.1.0');
     await restart(cluster.allocNames);
     expect(await refusal('keys enable --yes')).to.include('seqctl cluster level raise');
     for (const line of [

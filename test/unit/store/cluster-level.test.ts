@@ -180,6 +180,20 @@ describe('the level of a cluster', () => {
     expect(level).to.equal(1);
   });
 
+  it('says that every node supports a level only after the leader has heard from every running AllocSvr', () => {
+    const refuse = () => keeper.requireLevel(1, 'a pin');
+    keeper.reconcile();
+    expect(refuse).to.throw(SeqError, 'not every AllocSvr has reported').with.property('code', 'INVALID_ARGUMENT');
+    keeper.admitAlloc(A, 0);
+    expect(refuse).to.throw(SeqError, 'a1 runs 0.1.0');
+    keeper.admitAlloc(A, 1);
+    expect(refuse).to.throw(SeqError, 'every node knows it');
+
+    keeper = keeperWith(NO_LEVEL_NOTES);
+    pass(11_000);
+    expect(refuse, 'an AllocSvr that is down').to.throw(SeqError, 'every node knows it');
+  });
+
   it('rejects an AllocSvr that does not support it, with upgrade advice', () => {
     level = 1;
     expect(() => keeper.admitAlloc(A, 0)).to.throw(
