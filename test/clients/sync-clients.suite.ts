@@ -76,11 +76,15 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
 
       it('deliver the first note of a new account, its edit and its deletion', async () => {
         const [phone, laptop] = [await open(), await open()];
+        // RxDB begins its first sync when the device opens, so that sync may end before the note exists.
+        await laptop.sync();
         for (const body of ['new', 'edited', 'edited again', null]) {
           await phone.put('note', body);
           await phone.sync();
-          await laptop.sync();
-          expect(await laptop.notes()).to.deep.equal(body === null ? {} : { note: body });
+          for (const device of [laptop, await open()]) {
+            await device.sync();
+            expect(await device.notes()).to.deep.equal(body === null ? {} : { note: body });
+          }
         }
       });
 
