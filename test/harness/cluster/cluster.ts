@@ -25,6 +25,7 @@ const LOG_LINES_SHOWN = 40;
 const RUN_LIMIT_MS = 60_000;
 /** `init --hosts` also uses the ports at these offsets above each host's port. */
 const HOST_OFFSETS = [7, 9, 10, 20, 100, 120];
+const ADMIN_OFFSET = 100;
 const EXTRA_PORTS = ['redisListen', 'httpListen', 'adminListen'] as const;
 
 /** The exit code and output of a seqctl or seqsvr command. */
@@ -153,7 +154,8 @@ export class TestCluster {
    * that differs from the other nodes'.
    */
   async startJoiner(name: string, program = this.#program): Promise<string> {
-    const ports = await freePorts(4);
+    // `member config` derives the store's admin port from its main one, so no other node may have that port.
+    const ports = [await freeBasePort([ADMIN_OFFSET]), ...(await freePorts(3))];
     const [api, peer] = [await this.#doorOf(name, ports), await this.#doorOf(name, ports.slice(2))];
     const founders = this.#founders;
     this.#storeNames.push(name);

@@ -102,7 +102,8 @@ async function systemctl({ cluster, program }: Roll, command: string, name: stri
   if (verb === 'disable --now') return;
   cluster.useProgram(name, program);
   await cluster.start(name).catch((error: unknown) => {
-    if (cluster.endOf(name) === undefined) throw error;
+    // Only the tests of a restart expect a node to exit. Any other must show why it did.
+    if (cluster.endOf(name) === undefined || verb !== 'restart') throw error;
   });
 }
 
