@@ -1,11 +1,9 @@
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { copyBuild } from '../harness/copy-build.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type Mutant, mutate } from './mutant.js';
-
-/** What no run needs of a build: types, maps, and the notes of the compiler. */
-const LEFT_OUT = /\.d\.ts$|\.map$|[\\/]\.[^\\/]+$/;
 
 /**
  * A copy of the built project in a temporary folder, in which one bug at a time may live. The build itself is never
@@ -16,12 +14,7 @@ export class Workbench {
   #undo: () => void = () => undefined;
 
   constructor() {
-    cpSync(join(projectRoot, 'dist'), join(this.root, 'dist'), {
-      recursive: true,
-      filter: (path) => !LEFT_OUT.test(path),
-    });
-    for (const file of ['package.json', 'test/harness/environment.mjs', 'test/harness/calibration.mjs'])
-      cpSync(join(projectRoot, file), join(this.root, file));
+    copyBuild(this.root);
     // Sources: some tests read the .proto files.
     for (const name of ['node_modules', 'src']) symlinkSync(join(projectRoot, name), join(this.root, name), 'junction');
     mkdirSync(this.temporary);

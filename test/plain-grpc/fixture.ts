@@ -1,6 +1,7 @@
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { copyBuild, copyRunnable } from '../harness/copy-build.js';
 import { projectRoot } from '../harness/project-root.js';
 
 /** The grpc-js of a fixture says that it is this. */
@@ -8,8 +9,6 @@ export const UNKNOWN_VERSION = '1.99.0';
 /** What src/rpc/server/grpc-internals.ts needs of grpc-js beyond what is documented. */
 const INTERNALS = /(?<!-)\b(?:http2Servers|onStreamOpened|incomingEncoding|decoder|underlyingCalls)\b/g;
 const GRPC = join('node_modules', '@grpc', 'grpc-js');
-/** What no run needs of a build: types, maps, and the notes of the compiler. */
-const LEFT_OUT = /\.d\.ts$|\.map$|[\\/]\.[^\\/]+$/;
 
 /**
  * A copy of the built project in a temporary folder, whose grpc-js is one that nobody has seen yet: it does all that
@@ -19,17 +18,12 @@ export class UnknownGrpcFixture {
   readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-plain-grpc-'));
 
   constructor() {
-    cpSync(join(projectRoot, 'dist'), join(this.root, 'dist'), {
-      recursive: true,
-      filter: (path) => !LEFT_OUT.test(path),
-    });
-    for (const file of ['package.json', 'test/harness/environment.mjs', 'test/harness/calibration.mjs'])
-      cpSync(join(projectRoot, file), join(this.root, file));
+    copyBuild(this.root);
     // Sources: some tests read the .proto files.
     symlinkSync(join(projectRoot, 'src'), join(this.root, 'src'), 'junction');
     this.#link('node_modules', '@grpc');
     this.#link(dirname(GRPC), 'grpc-js');
-    cpSync(join(projectRoot, GRPC), join(this.root, GRPC), { recursive: true, filter: (path) => !LEFT_OUT.test(path) });
+    copyRunnable(GRPC, this.root);
     const manifest = join(this.root, GRPC, 'package.json');
     writeFileSync(
       manifest,
