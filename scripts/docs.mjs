@@ -16,7 +16,7 @@ import { OPENAPI } from '../dist/src/gateway/http/openapi.js';
 /** Each page, with its source file and the function that renders it. */
 const PAGES = [
   { page: 'docs/reference/errors.md', source: 'src/base/errors.ts', text: errorsPage },
-  { page: 'docs/reference/commands.md', source: 'src/cli/commands', text: commandsPage },
+  { page: 'docs/reference/commands.md', source: 'src/cli', text: commandsPage },
   { page: 'docs/reference/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
   { page: 'docs/reference/config.md', source: 'src/config/schema.ts', text: configPage },
   {

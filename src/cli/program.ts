@@ -8,11 +8,11 @@ import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
 import { packageFolder, programVersion } from '../daemon/version.js';
 import { indexOfNoun, LoadError, loadNoun, locate, NOUNS, seeAlso } from './command-tree.js';
 import { type CliCommand, declare, type Flags, type Located, type ParsedArgs, subcommandsOf } from './command.js';
-import { type CallLog, CONNECTION_OPTIONS, parseConnection, parseCounterArgs } from './connection.js';
-import { Settings } from './contexts.js';
-import { flagsIn, helpPage, LINE_WIDTH_MAX } from './help-page.js';
-import { FORMATS, type Output, processOutput } from './output.js';
-import { processTerminal, type Terminal, type Streams } from './terminal.js';
+import { type CallLog, CONNECTION_OPTIONS, parseConnection, parseCounterArgs } from './connect/connection.js';
+import { Settings } from './connect/contexts.js';
+import { flagsIn, helpPage, LINE_WIDTH_MAX } from './print/help-page.js';
+import { FORMATS, type Output, processOutput } from './print/output.js';
+import { processTerminal, type Terminal, type Streams } from './print/terminal.js';
 
 /** The length of a request ID in hex digits, short enough to read aloud. */
 const REQUEST_DIGITS = 12;
@@ -112,7 +112,7 @@ export async function runProgram(
 
 /** Prints the completions for the last word, one per line. A failed lookup prints nothing. */
 async function complete(words: readonly string[], name: string, streams: Streams): Promise<number> {
-  const { completionsFor, liveNames } = await import('./commands/completion.js');
+  const { completionsFor, liveNames } = await import('./completion/command.js');
   const found = await completionsFor(words, {
     nouns: Object.keys(NOUNS),
     locate,
@@ -211,7 +211,7 @@ async function checkContext({ path, noun, command }: Located, flags: ParsedArgs)
   const connection = takesCounter
     ? parseCounterArgs(flags)
     : parseConnection({ ...flags, key: flags['tls-key'] ?? flags.key });
-  await (await import('./context-check.js')).requireClusterOf(named, connection);
+  await (await import('./connect/context-check.js')).requireClusterOf(named, connection);
 }
 
 function buildProgram(

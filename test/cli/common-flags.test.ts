@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { flagsIn } from '../../src/cli/help-page.js';
-import { parseConnection } from '../../src/cli/connection.js';
+import { flagsIn } from '../../src/cli/print/help-page.js';
+import { parseConnection } from '../../src/cli/connect/connection.js';
 import { chooseCommand } from '../../src/cli/program.js';
-import { processTerminal } from '../../src/cli/terminal.js';
+import { processTerminal } from '../../src/cli/print/terminal.js';
 import { COMMANDS } from '../harness/interfaces/commands.js';
 
 const COMMON = {

@@ -1,4 +1,4 @@
-import { processOutput } from '../../src/cli/output.js';
+import { processOutput } from '../../src/cli/print/output.js';
 import { runProgram } from '../../src/cli/program.js';
 
 /**

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
-import { flagsIn } from '../../src/cli/help-page.js';
+import { flagsIn } from '../../src/cli/print/help-page.js';
 import { runProgram } from '../../src/cli/program.js';
 import {
   alerts,

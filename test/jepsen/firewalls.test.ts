@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { DEFAULT_PORT } from '../../src/cli/connection.js';
+import { DEFAULT_PORT } from '../../src/cli/connect/connection.js';
 import { projectRoot } from '../harness/project-root.js';
 import { eventually, pause } from '../harness/until.js';
 import { THREE, ThreeMachines } from './three-machines.js';

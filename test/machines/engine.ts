@@ -1,7 +1,7 @@
 import { type ChildProcessWithoutNullStreams, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
-import { SH } from '../../src/cli/shell.js';
+import { SH } from '../../src/cli/print/shell.js';
 import { until } from '../harness/until.js';
 import { makeOnce } from './debian-root.js';
 

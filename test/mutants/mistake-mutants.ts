@@ -26,7 +26,7 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('simulated-successor-is-not-linked', {
     rule: 'a restored set can be linked again',
-    file: 'cli/sets/plan.ts',
+    file: 'cli/set/plan.ts',
     from: '...replaced, ...report.lineage]',
     to: '...replaced]',
     test: [SCENARIOS, 'links a restored home set again'],

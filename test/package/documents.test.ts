@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { DEFAULT_PORT } from '../../src/cli/connection.js';
+import { DEFAULT_PORT } from '../../src/cli/connect/connection.js';
 import { HTTP_PROXY_OFFSET, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type Block, blocksOf } from '../harness/blocks.js';

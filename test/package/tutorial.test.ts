@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, delimiter, dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { DEFAULT_PORT } from '../../src/cli/connection.js';
+import { DEFAULT_PORT } from '../../src/cli/connect/connection.js';
 import { blocksOf } from '../harness/blocks.js';
 import { freeServePort } from '../harness/cluster/served-node.js';
 import { projectRoot } from '../harness/project-root.js';

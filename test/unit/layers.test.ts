@@ -36,7 +36,7 @@ const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   yaml: /^(cli|config)\//,
   zod: /^config\//,
   'csv-parse': /^cli\/import\/tables\.ts$/,
-  'modern-tar': /^cli\/(commands\/debug|host)-bundle\.ts$/,
+  'modern-tar': /^cli\/(debug\/|init\/host-)bundle\.ts$/,
   ioredis: /^cli\/import\/redis\.ts$/,
   pino: /^telemetry\//,
   'prom-client': /^telemetry\//,

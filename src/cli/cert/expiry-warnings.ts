@@ -3,7 +3,7 @@ import { readTls } from '../../daemon/tls-files.js';
 import { isExpiring, lifetimesIn, renewalOf } from '../../rpc/auth/expiry.js';
 import type { ExpiringCertificate } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { NodeAnswer } from '../../telemetry/cluster-health.js';
-import type { DialFiles } from '../connection.js';
+import type { DialFiles } from '../connect/connection.js';
 
 /** Nodes report the time that is left on their own clocks, so only a larger difference shows another certificate. */
 const CLOCK_SKEW_MAX_MS = 3_600_000;

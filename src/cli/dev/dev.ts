@@ -21,11 +21,11 @@ import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/pl
 import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
 import type { Inspection } from '../../telemetry/cluster-health.js';
-import { DEFAULT_PORT } from '../connection.js';
-import { inspectCluster } from '../inspect.js';
-import { type Output, renderTable } from '../output.js';
+import { DEFAULT_PORT } from '../connect/connection.js';
+import { inspectCluster } from '../connect/inspect.js';
+import { type Output, renderTable } from '../print/output.js';
 import { readTextFile } from '../../base/text-file.js';
-import { localShell } from '../shell.js';
+import { localShell } from '../print/shell.js';
 import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.js';
 import {
   checkPort,

@@ -7,7 +7,7 @@ import type { Child, Supervisor } from '../../daemon/supervisor.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServer } from '../../telemetry/admin-server.js';
 import { START_COMMAND } from '../../telemetry/cluster-health.js';
-import { remoteSampler } from '../commands/top.js';
+import { remoteSampler } from '../top/command.js';
 
 /** How long a node on this machine may take to report its status. A paused node delays each refresh by this much. */
 const STATUS_LIMIT_MS = 500;

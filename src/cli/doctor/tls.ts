@@ -13,7 +13,7 @@ import {
 } from '../../rpc/auth/tls-material.js';
 import { TlsIdentity } from '../../rpc/auth/tls.js';
 import { rejectedUses, tryHandshake } from '../cert/handshake.js';
-import { type CertificateRow, certificateRow } from '../commands/cert.js';
+import { type CertificateRow, certificateRow } from '../cert/command.js';
 
 const WARN_DAYS = 14;
 const RENEW_ADVICE =

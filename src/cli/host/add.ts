@@ -4,16 +4,16 @@ import { reasonFor } from '../../model/audit-reason.js';
 import { type AllocId, parseAllocId } from '../../model/ids.js';
 import { policyFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { removeAlloc } from '../alloc-removal.js';
-import { drainProgress, setDraining } from '../commands/alloc.js';
-import { memberAdd } from '../commands/member.js';
-import type { ConnectionArgs } from '../connection.js';
-import { Settings } from '../contexts.js';
+import { removeAlloc } from '../alloc/removal.js';
+import { drainProgress, setDraining } from '../alloc/command.js';
+import { memberAdd } from '../member/command.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import { Settings } from '../connect/contexts.js';
 import { allocAddressFor, parseHost } from '../init/configs.js';
 import { memberReplace } from '../member/replace.js';
 import { storeOf } from '../member/target.js';
-import { fetchArbiter, setPolicy, type StoreSession, withSession } from '../session.js';
-import { confirm, printDryRun, type Streams } from '../terminal.js';
+import { fetchArbiter, setPolicy, type StoreSession, withSession } from '../connect/session.js';
+import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { warnOfTokens } from './tokens.js';
 
 interface AddArgs extends ConnectionArgs {

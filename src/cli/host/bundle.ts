@@ -10,16 +10,16 @@ import { EXIT } from '../../daemon/exit.js';
 import { isLoopback } from '../../model/address.js';
 import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { daysOf } from '../cert/lifetime.js';
-import { below, writeNewFiles } from '../commands/init.js';
-import type { ConnectionArgs } from '../connection.js';
-import { type HostBundle, hostBundles, hostOf, type NewFile } from '../host-bundle.js';
+import { below, writeNewFiles } from '../init/command.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import { type HostBundle, hostBundles, hostOf, type NewFile } from '../init/host-bundle.js';
 import { nodeCertificates, readRoots, ROOTS } from '../init/certificates.js';
 import { allocAddressFor, type NamedAddress, parseHost, TLS_ROOT } from '../init/configs.js';
 import { type JoinedCluster, joiningAllocConfig, joiningConfig } from '../init/joining-config.js';
 import { fetchJoinedCluster } from '../member/config.js';
-import { print } from '../output.js';
-import { fetchArbiter, type StoreSession, withSession } from '../session.js';
-import { printDryRun, type Streams } from '../terminal.js';
+import { print } from '../print/output.js';
+import { fetchArbiter, type StoreSession, withSession } from '../connect/session.js';
+import { printDryRun, type Streams } from '../print/terminal.js';
 import { type BundledTokens, bundleTokenWarnings, fetchTokens } from './tokens.js';
 
 /** The directory that `init` wrote, the release, and the two CAs if they were moved. */

@@ -2,9 +2,9 @@ import { refusalOf, SeqError } from '../../base/errors.js';
 import { parseTokens, summarizeTokens } from '../../daemon/token-file.js';
 import { nameOf } from '../../rpc/auth/access.js';
 import { type NodeTokens, tokensIn, tokenWarnings } from '../../telemetry/token-warnings.js';
-import { inspect } from '../commands/cluster.js';
-import type { ConnectionArgs } from '../connection.js';
-import type { Output } from '../output.js';
+import { inspect } from '../cluster/command.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import type { Output } from '../print/output.js';
 
 /** The time for asking the nodes. The command's real work is already done. */
 const INSPECTION_LIMIT_MS = 5_000;

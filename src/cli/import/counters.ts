@@ -1,6 +1,6 @@
 import { invalid, SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX, UID_MAX } from '../../model/ids.js';
-import { type CounterName, parseDecodedKey } from '../connection.js';
+import { type CounterName, parseDecodedKey } from '../connect/connection.js';
 
 /** The initial capacity in counters. It doubles when it is reached. */
 const CAPACITY_MIN = 1_024;

@@ -5,7 +5,7 @@ import type { Readable } from 'node:stream';
 import { systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
 import { decodeChunks, limitLines } from '../../base/text-file.js';
-import { escapeControls } from '../output.js';
+import { escapeControls } from '../print/output.js';
 import { EXPORT_ADVICE } from './aligned-table.js';
 
 /** How many leading bytes are used to detect the file type. They include the first entry names of a workbook. */

@@ -2,7 +2,7 @@ import { unescape } from 'node:querystring';
 import { invalid, optional } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { splitAddress } from '../../model/address.js';
-import { parseInteger } from '../connection.js';
+import { parseInteger } from '../connect/connection.js';
 
 export const REDIS_PASSWORD_VARIABLE = 'SEQSVR_REDIS_PASSWORD';
 const PORT_DEFAULT = '6379';

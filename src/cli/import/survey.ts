@@ -7,11 +7,11 @@ import { encodeKey, keySlotCountOf, locateKey, servedKeySlotsOf } from '../../mo
 import type { RoutingTable } from '../../model/routing.js';
 import type { SetEntry, SetMap } from '../../model/sets.js';
 import type { ListSectionsResponse, SectionView } from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { ConnectionArgs, CounterName } from '../connection.js';
-import { withPool } from '../inspect.js';
-import { allSectionsOf, ceilingIn } from '../placement-rows.js';
-import { fetchSections } from '../session.js';
-import { fetchSetReport } from '../sets/survey.js';
+import type { ConnectionArgs, CounterName } from '../connect/connection.js';
+import { withPool } from '../connect/inspect.js';
+import { allSectionsOf, ceilingIn } from '../print/placement-rows.js';
+import { fetchSections } from '../connect/session.js';
+import { fetchSetReport } from '../set/survey.js';
 import { StoreFinder } from '../store-finder.js';
 
 /** The limits of signed 32-bit columns and of exact floating-point numbers. */

@@ -5,7 +5,7 @@ import { readPemFile } from '../../daemon/tls-files.js';
 import { splitAddress } from '../../model/address.js';
 import { NODE_DAYS, validityFrom } from '../cert/lifetime.js';
 import type { KeyedCertificate } from '../cert/x509.js';
-import type { NewFile } from '../host-bundle.js';
+import type { NewFile } from './host-bundle.js';
 import type { InitFile } from './configs.js';
 
 /** A CA lasts longer if that is needed for one renewal. */

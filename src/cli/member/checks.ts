@@ -4,7 +4,7 @@ import { storeFaultOf } from '../../model/store-health.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { refuseAdd } from '../../store/state/membership-change.js';
 import { refusalError } from '../../store/state/result.js';
-import type { StoreSession } from '../session.js';
+import type { StoreSession } from '../connect/session.js';
 import { leaderOf } from '../store-finder.js';
 import type { JoiningMember } from './target.js';
 

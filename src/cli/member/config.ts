@@ -3,13 +3,13 @@ import { dirname } from 'node:path';
 import { SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
-import type { ConnectionArgs } from '../connection.js';
+import type { ConnectionArgs } from '../connect/connection.js';
 import type { JoinedCluster, JoiningStore } from '../init/joining-config.js';
-import { print } from '../output.js';
-import { withSession } from '../session.js';
-import { localShell } from '../shell.js';
+import { print } from '../print/output.js';
+import { withSession } from '../connect/session.js';
+import { localShell } from '../print/shell.js';
 import { bestOf, type StoreFinder } from '../store-finder.js';
-import { printDryRun, type Streams } from '../terminal.js';
+import { printDryRun, type Streams } from '../print/terminal.js';
 
 /** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
 export async function memberConfig(

@@ -7,8 +7,8 @@ import {
   type StoreMember,
   type StoreStatus,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { type StoreSession, withSession } from '../session.js';
-import { confirm, printDryRun, type Streams } from '../terminal.js';
+import { type StoreSession, withSession } from '../connect/session.js';
+import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { checkAdd } from './checks.js';
 import { printMember, promotionProgress } from './rows.js';
 import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';

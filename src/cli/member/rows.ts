@@ -1,10 +1,10 @@
 import { EXIT } from '../../daemon/exit.js';
 import { type StoreFault, storeFaultOf } from '../../model/store-health.js';
 import type { GetStatusResponse, StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ConnectionArgs } from '../connection.js';
-import { type TableColumn, print, renderTable } from '../output.js';
-import type { StoreSession } from '../session.js';
-import type { Streams } from '../terminal.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import { type TableColumn, print, renderTable } from '../print/output.js';
+import type { StoreSession } from '../connect/session.js';
+import type { Streams } from '../print/terminal.js';
 
 /** This many digits of a UUID distinguish the data directories of one set. */
 const UUID_SHOWN = 8;

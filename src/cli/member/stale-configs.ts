@@ -4,12 +4,12 @@ import { joinStep } from '../../model/alarms.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { isJoiningMember } from '../../store/storage/data-dir.js';
 import type { NodeAnswer } from '../../telemetry/cluster-health.js';
-import { adminAddressOf, requestDebugPage, textOf } from '../admin-client.js';
+import { adminAddressOf, requestDebugPage, textOf } from '../connect/admin-client.js';
 import { ATTEMPT_LIMIT_MS } from '../cluster-search.js';
-import type { ConnectionArgs } from '../connection.js';
-import type { StoreSession } from '../session.js';
-import type { Streams } from '../terminal.js';
-import { inspect } from '../commands/cluster.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import type { StoreSession } from '../connect/session.js';
+import type { Streams } from '../print/terminal.js';
+import { inspect } from '../cluster/command.js';
 
 /** The time for finding the nodes whose config names a former member. */
 const SEARCH_LIMIT_MS = 2_000;

@@ -1,8 +1,8 @@
 import { SeqError } from '../../base/errors.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import type { GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ConnectionArgs } from '../connection.js';
-import type { StoreSession } from '../session.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import type { StoreSession } from '../connect/session.js';
 
 export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
 

@@ -7,14 +7,14 @@ import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { IMPORTS_LEVEL, SPANS_MAX } from '../../store/state/imports.js';
-import { counterOf } from '../seq-client.js';
-import type { ConnectionArgs } from '../connection.js';
+import { counterOf } from '../connect/seq-client.js';
+import type { ConnectionArgs } from '../connect/connection.js';
 import { type SetSurvey, type Top, withViews } from '../import/survey.js';
-import { withPool } from '../inspect.js';
-import { ceilingIn } from '../placement-rows.js';
-import { fetchSections } from '../session.js';
+import { withPool } from '../connect/inspect.js';
+import { ceilingIn } from '../print/placement-rows.js';
+import { fetchSections } from '../connect/session.js';
 import { StoreFinder } from '../store-finder.js';
-import type { Streams } from '../terminal.js';
+import type { Streams } from '../print/terminal.js';
 
 /**
  * Advances the highest counters of each section and tells the stores how far that lifted its ceilings, so that a

@@ -14,7 +14,7 @@ import type { Cluster, StoreState } from '../../store/state/state.js';
 import { requireUnlocked } from '../../store/storage/classic-level.js';
 import { makeFolder, withPathErrors } from '../dev/data-dir.js';
 import { parseHost, peerAddressFor } from '../init/configs.js';
-import { ALLOC, STORE } from '../serve-config.js';
+import { ALLOC, STORE } from '../serve/config.js';
 import { idsOf } from './replaced-data.js';
 import type { RestoreTarget } from './target.js';
 

@@ -23,12 +23,12 @@ import {
 import { restoreStores } from '../../store/snapshot/restore.js';
 import { historyOf, otherHistoryWarnings, readBackups } from '../../store/snapshot/retention.js';
 import type { Cluster, StoreState } from '../../store/state/state.js';
-import { joinOrWarn } from '../config-join.js';
+import { joinOrWarn } from '../config/join.js';
 import type { BundleSource } from '../host/bundle.js';
-import { type LiveNode, liveNodes, parseIgnoredNodes, requireStopped } from '../live-nodes.js';
-import { type Format, print } from '../output.js';
-import { localShell } from '../shell.js';
-import { confirm, type Streams } from '../terminal.js';
+import { type LiveNode, liveNodes, parseIgnoredNodes, requireStopped } from '../connect/live-nodes.js';
+import { type Format, print } from '../print/output.js';
+import { localShell } from '../print/shell.js';
+import { confirm, type Streams } from '../print/terminal.js';
 import { hostsTarget } from './hosts-target.js';
 import { nodeTarget } from './node-target.js';
 import { inspectReplaced, inspectSaved, UNCHECKED_RISK } from './replaced-data.js';

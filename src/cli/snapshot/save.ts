@@ -13,10 +13,10 @@ import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { AdminServiceService as Admin, type SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { type SnapshotCounts, SnapshotWriter } from '../../store/snapshot/file.js';
 import { type SnapshotHeader, type SnapshotMetadata, metadataFromWire } from '../../store/snapshot/metadata.js';
-import type { ConnectionArgs } from '../connection.js';
-import { print } from '../output.js';
-import { type StoreSession, withSession } from '../session.js';
-import type { Streams } from '../terminal.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import { print } from '../print/output.js';
+import { type StoreSession, withSession } from '../connect/session.js';
+import type { Streams } from '../print/terminal.js';
 
 /** A stream that is silent for this long is abandoned. The leader is then looked up again if time remains. */
 const STALL_MS = 10_000;

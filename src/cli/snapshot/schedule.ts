@@ -15,10 +15,10 @@ import {
   readBackups,
   verifyBackup,
 } from '../../store/snapshot/retention.js';
-import type { ConnectionArgs } from '../connection.js';
-import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
-import { withSession } from '../session.js';
-import type { Streams } from '../terminal.js';
+import type { ConnectionArgs } from '../connect/connection.js';
+import { type TableColumn, type Format, type Output, print, renderTable } from '../print/output.js';
+import { withSession } from '../connect/session.js';
+import type { Streams } from '../print/terminal.js';
 import { requireFolder, save } from './save.js';
 
 /** The longest delay before a failed backup is retried. */

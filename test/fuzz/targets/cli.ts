@@ -1,6 +1,6 @@
 import { parseDurationMs } from '../../../src/base/duration.js';
 import { messageOf } from '../../../src/base/errors.js';
-import { parseConnection, parseCounterArgs, parseFormat, parseInteger } from '../../../src/cli/connection.js';
+import { parseConnection, parseCounterArgs, parseFormat, parseInteger } from '../../../src/cli/connect/connection.js';
 import { chooseCommand } from '../../../src/cli/program.js';
 import { parsePpm } from '../../../src/config/fields.js';
 import { splitAddress } from '../../../src/model/address.js';
@@ -72,7 +72,7 @@ const VALUES = [
 export const cli: Target = {
   name: 'cli',
   about:
-    'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connection.ts)',
+    'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connect/connection.ts)',
   shape: {
     parts: 'one',
     payload: 'text',

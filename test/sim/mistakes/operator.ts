@@ -1,6 +1,6 @@
 import { atOnce } from '../../../src/base/slices.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { addSet } from '../../../src/cli/commands/set.js';
+import { addSet } from '../../../src/cli/set/command.js';
 import { StoreFinder } from '../../../src/cli/store-finder.js';
 import { EXIT, RefusedError } from '../../../src/daemon/exit.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';

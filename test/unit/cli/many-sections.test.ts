@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { renderTable } from '../../../src/cli/output.js';
-import { progressOf } from '../../../src/cli/placement-rows.js';
-import { fetchSections } from '../../../src/cli/session.js';
+import { renderTable } from '../../../src/cli/print/output.js';
+import { progressOf } from '../../../src/cli/print/placement-rows.js';
+import { fetchSections } from '../../../src/cli/connect/session.js';
 import type { StoreFinder } from '../../../src/cli/store-finder.js';
 import { systemClock } from '../../../src/base/clock.js';
 import type { ListSectionsRequest, ListSectionsResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';

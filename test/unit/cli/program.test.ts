@@ -375,7 +375,7 @@ describe('program', () => {
     process.env['SEQSVR_SOMETHING_ELSE'] = '1';
     try {
       const options = ['route', 'show', '--timeout', '50ms'];
-      const { CONNECTION_OPTIONS, fromEnv, parseConnection } = await import('../../../src/cli/connection.js');
+      const { CONNECTION_OPTIONS, fromEnv, parseConnection } = await import('../../../src/cli/connect/connection.js');
       // Read when a command runs, not when the module is loaded, which was before this test.
       expect(parseConnection({}).endpoints).to.deep.equal(['127.0.0.1:2']);
       expect(parseConnection({ endpoints: 'h:1' }).endpoints).to.deep.equal(['h:1']);

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { waitForStop, wasRemoved } from '../../../src/cli/commands/cluster-can-stop.js';
+import { waitForStop, wasRemoved } from '../../../src/cli/cluster/can-stop.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../../../src/cli/stop-check.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
 import {

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { topText } from '../../../src/cli/commands/top.js';
+import { topText } from '../../../src/cli/top/command.js';
 import { Monitor, type Overview } from '../../../src/console/overview.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { expectIdle } from '../../harness/idle.js';

@@ -8,7 +8,7 @@ import { DEFAULT_ADVANCE_LIMITS } from '../../../src/alloc/api/limits.js';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom as random } from '../../../src/base/random.js';
-import { debugLogLevel, debugRecord, debugShow } from '../../../src/cli/commands/debug.js';
+import { debugLogLevel, debugRecord, debugShow } from '../../../src/cli/debug/command.js';
 import { type AllocConfig, type GatewayConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
 import { withAdmin } from '../../../src/daemon/admin.js';
 import { serveAlloc } from '../../../src/daemon/alloc.js';

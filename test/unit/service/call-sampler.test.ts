@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { refusalOf, type SeqError } from '../../../src/base/errors.js';
-import { mergeSamples } from '../../../src/cli/busiest.js';
+import { mergeSamples } from '../../../src/cli/seq/busiest.js';
 import { CallSampler } from '../../../src/service/call-sampler.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 

@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { createLeaf, inspectCerts, type LeafArgs } from '../../../../src/cli/commands/cert.js';
+import { createLeaf, inspectCerts, type LeafArgs } from '../../../../src/cli/cert/command.js';
 import { checkHandshake, checkTlsSetup, type TlsSetup } from '../../../../src/cli/doctor/tls.js';
 import { readPemFile } from '../../../../src/daemon/tls-files.js';
 import { usableMaterial } from '../../../../src/rpc/auth/tls-material.js';

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { systemRandom as random } from '../../../../src/base/random.js';
 import { makeCa } from '../../../../src/cli/cert/x509.js';
-import { examine } from '../../../../src/cli/commands/doctor.js';
+import { examine } from '../../../../src/cli/doctor/command.js';
 import type { Probes } from '../../../../src/cli/doctor/probes.js';
 import { checkTlsSetup, type TlsTexts, type TlsSetup } from '../../../../src/cli/doctor/tls.js';
 import { ca, DAY_MS, leaf, nowMs, strangers } from '../../../harness/fixtures/certificates.js';

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { ageOf, nextDelayMs, snapshotList, snapshotSchedule } from '../../../../src/cli/snapshot/schedule.js';
-import { processTerminal } from '../../../../src/cli/terminal.js';
+import { processTerminal } from '../../../../src/cli/print/terminal.js';
 import { backupName } from '../../../../src/store/snapshot/retention.js';
 import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.js';
 import { expectIdle } from '../../../harness/idle.js';

@@ -1,0 +1,115 @@
+import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.js';
+import { parseDurationMs } from '../../base/duration.js';
+import { SeqError } from '../../base/errors.js';
+import { EXIT } from '../../daemon/exit.js';
+import type { AllocMember } from '../../rpc/gen/seqsvr/v1/admin.js';
+import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { leaderAmong, type QueryOptions } from '../../telemetry/cluster-health.js';
+import { tokensIn, tokenWarnings } from '../../telemetry/token-warnings.js';
+import { HISTORY_LIMIT } from '../alloc/removal.js';
+import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
+import { inspectHistories, withPool } from '../connect/inspect.js';
+import { print } from '../print/output.js';
+import { checkStop, type StopFacts, type StopVerdict } from '../stop-check.js';
+import type { Streams } from '../print/terminal.js';
+
+const POLL_EVERY_MS = 250;
+
+/** `seqctl cluster can-stop NAME...`. Exits with 0 if the nodes may stop, and with 5 if not. */
+export async function clusterCanStop(
+  args: ConnectionArgs & { readonly names: readonly string[]; readonly waits: boolean },
+  { output }: Streams,
+): Promise<number> {
+  const clock = systemClock;
+  let warnings: string[] = [];
+  const verdict = await withPool({ ...args, isTimeoutGiven: args.isTimeoutGiven || args.waits }, (pool) => {
+    const check = async (timeoutMs: number): Promise<StopVerdict> => {
+      const facts = await fetchFacts(args.endpoints, { pool, clock, timeoutMs });
+      warnings = tokenWarnings(tokensIn(facts.answers));
+      return checkStop(args.names, facts);
+    };
+    if (!args.waits) return check(args.timeoutMs);
+    return waitForStop(check, { clock, timeoutMs: args.timeoutMs, onWait: (why) => output.talk(`waiting: ${why}`) });
+  });
+  print(output, args.output, { kind: 'CanStop', body: { ...verdict, warnings }, table: verdictText(verdict) });
+  for (const warning of warnings) output.talk(`warning: ${warning}`);
+  return verdict.canStop ? EXIT.ok : EXIT.unsafe;
+}
+
+/**
+ * Repeats `check` until it allows the stop, also through an outage. At the timeout it returns the last verdict or
+ * throws the last error. `onWait` is called when the first obstacle changes.
+ */
+export async function waitForStop(
+  check: (timeoutMs: number) => Promise<StopVerdict>,
+  {
+    clock,
+    timeoutMs,
+    onWait,
+  }: { readonly clock: Clock; readonly timeoutMs: number; readonly onWait: (why: string) => void },
+): Promise<StopVerdict> {
+  const leftMs = budgetOf(timeoutMs, clock);
+  for (let told = ''; ; await sleep(clock, POLL_EVERY_MS)) {
+    const startMs = clock.nowMs();
+    const result = await check(Math.min(parseDurationMs(TIMEOUT_DEFAULT), leftMs())).catch((error: unknown) => {
+      if (SeqError.is(error) && error.retryable) return error;
+      throw error;
+    });
+    // A check that is cut short would blame the nodes that it had no time to ask.
+    const isLast = leftMs() < 2 * POLL_EVERY_MS + (clock.nowMs() - startMs);
+    if (SeqError.is(result) && isLast) throw result;
+    if (!SeqError.is(result) && (result.canStop || isLast)) return result;
+    const obstacle = SeqError.is(result)
+      ? { kind: result.code, node: '', message: result.message }
+      : result.obstacles[0];
+    const subject = `${obstacle?.kind} ${obstacle?.node}`;
+    if (obstacle !== undefined && subject !== told) onWait(obstacle.message);
+    told = subject;
+  }
+}
+
+async function fetchFacts(endpoints: readonly string[], options: QueryOptions): Promise<StopFacts> {
+  const leftMs = budgetOf(options.timeoutMs, options.clock);
+  const inspection = await inspectHistories(endpoints, options);
+  const leader = leaderAmong(inspection.answers);
+  const leaderless = { ...inspection, arbiter: undefined, removed: new Set<string>() };
+  if (leader === undefined) return leaderless;
+  const channel = options.pool.to(leader.address);
+  try {
+    const arbiter = await channel.call(Placement.getArbiter, {}, { timeoutMs: leftMs() });
+    const gone = leader.allocs.filter(({ id }) =>
+      arbiter.allocs.some((alloc) => alloc.id === id && alloc.state === 'gone'),
+    );
+    const needsHistory = gone.some(({ isRemoved }) => isRemoved === undefined);
+    const history = needsHistory
+      ? await channel.call(Placement.getHistory, { limit: HISTORY_LIMIT }, { timeoutMs: leftMs() })
+      : undefined;
+    return {
+      ...inspection,
+      arbiter,
+      removed: new Set(gone.filter((alloc) => wasRemoved(alloc, history?.records ?? [])).map(({ id }) => id)),
+    };
+  } catch (error) {
+    if (SeqError.is(error) && error.retryable) return leaderless;
+    throw error;
+  }
+}
+
+/** Tells a removed AllocSvr from one whose supervisor reported its exit. Before 0.3.0, only the audit trail does. */
+export function wasRemoved(
+  { id, isRemoved }: Pick<AllocMember, 'id' | 'isRemoved'>,
+  history: readonly Pick<AuditRecord, 'kind' | 'reason'>[],
+): boolean {
+  const last = history.findLast(
+    ({ kind, reason }) => (kind === 'reportDeath' || kind === 'removeAlloc') && reason.split(/[ :]/).includes(id),
+  );
+  return isRemoved ?? last?.kind !== 'reportDeath';
+}
+
+function verdictText({ names, canStop, isLeader, obstacles }: StopVerdict): string {
+  if (!canStop)
+    return `${names.join(', ')} must not stop now:\n${obstacles.map(({ message }) => `  ${message}\n`).join('')}`;
+  const hint = "; if the leader runs in a separate process, run 'seqctl leader transfer' first to avoid an election";
+  return `${names.join(', ')} can stop${isLeader ? hint : ''}\n`;
+}

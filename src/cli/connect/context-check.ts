@@ -1,0 +1,45 @@
+import { systemClock as clock } from '../../base/clock.js';
+import { optional } from '../../base/errors.js';
+import { RefusedError } from '../../daemon/exit.js';
+import type { RoutingTable } from '../../model/routing.js';
+import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { quietGrpc } from '../../rpc/transport.js';
+import { ATTEMPT_LIMIT_MS, fetchTable } from '../cluster-search.js';
+import { type ConnectionArgs, dialFilesOf } from './connection.js';
+import type { Context } from './contexts.js';
+import { transportOf } from './dial.js';
+import { probe } from './inspect.js';
+
+/** Lets a third endpoint of the context answer after two silent ones. */
+const CONTEXT_LIMIT_MS = 4 * ATTEMPT_LIMIT_MS;
+
+/** Throws RefusedError unless `args` lead to the context's cluster, or a SeqError if they lead nowhere. */
+export async function requireClusterOf(
+  context: Context & { readonly name: string },
+  args: ConnectionArgs,
+): Promise<void> {
+  const endpoints = context.endpoints?.split(',').map((endpoint) => endpoint.trim()) ?? args.endpoints;
+  if (args.endpoints.every((endpoint) => endpoints.includes(endpoint))) return;
+  quietGrpc();
+  await probe(args, clock);
+  const found = await tableAt(args);
+  // From outside a tunnel, the context's own addresses may not answer.
+  const isListed = [...found.stores, ...found.allocs].some(({ address }) => endpoints.includes(address));
+  const own = { endpoints, timeoutMs: isListed ? ATTEMPT_LIMIT_MS : CONTEXT_LIMIT_MS };
+  // The credentials in the environment may be meant for either cluster.
+  const withOwnFiles = async () => tableAt({ ...own, ...optional('tls', dialFilesOf(context)) });
+  const meant = await Promise.any([withOwnFiles(), tableAt({ ...args, ...own })]).catch(() => undefined);
+  if (meant ? meant.clusterId === found.clusterId && meant.foundingId === found.foundingId : isListed) return;
+  throw new RefusedError(
+    `nothing was done: SEQSVR_ENDPOINTS leads to cluster ${found.clusterId}, but context ${context.name} ` +
+      `${meant ? 'leads to another' : 'does not answer, and may be another'}; ` +
+      'unset SEQSVR_ENDPOINTS, or pass --endpoints',
+  );
+}
+
+function tableAt(args: Pick<ConnectionArgs, 'endpoints' | 'timeoutMs' | 'tls' | 'calls'>): Promise<RoutingTable> {
+  const pool = new ChannelPool({ clock, wire: transportOf(args) });
+  return fetchTable(args.endpoints, { pool, clock, timeoutMs: args.timeoutMs, acceptsGateway: true }).finally(() =>
+    pool.close(),
+  );
+}

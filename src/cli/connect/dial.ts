@@ -1,0 +1,56 @@
+import type { RequestOptions } from 'node:https';
+import { systemClock } from '../../base/clock.js';
+import { readTls } from '../../daemon/tls-files.js';
+import { readToken } from '../../daemon/token-file.js';
+import { TlsIdentity } from '../../rpc/auth/tls.js';
+import type { DialSecurity } from '../../rpc/client/channel.js';
+import type { Dialer } from '../../rpc/client/channel-pool.js';
+import { withCallLogging } from '../../rpc/client/logging-channel.js';
+import { clientTransport, type Transport, withLookupWait } from '../../rpc/transport.js';
+import type { ConnectionArgs, DialFiles } from './connection.js';
+import { withLocalStore } from './local-store.js';
+
+/**
+ * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags
+ * does not load gRPC. Throws INVALID_ARGUMENT for an unreadable or invalid file.
+ */
+export function transportOf(args: Pick<ConnectionArgs, 'tls' | 'calls'> & { readonly timeoutMs?: number }): Transport {
+  const { tls, calls, timeoutMs = 0 } = args;
+  const plain = clientTransport({ security: securityOf(tls), request: calls?.request });
+  // A name that never resolves must leave time for the other nodes.
+  const wire = withLookupWait(plain, systemClock.nowMs() + timeoutMs / 2);
+  const log = calls?.log;
+  if (log === undefined) return wire;
+  return withCallLogging(wire, ({ address, method, outcome, tookMs }) =>
+    log(
+      `${address} ${method.replace(/^\/seqsvr\.v1\./, '')}: ` +
+        `${outcome}${outcome === 'opened' ? '' : ` after ${Math.round(tookMs)}ms`}`,
+    ),
+  );
+}
+
+/** Like transportOf(), for a command that needs a store, and may be given the main port of `serve`. */
+export function adminDialerOf(args: Parameters<typeof transportOf>[0]): Dialer {
+  const { tls: _, ...withoutTls } = args;
+  return withLocalStore({ wire: transportOf(args), plain: transportOf(withoutTls) });
+}
+
+function securityOf(tls: DialFiles | undefined): DialSecurity | undefined {
+  if (tls === undefined) return undefined;
+  const { ca, cert, key, tokenFile } = tls;
+  return {
+    identity: new TlsIdentity(readTls({ ca, cert, key })),
+    token: tokenFile === undefined ? undefined : readToken(tokenFile),
+  };
+}
+
+/** Returns the HTTPS credentials for an admin port. Throws INVALID_ARGUMENT for an unreadable file. */
+export function httpOptionsOf(tls: ConnectionArgs['tls']): RequestOptions {
+  if (tls === undefined) return {};
+  const { tokenFile } = tls;
+  const { material } = new TlsIdentity(readTls(tls));
+  return {
+    ...material,
+    ...(tokenFile === undefined ? {} : { headers: { authorization: `Bearer ${readToken(tokenFile)}` } }),
+  };
+}

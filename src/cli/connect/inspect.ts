@@ -1,0 +1,221 @@
+import { createConnection, isIP } from 'node:net';
+import { checkServerIdentity, connect } from 'node:tls';
+import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import { EXIT } from '../../daemon/exit.js';
+import { bareHostOf, splitAddress } from '../../model/address.js';
+import type { RoutingTable } from '../../model/routing.js';
+import { principalOfAltNames } from '../../rpc/auth/access.js';
+import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { quietGrpc } from '../../rpc/transport.js';
+import {
+  fetchStatuses,
+  type Health,
+  type Inspection,
+  misplacedNodesOf,
+  type NodeAnswer,
+  type QueryOptions,
+  withProgress,
+} from '../../telemetry/cluster-health.js';
+import { fetchSighting, withHistories } from '../../telemetry/histories.js';
+import { ATTEMPT_LIMIT_MS, ClusterSearch, isDenied, ROUND_PAUSE_MS, type SearchOptions } from '../cluster-search.js';
+import type { ConnectionArgs } from './connection.js';
+import { adminDialerOf } from './dial.js';
+
+/** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
+export const REFUSED_LIMIT_MS = 1_000;
+
+/** The probe passes if an endpoint neither accepts nor refuses within this time. */
+const ANSWER_LIMIT_MS = 300;
+
+/** Probes the endpoints, then runs `work` with a channel pool that is closed afterwards. */
+export async function withPool<Result>(
+  args: ConnectionArgs,
+  work: (pool: ChannelPool) => Promise<Result>,
+): Promise<Result> {
+  quietGrpc();
+  await probe(args, systemClock);
+  const pool = new ChannelPool({ clock: systemClock, wire: adminDialerOf(args) });
+  try {
+    return await work(pool);
+  } finally {
+    pool.close();
+  }
+}
+
+/** Queries all nodes of the routing table concurrently, and then any further nodes that the stores report. */
+export async function inspectCluster(endpoints: readonly string[], options: SearchOptions): Promise<Inspection> {
+  const leftMs = budgetOf(options.timeoutMs, options.clock);
+  // Reserve some time for the status calls, however long fetching the table takes.
+  const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
+  const search = new ClusterSearch(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs });
+  const table = await search.table().catch(async (error: unknown) => {
+    if (!SeqError.is(error, 'UNAVAILABLE')) throw error;
+    // Stores on each other's machines never bootstrap their cluster.
+    const misplaced = misplacedNodesOf(await identifyNodes(endpoints, { ...options, timeoutMs: leftMs() / 2 }));
+    throw error.with({ message: [error.message, ...misplaced].join('\n') });
+  });
+  return inspectTable(table, { ...options, timeoutMs: leftMs() }, search.attemptMs);
+}
+
+/** Inspects a cluster, and also looks for other histories. Throws the errors of requireAccess. */
+export async function inspectHistories(
+  endpoints: readonly string[],
+  options: QueryOptions,
+  inspectFirst = (): Promise<Inspection> => inspectCluster(endpoints, { ...options, reportsOthers: true }),
+): Promise<Inspection> {
+  const { pool, clock, timeoutMs } = options;
+  const leftMs = budgetOf(timeoutMs, clock);
+  const first = requireAccess(await inspectFirst());
+  // The first inspection shows how slow the network is. Each further step leaves time for the next.
+  const attemptMs = Math.max(ATTEMPT_LIMIT_MS, timeoutMs - leftMs());
+  const step = (): QueryOptions => ({ ...options, timeoutMs: Math.min(attemptMs, leftMs() / 2) });
+  const inspection = await withHistories(first, {
+    endpoints,
+    inspect: (table) => inspectTable(table, { ...options, timeoutMs: leftMs() }, step().timeoutMs),
+    sight: async (addresses) => {
+      pool.setCluster(undefined);
+      return (await Promise.all(addresses.map((address) => fetchSighting(address, step())))).flat();
+    },
+  });
+  pool.setCluster(inspection.table.clusterId);
+  return inspection;
+}
+
+async function inspectTable(table: RoutingTable, options: QueryOptions, attemptMs: number): Promise<Inspection> {
+  const leftMs = budgetOf(options.timeoutMs, options.clock);
+  options.pool.setCluster(table.clusterId);
+  const named = new Set([...table.stores, ...table.allocs].map(({ address }) => address));
+  const first = await identifyNodes([...named], { ...options, timeoutMs: Math.min(attemptMs, leftMs()) });
+  const unlisted = membersOf(first).filter((address) => !named.has(address));
+  const second = await fetchStatuses([...new Set(unlisted)], {
+    ...options,
+    timeoutMs: Math.min(attemptMs, leftMs()),
+  });
+  // Leave time for the caller's further calls.
+  const watch = { ...options, timeoutMs: leftMs() / 2 };
+  return { table, answers: await Promise.all([...first, ...second].map((answer) => withProgress(answer, watch))) };
+}
+
+/** Fetches the statuses. With TLS, a node on the wrong machine gives none, but its certificate names it. */
+async function identifyNodes(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
+  const identify = async (answer: NodeAnswer): Promise<NodeAnswer> =>
+    /altnames/.test(answer.error)
+      ? { ...answer, certified: await certifiedNodeAt(answer.address, options.clock) }
+      : answer;
+  return Promise.all((await fetchStatuses(addresses, options)).map(identify));
+}
+
+/**
+ * Throws PERMISSION_DENIED or UNAUTHENTICATED if no node returned a status and at least one denied access. Reporting
+ * the nodes as unreachable would be misleading.
+ */
+export function requireAccess(inspection: Inspection): Inspection {
+  const { answers } = inspection;
+  const denied = answers.find(isDenied);
+  if (denied?.code === undefined || answers.some(({ status }) => status !== undefined)) return inspection;
+  throw new SeqError(denied.code, denied.error, { definite: true, endpoint: denied.address });
+}
+
+/** Returns the addresses of the nodes that the stores list. Another cluster may use that of a removed AllocSvr. */
+export function membersOf(answers: readonly NodeAnswer[]): string[] {
+  return answers.flatMap(({ status }) => {
+    if (status?.role?.$case !== 'store') return [];
+    const { allocs, members } = status.role.value;
+    const expected = allocs.filter(({ isRemoved }) => !isRemoved);
+    return [...expected, ...members].map(({ address }) => address).filter((address) => address !== '');
+  });
+}
+
+/**
+ * Fails fast if nothing is listening. Throws UNAVAILABLE once all endpoints have refused connections for
+ * REFUSED_LIMIT_MS. Does nothing if the user set a timeout, because the user then wants to wait that long.
+ */
+export async function probe(
+  { endpoints, isTimeoutGiven }: Pick<ConnectionArgs, 'endpoints' | 'isTimeoutGiven'>,
+  clock: Clock,
+): Promise<void> {
+  if (isTimeoutGiven) return;
+  const endMs = clock.nowMs() + REFUSED_LIMIT_MS;
+  while (!(await isAnyListening(endpoints, clock))) {
+    if (clock.nowMs() >= endMs) {
+      throw new SeqError('UNAVAILABLE', `nothing is listening at ${endpoints.join(', ')} (connection refused)`, {
+        connectionFault: 'refused',
+        definite: true,
+      });
+    }
+    await sleep(clock, ROUND_PAUSE_MS);
+  }
+}
+
+function isAnyListening(endpoints: readonly string[], clock: Clock): Promise<boolean> {
+  return Promise.any(endpoints.map((endpoint) => unlessRefused(endpoint, clock))).then(
+    () => true,
+    () => false,
+  );
+}
+
+/** Rejects if the connection is refused, and resolves on any other outcome. */
+function unlessRefused(endpoint: string, clock: Clock): Promise<void> {
+  const { host, port } = splitAddress(endpoint);
+  return new Promise((resolve, reject) => {
+    const socket = createConnection({ host, port });
+    const cancel = clock.after(ANSWER_LIMIT_MS, () => socket.destroy());
+    socket.once('connect', () => socket.destroy());
+    socket.once('error', (error: Error & { readonly code?: string }) =>
+      error.code === 'ECONNREFUSED' ? reject(error) : resolve(),
+    );
+    socket.once('close', () => {
+      cancel();
+      resolve();
+    });
+  });
+}
+
+/** Returns the node in the server's certificate, or `undefined` if no node certificate is presented. */
+export function certifiedNodeAt(address: string, clock: Clock): Promise<NodeAnswer['certified']> {
+  return new Promise((resolve) => {
+    const { host, port } = splitAddress(address);
+    // No data is sent, so the server does not need to be verified.
+    const socket = connect({
+      host: host.replace(/^\[(.*)\]$/, '$1'),
+      port,
+      rejectUnauthorized: false,
+      ALPNProtocols: ['h2'],
+    });
+    let cancel = (): void => undefined;
+    const startTimer = (): void => {
+      cancel = clock.after(ATTEMPT_LIMIT_MS, () => socket.destroy());
+    };
+    if (isIP(bareHostOf(address)) === 0) socket.once('lookup', startTimer);
+    else startTimer();
+    socket.once('secureConnect', () => {
+      const certificate = socket.getPeerCertificate();
+      const isFor = (other: string): boolean =>
+        splitAddress(other).port === port && checkServerIdentity(bareHostOf(other), certificate) === undefined;
+      const principal = principalOfAltNames(certificate.subjectaltname);
+      resolve(principal && { name: principal.name, isFor });
+      socket.destroy();
+    });
+    // The `close` event follows and resolves the promise.
+    socket.on('error', () => undefined);
+    socket.once('close', () => {
+      cancel();
+      resolve(undefined);
+    });
+  });
+}
+
+/** Maps health to an exit code. Both 'unavailable' and 'unknown' count as unreachable. */
+export function exitOfHealth(health: Health): number {
+  if (health === 'healthy') return EXIT.ok;
+  return health === 'degraded' ? EXIT.unhealthy : EXIT.unreachable;
+}
+
+/** Combines the health of several nodes. The result is at worst 'degraded' while any node is serving. */
+export function combinedHealth(all: readonly Health[]): Health {
+  const [first] = all;
+  if (first === undefined) return 'unknown';
+  if (all.every((health) => health === first)) return first;
+  return all.some((health) => health === 'healthy' || health === 'degraded') ? 'degraded' : 'unknown';
+}

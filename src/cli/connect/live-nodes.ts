@@ -1,0 +1,82 @@
+import { systemClock as clock } from '../../base/clock.js';
+import { invalid, show } from '../../base/errors.js';
+import type { TlsFiles } from '../../config/tls.js';
+import { RefusedError } from '../../daemon/exit.js';
+import { isDialable, splitAddress } from '../../model/address.js';
+import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { processHosts } from '../../rpc/client/host-cache.js';
+import { quietGrpc } from '../../rpc/transport.js';
+import { fetchStatuses } from '../../telemetry/cluster-health.js';
+import { ATTEMPT_LIMIT_MS } from '../cluster-search.js';
+import { transportOf } from './dial.js';
+import { certifiedNodeAt } from './inspect.js';
+import type { Output } from '../print/output.js';
+
+/** A running node that belongs, or may belong, to a cluster that must be stopped. */
+export interface LiveNode {
+  readonly name: string;
+  readonly address: string;
+  /** False for a TLS node that did not reveal its cluster, because its CA or its caller's is another. */
+  readonly isCertain: boolean;
+}
+
+/** Asks each address once. Nodes that report a cluster outside `clusterIds` are left out. */
+export async function liveNodes(
+  addresses: readonly string[],
+  { clusterIds, tls }: { readonly clusterIds: readonly string[]; readonly tls: TlsFiles | undefined },
+): Promise<LiveNode[]> {
+  quietGrpc();
+  const plain = new ChannelPool({ clock });
+  const secure = tls && new ChannelPool({ clock, wire: transportOf({ tls: { ...tls, tokenFile: undefined } }) });
+  const identify = async (address: string): Promise<LiveNode[]> => {
+    // A slow name server must not make a running node look stopped.
+    await processHosts.preload([address]);
+    // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
+    const certified = await certifiedNodeAt(address, clock);
+    const pool = certified === undefined ? plain : secure;
+    const [answer] =
+      pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
+    const status = answer?.status;
+    if (status !== undefined)
+      return clusterIds.includes(status.clusterId) ? [{ name: status.name, address, isCertain: true }] : [];
+    return certified === undefined ? [] : [{ name: certified.name, address, isCertain: false }];
+  };
+  try {
+    return (await Promise.all([...new Set(addresses)].map(identify))).flat();
+  } finally {
+    plain.close();
+    secure?.close();
+  }
+}
+
+interface StopRequirement {
+  /** The addresses of --ignore-nodes. They never cover a node that has named the cluster. */
+  readonly ignored: readonly string[];
+  /** Words the refusal for a list of running nodes. */
+  readonly refusal: (nodes: string) => string;
+  readonly output: Output;
+}
+
+/** Throws RefusedError unless the operator has vouched for every one of these nodes. */
+export function requireStopped(nodes: readonly LiveNode[], { ignored, refusal, output }: StopRequirement): void {
+  const listOf = (some: readonly LiveNode[]): string =>
+    some.map(({ name, address }) => `${name} at ${address}`).join(', ');
+  const isIgnored = ({ address }: LiveNode): boolean =>
+    [address, splitAddress(address).host].some((form) => ignored.includes(form.toLowerCase()));
+  if (nodes.some(({ isCertain }) => isCertain)) throw new RefusedError(`nothing was done: ${refusal(listOf(nodes))}`);
+  if (!nodes.every(isIgnored))
+    throw new RefusedError(
+      `nothing was done: the nodes at the addresses of ${listOf(nodes.filter((node) => !isIgnored(node)))} do not ` +
+        'reveal their cluster without its certificates. Check their configs. Stop them permanently if they belong to ' +
+        `the old cluster, and otherwise pass --ignore-nodes ${nodes.map(({ address }) => address).join()}`,
+    );
+  if (nodes.length > 0) output.talk(`warning: ignoring ${listOf(nodes)}; numbers repeat if that is the old cluster`);
+}
+
+/** Parses a list of HOST:PORT, or HOST for all its ports. Throws INVALID_ARGUMENT. */
+export function parseIgnoredNodes(text: string | undefined): string[] {
+  const addresses = text?.split(',').map((address) => address.trim().toLowerCase()) ?? [];
+  const bad = addresses.find((address) => !isDialable(address) && !isDialable(`${address}:1`));
+  if (bad !== undefined) throw invalid(`--ignore-nodes must be a list of HOST:PORT or HOST, got ${show(bad)}`);
+  return addresses;
+}

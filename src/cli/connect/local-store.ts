@@ -1,0 +1,66 @@
+import { lookup } from 'node:dns/promises';
+import { budgetOf, systemClock } from '../../base/clock.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
+import { ownAddresses } from '../../daemon/own-address.js';
+import { bareHostOf, isDialable, isLoopback, isWildcard } from '../../model/address.js';
+import type { Channel, ChannelCallOptions, DialOptions } from '../../rpc/client/channel.js';
+import type { Dialer } from '../../rpc/client/channel-pool.js';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { type GetRouteResponse, RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
+import { leaderAddressIn } from '../../store/client/retry.js';
+
+const ROUTE_REQUEST = { setsVersion: 0n };
+
+/**
+ * Lets discovery resolve the main port of a `serve` on this machine to its store, which `plain` dials on loopback
+ * without TLS.
+ */
+export function withLocalStore({ wire, plain }: Readonly<Record<'wire' | 'plain', Dialer>>): Dialer {
+  /** The cluster of each loopback port that was found. */
+  const clusters = new Map<string, string>();
+  return { channel: (dial) => channelTo(dial, clusters.get(dial.address)), storeBehind };
+
+  function channelTo(dial: DialOptions, cluster: string | undefined): Channel {
+    if (cluster === undefined) return wire.channel(dial);
+    return plain.channel({ ...dial, target: () => ({ cluster: dial.target?.().cluster ?? cluster }) });
+  }
+
+  async function storeBehind(gateway: Channel, options: ChannelCallOptions): Promise<string | undefined> {
+    const leftMs = budgetOf(options.timeoutMs, systemClock);
+    const rest = (): ChannelCallOptions => ({ ...options, timeoutMs: leftMs() });
+    if (!(await isThisMachine(gateway.address))) return undefined;
+    const refusal = await gateway.call(Admin.getStatus, {}, rest()).then(() => undefined, refusalOf);
+    // Any other gateway lacks the method.
+    if (refusal === undefined || refusal.code === 'PROTOCOL') return undefined;
+    const address = leaderAddressIn(refusal);
+    if (address === undefined || !isLoopback(address)) throw refusal;
+    const cluster = (await gateway.call(Route.getRoute, ROUTE_REQUEST, rest())).routing?.clusterId;
+    if (!cluster) return undefined;
+    const own = await routeOf(channelTo({ address, clock: systemClock }, cluster), rest());
+    // A cluster that was restored from this one accepts its id too.
+    if (own?.routing?.clusterId !== cluster) return undefined;
+    for (const node of [{ address }, ...own.routing.stores, ...own.routing.allocs])
+      if (isDialable(node.address) && isLoopback(node.address)) clusters.set(node.address, cluster);
+    return address;
+  }
+}
+
+/** Asks once, and closes the channel. Behind a container's published port, the store's port is closed or another's. */
+async function routeOf(store: Channel, options: ChannelCallOptions): Promise<GetRouteResponse | undefined> {
+  try {
+    return await store.call(Route.getRoute, ROUTE_REQUEST, options);
+  } catch (error) {
+    if (!SeqError.is(error) || error.code === 'TIMEOUT') throw error;
+    return undefined;
+  } finally {
+    store.close();
+  }
+}
+
+/** A copy of a remote node's directory has the same cluster id, so the id alone is not enough. */
+async function isThisMachine(endpoint: string): Promise<boolean> {
+  if (isLoopback(endpoint) || isWildcard(endpoint)) return true;
+  const found = await lookup(bareHostOf(endpoint), { all: true }).catch(() => []);
+  const own = ownAddresses().map(({ address }) => address);
+  return found.some(({ address }) => address.startsWith('127.') || own.includes(address));
+}

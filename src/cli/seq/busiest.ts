@@ -1,0 +1,185 @@
+import { systemClock } from '../../base/clock.js';
+import { formatDuration } from '../../base/duration.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
+import type { ClientCore } from '../../client/core.js';
+import type { SetConnection } from '../../client/routing/set.js';
+import { EXIT } from '../../daemon/exit.js';
+import { isLoopback } from '../../model/address.js';
+import { toUid } from '../../model/ids.js';
+import type { Channel } from '../../rpc/client/channel.js';
+import { AdminServiceService as Admin, type GatewayStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { InspectServiceService as Inspect, type SampleCallsResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
+import { callerGroupOf } from '../../service/call-sampler.js';
+import { ATTEMPT_LIMIT_MS, isDenied } from '../cluster-search.js';
+import type { ConnectionArgs, CounterName } from '../connect/connection.js';
+import { counterToWire, setOf, withRouting } from './counter-owners.js';
+import { transportOf } from '../connect/dial.js';
+import { probe } from '../connect/inspect.js';
+import { type Output, print, renderTable, type TableColumn } from '../print/output.js';
+
+/** Without `-o wide`, a list of all counters shows this many callers of each. */
+const CALLERS_SHOWN_MAX = 3;
+
+export interface BusiestArgs extends ConnectionArgs {
+  /** `undefined` samples all counters. */
+  readonly counter: CounterName | undefined;
+  readonly forMs: number;
+  readonly count: number;
+}
+
+interface CallTotals {
+  calls: number;
+  numbers: number;
+  plainNumbers: number;
+  /** Settles and cancels. */
+  settles: number;
+}
+type BusyCaller = CallTotals & { readonly caller: string };
+type BusyCounter = CounterName & CallTotals & { readonly callers: readonly BusyCaller[] };
+
+/** A process to ask. */
+interface SampledNode {
+  readonly name: string;
+  readonly channel: Channel;
+}
+
+/** `seqctl seq busiest` samples the calls at every AllocSvr and gateway at once. */
+export async function seqBusiest(args: BusiestArgs, output: Output): Promise<number> {
+  const { counter, forMs, count } = args;
+  await probe(args, systemClock);
+  const warnings: string[] = [];
+  const samples = await withRouting(args, async (core) => {
+    const sets = await setsOf(core, warnings);
+    const gateways = await gatewaysOf(sets, args);
+    const request = { forMs, counter: counter && counterToWire(counter) };
+    const ask = async ({ name, channel }: SampledNode): Promise<SampleCallsResponse | SeqError> =>
+      channel.call(Inspect.sampleCalls, request, { timeoutMs: forMs + args.timeoutMs }).catch((error: unknown) => {
+        const refusal = refusalOf(error);
+        const why = refusal.code === 'PROTOCOL' ? 'it runs a release before 0.11.0' : refusal.message;
+        return refusal.with({ message: `${name} was not sampled: ${why}` });
+      });
+    const answers = await Promise.all([...sets.flatMap(ownersOf), ...gateways].map(ask));
+    for (const { channel } of gateways) channel.close();
+    const errors = answers.filter((answer) => answer instanceof SeqError);
+    if (errors.length === answers.length)
+      throw errors.find(isDenied) ?? errors[0] ?? new SeqError('UNAVAILABLE', 'no AllocSvr has registered');
+    warnings.push(...errors.map(({ message }) => message));
+    return answers.filter((answer): answer is SampleCallsResponse => !(answer instanceof SeqError));
+  });
+  const { counters, unsampled } = mergeSamples(samples);
+  if (samples.every(({ isGateway }) => isGateway))
+    warnings.push('only this gateway was sampled; to sample all nodes, name a store or an AllocSvr as the endpoint');
+  for (const node of unsampled)
+    warnings.push(`${node} hides its callers; if it is a gateway with a gRPC port, name that port as the endpoint`);
+  const shown = counters.slice(0, count);
+  const callerMax = counter === undefined && args.output !== 'wide' ? CALLERS_SHOWN_MAX : Number.POSITIVE_INFINITY;
+  const rows = shown.flatMap((busy) => rowsOf(busy, callerMax));
+  print(output, args.output, {
+    kind: 'BusiestCounters',
+    body: { sampledMs: forMs, nodes: samples.map(({ node }) => node), counters: shown, warnings },
+    table: rows.length === 0 ? `no calls in ${formatDuration(forMs)}\n` : renderTable(COLUMNS, rows),
+  });
+  for (const warning of warnings) output.talk(`warning: ${warning}`);
+  return EXIT.ok;
+}
+
+/** A set that is down does not hide the calls of the others. */
+async function setsOf(core: ClientCore, warnings: string[]): Promise<SetConnection[]> {
+  const home = await setOf(core);
+  const others = await Promise.all(
+    core.sets.map.sets.map(({ name, firstUid }) =>
+      setOf(core, toUid(firstUid)).catch((error: unknown) => {
+        warnings.push(`set ${name} was not sampled: ${refusalOf(error).message}`);
+        return home;
+      }),
+    ),
+  );
+  return [...new Set([home, ...others])];
+}
+
+function ownersOf(set: SetConnection): SampledNode[] {
+  return (set.cache.table?.allocs ?? []).map(({ id, address }) => ({ name: id, channel: set.channelTo(address) }));
+}
+
+/** Connects to the gateways that have checked in with a store. The owners still count the calls of all others. */
+async function gatewaysOf(sets: readonly SetConnection[], args: ConnectionArgs): Promise<SampledNode[]> {
+  const askStore = async (set: SetConnection, address: string): Promise<GatewayStatus[]> => {
+    const status = await set
+      .channelTo(address)
+      .call(Admin.getStatus, {}, { timeoutMs: ATTEMPT_LIMIT_MS })
+      .catch(refusalOf);
+    const listed = status instanceof SeqError ? [] : (status.vitals?.gateways ?? []);
+    // A loopback address on another machine leads to something else here.
+    return listed.filter(({ grpcAddress }) => grpcAddress && (isLoopback(address) || !isLoopback(grpcAddress)));
+  };
+  const asked = sets.flatMap((set) => (set.cache.table?.stores ?? []).map(({ address }) => askStore(set, address)));
+  const byAddress = new Map((await Promise.all(asked)).flat().map((gateway) => [gateway.grpcAddress ?? '', gateway]));
+  const wire = transportOf(args);
+  return [...byAddress].map(([via, { name, advertise }]) => ({
+    name: `${name} at ${via}`,
+    channel: wire.channel({ address: advertise ?? via, via, clock: systemClock }),
+  }));
+}
+
+/**
+ * Adds up the samples, busiest counter first. A forwarded call counts at the node that its caller reached. If that node
+ * is among the `unsampled`, the call counts at its owner instead.
+ */
+export function mergeSamples(samples: readonly SampleCallsResponse[]): {
+  readonly counters: BusyCounter[];
+  readonly unsampled: ReadonlySet<string>;
+} {
+  const byNode = new Map(samples.map((sample) => [sample.node, sample]));
+  const unsampled = new Set<string>();
+  const byCounter = new Map<bigint | string, Map<string, BusyCaller>>();
+  for (const { counter, callers } of [...byNode.values()].flatMap(({ counters }) => counters)) {
+    for (const { caller, forwarder, callCount, numberCount, plainCount, settleCount } of callers) {
+      if (counter === undefined || byNode.has(forwarder)) continue;
+      if (forwarder !== '') unsampled.add(forwarder);
+      const known = byCounter.get(counter.value) ?? new Map<string, BusyCaller>();
+      const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount, settles: settleCount };
+      const group = callerGroupOf(caller);
+      known.set(group, { caller: caller || 'others', ...sumOf([counts, known.get(group) ?? []].flat()) });
+      byCounter.set(counter.value, known);
+    }
+  }
+  const counters = [...byCounter].map(([name, known]): BusyCounter => {
+    // A single plain number delays readers, so the callers that take them come first.
+    const callers = [...known.values()].sort(
+      (one, other) => other.plainNumbers - one.plainNumbers || byCalls(one, other),
+    );
+    return { ...(typeof name === 'string' ? { key: name } : { uid: name }), ...sumOf(callers), callers };
+  });
+  return { counters: counters.sort(byCalls), unsampled };
+}
+
+function sumOf(all: readonly CallTotals[]): CallTotals {
+  const sum = (field: keyof CallTotals): number => all.reduce((total, counts) => total + counts[field], 0);
+  return { calls: sum('calls'), numbers: sum('numbers'), plainNumbers: sum('plainNumbers'), settles: sum('settles') };
+}
+
+function byCalls(one: CallTotals, other: CallTotals): number {
+  return other.calls - one.calls;
+}
+
+type BusyRow = BusyCaller & { readonly counter: string };
+
+const COLUMNS: readonly TableColumn<BusyRow>[] = [
+  { title: 'COUNTER', cell: ({ counter }) => counter },
+  { title: 'CALLS', cell: ({ calls }) => String(calls) },
+  { title: 'NUMBERS', cell: ({ numbers }) => String(numbers) },
+  { title: 'PLAIN', cell: ({ plainNumbers }) => String(plainNumbers) },
+  {
+    title: 'UNSETTLED',
+    cell: ({ numbers, plainNumbers, settles }) => String(Math.max(0, numbers - plainNumbers - settles)),
+  },
+  { title: 'CALLER', cell: ({ caller }) => caller },
+];
+
+/** Returns a row for each caller. The last one sums up those beyond `callerMax`. */
+function rowsOf({ key, uid, callers }: BusyCounter, callerMax: number): BusyRow[] {
+  const counter = key === undefined ? `uid ${uid}` : `key ${key}`;
+  const rest = callers.slice(callerMax);
+  const others = rest.length > 1 ? [{ caller: `${rest.length} others`, ...sumOf(rest) }] : rest;
+  return [...callers.slice(0, callerMax), ...others].map((caller) => ({ counter, ...caller }));
+}

@@ -1,0 +1,99 @@
+import { Socket } from 'node:net';
+import { invalid, show } from '../../base/errors.js';
+import { setUpHeap } from '../../daemon/heap.js';
+import { parseStopLimitMs } from '../../daemon/stop-limits.js';
+import { defineNoun } from '../command.js';
+import { DEFAULT_PORT, parseInteger } from '../connect/connection.js';
+import { PROCESS_OPTIONS } from '../start/command.js';
+
+const TEXT = { type: 'string', requiresArg: true } as const;
+
+/** `seqsvr serve` */
+export const serveCommand = defineNoun({
+  options: {
+    data: { ...TEXT, demandOption: true, describe: 'Directory for the data', hasVariable: true },
+    'require-data': {
+      type: 'boolean',
+      describe: 'Fail if the directory is empty or missing, instead of creating a new cluster',
+      hasVariable: true,
+    },
+    'jump-rate': {
+      ...TEXT,
+      default: '10',
+      describe: 'After a crash, numbers to skip per second of downtime, in case the disk is an old copy (0: none)',
+      hasVariable: true,
+    },
+    port: {
+      ...TEXT,
+      default: String(DEFAULT_PORT),
+      describe: 'gRPC port; +1, +11 and +21 are used on loopback (0 picks and prints free ports)',
+      hasVariable: true,
+    },
+    'redis-port': { ...TEXT, describe: 'Redis protocol port (default --port + 8)', hasVariable: true },
+    'admin-port': { ...TEXT, describe: 'Console and metrics port (default --port + 9)', hasVariable: true },
+    'http-port': { ...TEXT, describe: 'HTTP port (default --port + 10)', hasVariable: true },
+    'redis-ignore-expire': {
+      type: 'boolean',
+      describe: 'Accept the Redis commands that set an expiry, and ignore the expiry',
+      hasVariable: true,
+    },
+    host: { ...TEXT, default: '127.0.0.1', describe: 'Address to listen on, such as 0.0.0.0', hasVariable: true },
+    insecure: { type: 'boolean', describe: 'Allow a --host beyond loopback without TLS', hasVariable: true },
+    'tls-ca': { ...TEXT, describe: 'CA certificates that verify callers (PEM)', hasVariable: true },
+    'tls-cert': { ...TEXT, describe: 'Server certificate (PEM)', hasVariable: true },
+    'tls-key': { ...TEXT, describe: 'Private key of the server certificate (PEM)', hasVariable: true },
+    'tls-tokens': { ...TEXT, describe: 'Token file for callers without certificates', hasVariable: true },
+    'stop-on-stdin-close': {
+      type: 'boolean',
+      describe: 'Stop when the pipe on stdin closes, as it does when the parent process ends or is killed',
+    },
+    ...PROCESS_OPTIONS,
+  },
+  examples: {
+    '$0 serve --data ./data': `Serve this machine at 127.0.0.1:${DEFAULT_PORT}`,
+    '$0 serve --data /var/lib/seqsvr --host 0.0.0.0 --insecure': 'Serve a trusted network without TLS',
+  },
+  seeAlso: ['seq next', 'start'],
+  async run(args, { output }) {
+    const stopLimitMs = args.stopTimeout === undefined ? undefined : parseStopLimitMs(args.stopTimeout);
+    const tls = { ca: args.tlsCa, cert: args.tlsCert, key: args.tlsKey, tokens: args.tlsTokens };
+    const insecure = parseSwitch('SEQSVR_INSECURE', args.insecure);
+    const requireData = parseSwitch('SEQSVR_REQUIRE_DATA', args.requireData);
+    const redisIgnoreExpire = parseSwitch('SEQSVR_REDIS_IGNORE_EXPIRE', args.redisIgnoreExpire);
+    const port = parseInteger('--port', args.port);
+    const jumpRate = parseInteger('--jump-rate', args.jumpRate);
+    const flags = { ...args, port, jumpRate, insecure, requireData, redisIgnoreExpire, tls };
+    const stopRequest = args.stopOnStdinClose ? stdinClosed() : undefined;
+    // Set the V8 flags BEFORE the modules of the node are loaded.
+    setUpHeap();
+    const config = await (await import('./config.js')).singleNodeConfig(flags);
+    const picksPort = [port, args.redisPort, args.adminPort, args.httpPort].map(Number).includes(0);
+    const onReady = picksPort ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
+    const { serve } = await import('../../daemon/start.js');
+    return serve({ ...config, onReady }, { logLevel: args.logLevel, stopLimitMs, stopRequest });
+  },
+});
+
+/**
+ * Resolves with a reason to stop. The kernel closes the pipe however its writer ends, and wrappers such as npx pass it
+ * on, so this works where watching the parent's pid would not. Throws INVALID_ARGUMENT if stdin is a file.
+ */
+function stdinClosed(): Promise<string> {
+  const { stdin } = process;
+  if (!(stdin instanceof Socket))
+    throw invalid(
+      '--stop-on-stdin-close needs a pipe on stdin that the parent keeps open, got a file or the null device',
+    );
+  return new Promise((resolve) => {
+    for (const event of ['end', 'error']) stdin.on(event, () => resolve('stdin closed'));
+    // A start that fails must still be able to exit.
+    stdin.resume().unref();
+  });
+}
+
+/** The variable arrives as text, in which 'false' must not count as true. */
+function parseSwitch(variable: string, value: boolean | string = false): boolean {
+  if (!/^(?:true|false|1|0)$/.test(String(value)))
+    throw invalid(`${variable} must be true or false, got ${show(value)}`);
+  return ['true', '1'].includes(String(value));
+}

@@ -1,0 +1,48 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import { surveySets } from '../../../../src/cli/set/survey.js';
+import { StoreFinder } from '../../../../src/cli/store-finder.js';
+import type { SetEntry } from '../../../../src/model/sets.js';
+import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
+import type { Channel } from '../../../../src/rpc/client/channel.js';
+import {
+  AdminServiceService,
+  GetStatusResponse,
+  type StoreMember,
+  StoreStatus,
+} from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+
+const NOTHING = Buffer.alloc(0);
+const LEADER: GetStatusResponse = {
+  ...GetStatusResponse.decode(NOTHING),
+  role: {
+    $case: 'store',
+    value: { ...StoreStatus.decode(NOTHING), raftRole: 'leader', members: [{ address: 'b:1' } as StoreMember] },
+  },
+};
+
+describe('surveySets', () => {
+  /** Surveys a set whose first call waits 5 s for a lookup, and whose leader answers with a recognizable error. */
+  async function survey(timeoutMs: number) {
+    const clock = new VirtualClock();
+    let callCount = 0;
+    const call = async (method: unknown) => {
+      if (callCount++ === 0) clock.advance(5_000);
+      if (method === AdminServiceService.getStatus) return LEADER;
+      throw new SeqError('PERMISSION_DENIED', 'the leader answered', { definite: true });
+    };
+    const pool = new ChannelPool({ clock, wire: { channel: () => ({ call }) as unknown as Channel } });
+    const finder = new StoreFinder({ endpoints: [], pool, clock, timeoutMs });
+    const [answer] = await surveySets(finder, [{ name: 'b', seeds: ['b:1'] } as unknown as SetEntry]);
+    return answer?.error;
+  }
+
+  it('reaches the leader after a lookup of 5 s if the command has a minute', async () => {
+    expect(await survey(60_000)).to.equal('the leader answered');
+  });
+
+  it('gives up on that set after 3 s if the command has only 9 s', async () => {
+    expect(await survey(9_000)).to.include('not done within 3s');
+  });
+});
