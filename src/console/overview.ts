@@ -16,7 +16,7 @@ import {
   type NodeView,
   START_COMMAND,
   viewOf,
-} from '../telemetry/cluster-health.js';
+} from '../admin/cluster-health.js';
 import {
   type GatewayReport,
   gatewayReportsOf,

@@ -1,7 +1,7 @@
 import { formatAge } from '../base/duration.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
 import type { CallCounts, GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../telemetry/cluster-health.js';
+import type { NodeAnswer } from '../admin/cluster-health.js';
 import { gatewayIdOf, SILENT_AFTER_MS } from './gateways.js';
 
 /** The traffic between the last two samples. A figure is `undefined` if it is unknown or has no calls to describe. */

@@ -10,8 +10,8 @@ import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
 import { wasRemoved } from '../store/snapshot/restart-state.js';
-import { fetchStatuses, type QueryOptions, withProgress } from '../telemetry/cluster-health.js';
-import { fetchSighting, judgeHistories, withHistories } from '../telemetry/histories.js';
+import { fetchStatuses, type QueryOptions, withProgress } from '../admin/cluster-health.js';
+import { fetchSighting, judgeHistories, withHistories } from '../admin/histories.js';
 
 /** How long a node may take to report its status to the console. */
 const STATUS_LIMIT_MS = 1_000;

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { loadConfig } from '../../src/config/config.js';
-import type { ClusterReport } from '../../src/telemetry/cluster-health.js';
+import type { ClusterReport } from '../../src/admin/cluster-health.js';
 import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { RespClient } from '../harness/interfaces/resp.js';
 import type { Network } from '../harness/network/network.js';

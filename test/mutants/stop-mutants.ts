@@ -1,6 +1,6 @@
 import { type Mutant, mutant } from './mutant.js';
 
-const FILE = 'cli/stop-check.ts';
+const FILE = 'admin/stop-check.ts';
 const TEST = 'cli/stop-check.test.ts';
 
 /** Seeded bugs in `seqctl cluster can-stop`. */

@@ -5,7 +5,7 @@ import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { alarmsOf } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { gatewayAlarmsOf, type NodeAnswer } from '../../telemetry/cluster-health.js';
+import { gatewayAlarmsOf, type NodeAnswer } from '../../admin/cluster-health.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connect/connection.js';
 import { inspectCluster, requireAccess, withPool } from '../connect/inspect.js';

@@ -2,7 +2,7 @@ import { reasonFor } from '../../model/audit-reason.js';
 import type { AllocId } from '../../model/ids.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { fetchArbiter } from '../connect/session.js';
-import type { StoreFinder } from '../store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 
 /** The whole audit trail. */
 export const HISTORY_LIMIT = 500;

@@ -2,7 +2,7 @@ import { isoTime } from '../../base/clock.js';
 import { readTls } from '../../daemon/tls-files.js';
 import { isExpiring, lifetimesIn, renewalOf } from '../../rpc/auth/expiry.js';
 import type { ExpiringCertificate } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../../telemetry/cluster-health.js';
+import type { NodeAnswer } from '../../admin/cluster-health.js';
 import type { DialFiles } from '../connect/connection.js';
 
 /** Nodes report the time that is left on their own clocks, so only a larger difference shows another certificate. */

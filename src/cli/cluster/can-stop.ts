@@ -5,13 +5,13 @@ import { EXIT } from '../../daemon/exit.js';
 import type { AllocMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { leaderAmong, type QueryOptions } from '../../telemetry/cluster-health.js';
-import { tokensIn, tokenWarnings } from '../../telemetry/token-warnings.js';
+import { leaderAmong, type QueryOptions } from '../../admin/cluster-health.js';
+import { tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
 import { HISTORY_LIMIT } from '../alloc/removal.js';
 import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
 import { inspectHistories, withPool } from '../connect/inspect.js';
 import { print } from '../print/output.js';
-import { checkStop, type StopFacts, type StopVerdict } from '../stop-check.js';
+import { checkStop, type StopFacts, type StopVerdict } from '../../admin/stop-check.js';
 import type { Streams } from '../print/terminal.js';
 
 const POLL_EVERY_MS = 250;

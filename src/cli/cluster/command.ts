@@ -18,7 +18,7 @@ import {
   type NodeView,
   START_COMMAND,
   viewOf,
-} from '../../telemetry/cluster-health.js';
+} from '../../admin/cluster-health.js';
 import { fetchRemovedAllocs } from '../alloc/removal.js';
 import { expiryWarnings } from '../cert/expiry-warnings.js';
 import { defineCommand, defineNoun } from '../command.js';
@@ -37,7 +37,7 @@ import { ACTIVE_COLUMN } from '../print/placement-rows.js';
 import { withSession } from '../connect/session.js';
 import { findSetProblems, type SetProblem } from '../set/plan.js';
 import { fetchSetReport, setLimitMsOf, surveySets } from '../set/survey.js';
-import { StoreFinder } from '../store-finder.js';
+import { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 import { clusterCanStop } from './can-stop.js';

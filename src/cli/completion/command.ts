@@ -131,7 +131,7 @@ export async function liveNames(kind: NameKind, flags: ConnectionFlags, streams:
   // Loaded on demand: completing a command name needs no gRPC.
   const [{ fetchSetMap, withSession: withMembers }, { bestOf }] = await Promise.all([
     import('../connect/session.js'),
-    import('../store-finder.js'),
+    import('../../admin/store-finder.js'),
   ]);
   const query = async (): Promise<readonly string[]> => {
     try {

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.js';
 import { type ErrorCode, ERRORS, messageOf, optional, SeqError } from '../../base/errors.js';
 import { isLoopback, isWildcard, splitAddress } from '../../model/address.js';
 import { classifyConnectionError } from '../../rpc/connection-fault.js';
-import type { NodeAnswer } from '../../telemetry/cluster-health.js';
+import type { NodeAnswer } from '../../admin/cluster-health.js';
 import type { DialFiles } from './connection.js';
 import { httpOptionsOf } from './dial.js';
 

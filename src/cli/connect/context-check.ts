@@ -4,7 +4,7 @@ import { RefusedError } from '../../daemon/exit.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc } from '../../rpc/transport.js';
-import { ATTEMPT_LIMIT_MS, fetchTable } from '../cluster-search.js';
+import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
 import { type ConnectionArgs, dialFilesOf } from './connection.js';
 import type { Context } from './contexts.js';
 import { transportOf } from './dial.js';

@@ -16,9 +16,15 @@ import {
   type NodeAnswer,
   type QueryOptions,
   withProgress,
-} from '../../telemetry/cluster-health.js';
-import { fetchSighting, withHistories } from '../../telemetry/histories.js';
-import { ATTEMPT_LIMIT_MS, ClusterSearch, isDenied, ROUND_PAUSE_MS, type SearchOptions } from '../cluster-search.js';
+} from '../../admin/cluster-health.js';
+import { fetchSighting, withHistories } from '../../admin/histories.js';
+import {
+  ATTEMPT_LIMIT_MS,
+  ClusterSearch,
+  isDenied,
+  ROUND_PAUSE_MS,
+  type SearchOptions,
+} from '../../admin/cluster-search.js';
 import type { ConnectionArgs } from './connection.js';
 import { adminDialerOf } from './dial.js';
 

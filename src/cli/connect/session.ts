@@ -17,7 +17,7 @@ import {
 } from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { ConnectionArgs } from './connection.js';
 import { withPool } from './inspect.js';
-import { bestOf, StoreFinder } from '../store-finder.js';
+import { bestOf, StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
 
 const POLL_EVERY_MS = 250;

@@ -13,7 +13,7 @@ import { programVersion } from '../../daemon/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/transport.js';
-import { type NodeAnswer, viewOf } from '../../telemetry/cluster-health.js';
+import { type NodeAnswer, viewOf } from '../../admin/cluster-health.js';
 import { adminAddressOf, type AdminRequest, readAdminPort, requestDebugPage, textOf } from '../connect/admin-client.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import { adminDialerOf } from '../connect/dial.js';
@@ -21,7 +21,7 @@ import type { Probes } from '../doctor/probes.js';
 import { inspectCluster } from '../connect/inspect.js';
 import { type Output, print, toJson } from '../print/output.js';
 import { fetchArbiter } from '../connect/session.js';
-import { StoreFinder } from '../store-finder.js';
+import { StoreFinder } from '../../admin/store-finder.js';
 import { historyRow } from '../arbiter/command.js';
 import { DOCTOR_PARTS, examine } from '../doctor/command.js';
 

@@ -20,7 +20,7 @@ import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
-import type { Inspection } from '../../telemetry/cluster-health.js';
+import type { Inspection } from '../../admin/cluster-health.js';
 import { DEFAULT_PORT } from '../connect/connection.js';
 import { inspectCluster } from '../connect/inspect.js';
 import { type Output, renderTable } from '../print/output.js';

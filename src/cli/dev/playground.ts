@@ -6,7 +6,7 @@ import { Monitor } from '../../console/overview.js';
 import type { Child, Supervisor } from '../../daemon/supervisor.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServer } from '../../telemetry/admin-server.js';
-import { START_COMMAND } from '../../telemetry/cluster-health.js';
+import { START_COMMAND } from '../../admin/cluster-health.js';
 import { remoteSampler } from '../top/command.js';
 
 /** How long a node on this machine may take to report its status. A paused node delays each refresh by this much. */

@@ -6,15 +6,15 @@ import { storeFaultOf } from '../../model/store-health.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { quietGrpc } from '../../rpc/transport.js';
-import { fetchStatuses, type Health, type NodeAnswer } from '../../telemetry/cluster-health.js';
-import { ATTEMPT_LIMIT_MS } from '../cluster-search.js';
+import { fetchStatuses, type Health, type NodeAnswer } from '../../admin/cluster-health.js';
+import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connect/connection.js';
 import { adminDialerOf } from '../connect/dial.js';
 import { combinedHealth, exitOfHealth, inspectCluster } from '../connect/inspect.js';
 import { type TableColumn, numberText, print, renderTable } from '../print/output.js';
 import { withSession } from '../connect/session.js';
-import type { SeenStore } from '../store-finder.js';
+import type { SeenStore } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 

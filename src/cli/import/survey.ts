@@ -12,7 +12,7 @@ import { withPool } from '../connect/inspect.js';
 import { allSectionsOf, ceilingIn } from '../print/placement-rows.js';
 import { fetchSections } from '../connect/session.js';
 import { fetchSetReport } from '../set/survey.js';
-import { StoreFinder } from '../store-finder.js';
+import { StoreFinder } from '../../admin/store-finder.js';
 
 /** The limits of signed 32-bit columns and of exact floating-point numbers. */
 const LIMITS = [

@@ -16,7 +16,7 @@ import {
 } from '../connect/connection.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
 import { fetchSections, fetchSetMap, requireStoresKnow, withSession } from '../connect/session.js';
-import type { StoreFinder } from '../store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 

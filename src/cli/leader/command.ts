@@ -8,7 +8,7 @@ import { type ConnectionArgs, DRY_RUN, parseConnection, WAITING_OPTIONS } from '
 import { type CheckedGroup, checkGroup } from '../member/checks.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
 import { type StoreSession, withSession } from '../connect/session.js';
-import { leaderOf } from '../store-finder.js';
+import { leaderOf } from '../../admin/store-finder.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 

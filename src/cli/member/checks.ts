@@ -5,7 +5,7 @@ import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { refuseAdd } from '../../store/state/membership-change.js';
 import { refusalError } from '../../store/state/result.js';
 import type { StoreSession } from '../connect/session.js';
-import { leaderOf } from '../store-finder.js';
+import { leaderOf } from '../../admin/store-finder.js';
 import type { JoiningMember } from './target.js';
 
 /** The longest wait for the leader to notice that a store has stopped. */

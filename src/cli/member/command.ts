@@ -21,7 +21,7 @@ import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';
 import { fetchJoiningMember, type JoiningMember, type MemberArgs, parseTarget } from './target.js';
 import { print, renderTable } from '../print/output.js';
 import { withSession } from '../connect/session.js';
-import { bestOf, leaderOf } from '../store-finder.js';
+import { bestOf, leaderOf } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 

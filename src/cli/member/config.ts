@@ -8,7 +8,7 @@ import type { JoinedCluster, JoiningStore } from '../init/joining-config.js';
 import { print } from '../print/output.js';
 import { withSession } from '../connect/session.js';
 import { localShell } from '../print/shell.js';
-import { bestOf, type StoreFinder } from '../store-finder.js';
+import { bestOf, type StoreFinder } from '../../admin/store-finder.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 
 /** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */

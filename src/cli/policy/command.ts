@@ -11,7 +11,7 @@ import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../mode
 import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.js';
-import type { Inspection } from '../../telemetry/cluster-health.js';
+import type { Inspection } from '../../admin/cluster-health.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   CONNECTION_OPTIONS,
@@ -26,7 +26,7 @@ import { inspectCluster, withPool } from '../connect/inspect.js';
 import { print } from '../print/output.js';
 import { type CommittedLease, leaseText, policyText } from '../print/placement-rows.js';
 import { fetchArbiter, requireStoresKnow, setPolicy, withSession } from '../connect/session.js';
-import type { StoreFinder } from '../store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, type Streams } from '../print/terminal.js';
 
 /** How long a lowering of the write timeout counts plain numbers. */

@@ -23,7 +23,7 @@ import {
   type RouteChange,
   type RouteStep,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { fetchTable } from '../cluster-search.js';
+import { fetchTable } from '../../admin/cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   CONNECTION_OPTIONS,
@@ -46,7 +46,7 @@ import {
 } from '../print/placement-rows.js';
 import { connect, counterOf } from '../connect/seq-client.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../connect/session.js';
-import { StoreFinder } from '../store-finder.js';
+import { StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 

@@ -10,7 +10,7 @@ import type { Channel } from '../../rpc/client/channel.js';
 import { AdminServiceService as Admin, type GatewayStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { InspectServiceService as Inspect, type SampleCallsResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
 import { callerGroupOf } from '../../service/call-sampler.js';
-import { ATTEMPT_LIMIT_MS, isDenied } from '../cluster-search.js';
+import { ATTEMPT_LIMIT_MS, isDenied } from '../../admin/cluster-search.js';
 import type { ConnectionArgs, CounterName } from '../connect/connection.js';
 import { counterToWire, setOf, withRouting } from './counter-owners.js';
 import { transportOf } from '../connect/dial.js';

@@ -19,7 +19,7 @@ import { type TableColumn, print, renderTable } from '../print/output.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../connect/session.js';
 import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from './plan.js';
 import { fetchSetReport, forEachSet, setLimitMsOf, surveySets } from './survey.js';
-import type { StoreFinder } from '../store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 

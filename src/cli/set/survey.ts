@@ -5,7 +5,7 @@ import { NO_SETS, type SetEntry } from '../../model/sets.js';
 import { setMapFromWire, tableFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { bestOf, type StoreFinder } from '../store-finder.js';
+import { bestOf, type StoreFinder } from '../../admin/store-finder.js';
 import type { SetAnswer, SetReport } from './plan.js';
 
 /** The shortest timeout for one set, and its share of the remaining time if that is more. */

@@ -13,7 +13,7 @@ import { type SetSurvey, type Top, withViews } from '../import/survey.js';
 import { withPool } from '../connect/inspect.js';
 import { ceilingIn } from '../print/placement-rows.js';
 import { fetchSections } from '../connect/session.js';
-import { StoreFinder } from '../store-finder.js';
+import { StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
 
 /**

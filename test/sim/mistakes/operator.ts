@@ -1,7 +1,7 @@
 import { atOnce } from '../../../src/base/slices.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { addSet } from '../../../src/cli/set/command.js';
-import { StoreFinder } from '../../../src/cli/store-finder.js';
+import { StoreFinder } from '../../../src/admin/store-finder.js';
 import { EXIT, RefusedError } from '../../../src/daemon/exit.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { restoreInto } from '../../../src/store/snapshot/restore.js';

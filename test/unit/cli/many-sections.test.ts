@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { renderTable } from '../../../src/cli/print/output.js';
 import { progressOf } from '../../../src/cli/print/placement-rows.js';
 import { fetchSections } from '../../../src/cli/connect/session.js';
-import type { StoreFinder } from '../../../src/cli/store-finder.js';
+import type { StoreFinder } from '../../../src/admin/store-finder.js';
 import { systemClock } from '../../../src/base/clock.js';
 import type { ListSectionsRequest, ListSectionsResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import type { Handlers } from '../../../src/rpc/server/service.js';

@@ -9,7 +9,7 @@ import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x
 import { transportOf } from '../../../src/cli/connect/dial.js';
 import { inspectCluster } from '../../../src/cli/connect/inspect.js';
 import { liveNodes } from '../../../src/cli/connect/live-nodes.js';
-import { StoreFinder } from '../../../src/cli/store-finder.js';
+import { StoreFinder } from '../../../src/admin/store-finder.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
 import { serveAlloc } from '../../../src/daemon/alloc.js';

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { infoOf, infoText } from '../../../../src/cli/cluster/command.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { toEpoch } from '../../../../src/model/ids.js';
-import type { NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
+import type { NodeAnswer } from '../../../../src/admin/cluster-health.js';
 
 const TABLE = {
   version: { generation: 7, value: 3 },

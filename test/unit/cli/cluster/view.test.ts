@@ -3,12 +3,7 @@ import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import {
-  type ClusterReport,
-  misplacedNodesOf,
-  viewOf,
-  type NodeAnswer,
-} from '../../../../src/telemetry/cluster-health.js';
+import { type ClusterReport, misplacedNodesOf, viewOf, type NodeAnswer } from '../../../../src/admin/cluster-health.js';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
 const ALLOCS = [1, 2].map((id) => ({ id: parseAllocId(`alloc-${id}`), address: `a:${id}`, zone: '' }));

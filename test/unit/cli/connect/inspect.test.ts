@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { requireAccess } from '../../../../src/cli/connect/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
-import type { Inspection, NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
+import type { Inspection, NodeAnswer } from '../../../../src/admin/cluster-health.js';
 
 describe('requireAccess', () => {
   const table = { version: { generation: 7, value: 3 }, geometry: DEFAULT_GEOMETRY, allocs: [], stores: [], runs: [] };

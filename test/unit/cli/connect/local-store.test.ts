@@ -5,7 +5,7 @@ import { withLocalStore } from '../../../../src/cli/connect/local-store.js';
 import type { Channel } from '../../../../src/rpc/client/channel.js';
 import { ChannelPool, type Dialer } from '../../../../src/rpc/client/channel-pool.js';
 import { AdminServiceService as Admin } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { discoverStatus } from '../../../../src/telemetry/discovery.js';
+import { discoverStatus } from '../../../../src/admin/discovery.js';
 
 describe('withLocalStore', () => {
   const routing = { clusterId: 'own', stores: [], allocs: [] };

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { requireStoresKnow } from '../../../../src/cli/connect/session.js';
-import type { StoreFinder } from '../../../../src/cli/store-finder.js';
+import type { StoreFinder } from '../../../../src/admin/store-finder.js';
 import { errorOf } from '../../rpc/fixture.js';
 
 describe('requireStoresKnow', () => {

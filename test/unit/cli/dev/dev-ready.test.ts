@@ -3,7 +3,7 @@ import { whyNotServing } from '../../../../src/cli/dev/dev.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable, SectionRange } from '../../../../src/model/routing.js';
-import type { NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
+import type { NodeAnswer } from '../../../../src/admin/cluster-health.js';
 
 const TOLD = [
   { name: 'alloc-1', address: 'a:1' },

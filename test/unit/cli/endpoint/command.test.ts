@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { HashComparison } from '../../../../src/cli/endpoint/command.js';
-import type { SeenStore } from '../../../../src/cli/store-finder.js';
+import type { SeenStore } from '../../../../src/admin/store-finder.js';
 import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 
 function seen(name: string, appliedIndex: bigint, stateHash: string, change: Partial<StoreStatus> = {}): SeenStore {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { exitOfHealth, combinedHealth } from '../../../../src/cli/connect/inspect.js';
-import type { Health } from '../../../../src/telemetry/cluster-health.js';
+import type { Health } from '../../../../src/admin/cluster-health.js';
 
 describe('combinedHealth', () => {
   const rows: readonly [readonly Health[], Health, number][] = [

@@ -12,7 +12,7 @@ import { leaseText, policyText } from '../../../../src/cli/print/placement-rows.
 import { parseAllocId } from '../../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS } from '../../../../src/model/lease.js';
 import { DEFAULT_POLICY, type Policy } from '../../../../src/model/policy.js';
-import type { Inspection } from '../../../../src/telemetry/cluster-health.js';
+import type { Inspection } from '../../../../src/admin/cluster-health.js';
 
 const NO_FLAGS: PolicyFlags = { placement: undefined, standby: undefined, moves: undefined, silentShare: undefined };
 const NO_CHANGE: LeaseFlags = { lease: undefined, drift: undefined, margin: undefined };

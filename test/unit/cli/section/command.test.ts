@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { messageOf } from '../../../../src/base/errors.js';
 import { untilMoved } from '../../../../src/cli/section/command.js';
 import { StoreSession } from '../../../../src/cli/connect/session.js';
-import type { StoreFinder } from '../../../../src/cli/store-finder.js';
+import type { StoreFinder } from '../../../../src/admin/store-finder.js';
 import type { Streams } from '../../../../src/cli/print/terminal.js';
 
 /**

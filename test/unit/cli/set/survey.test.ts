@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { surveySets } from '../../../../src/cli/set/survey.js';
-import { StoreFinder } from '../../../../src/cli/store-finder.js';
+import { StoreFinder } from '../../../../src/admin/store-finder.js';
 import type { SetEntry } from '../../../../src/model/sets.js';
 import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
 import type { Channel } from '../../../../src/rpc/client/channel.js';

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { AllocServer } from '../../../../src/alloc/server.js';
 import { systemClock as clock } from '../../../../src/base/clock.js';
 import { systemRandom as random } from '../../../../src/base/random.js';
-import { fetchTable } from '../../../../src/cli/cluster-search.js';
+import { fetchTable } from '../../../../src/admin/cluster-search.js';
 import { SeqClient, type SeqClientOptions } from '../../../../src/client/client.js';
 import { MemorySeqServer, type MemorySeqServerOptions } from '../../../../src/client/testing.js';
 import type { Running } from '../../../../src/daemon/process.js';

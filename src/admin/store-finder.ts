@@ -6,7 +6,7 @@ import { isDialable } from '../model/address.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
-import { fetchStatuses, type NodeAnswer, withProgress } from '../telemetry/cluster-health.js';
+import { fetchStatuses, type NodeAnswer, withProgress } from './cluster-health.js';
 import type { ChoiceOptions } from './cluster-choice.js';
 import { ClusterSearch, STORES_MAX } from './cluster-search.js';
 

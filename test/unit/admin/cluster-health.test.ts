@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import type { StoreMember } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { leaderAmong, viewOf, withProgress } from '../../../src/telemetry/cluster-health.js';
+import { leaderAmong, viewOf, withProgress } from '../../../src/admin/cluster-health.js';
 import { sampleOf } from '../../harness/fixtures/console.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 

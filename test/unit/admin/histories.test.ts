@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { inspectHistories } from '../../../src/cli/connect/inspect.js';
-import { checkStop } from '../../../src/cli/stop-check.js';
+import { checkStop } from '../../../src/admin/stop-check.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { NO_SETS, type SetMap } from '../../../src/model/sets.js';
 import { ChannelPool, type Dialer } from '../../../src/rpc/client/channel-pool.js';
@@ -9,7 +9,7 @@ import { setMapToWire, tableToWire, versionToWire } from '../../../src/rpc/codec
 import type { GetStatusResponse } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type CallTarget, misdirected } from '../../../src/rpc/misdirected.js';
-import { leaderAmong, viewOf } from '../../../src/telemetry/cluster-health.js';
+import { leaderAmong, viewOf } from '../../../src/admin/cluster-health.js';
 import { sampleOf } from '../../harness/fixtures/console.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 

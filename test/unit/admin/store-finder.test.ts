@@ -1,12 +1,12 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { StoreFinder } from '../../../src/cli/store-finder.js';
+import { StoreFinder } from '../../../src/admin/store-finder.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import type { Channel } from '../../../src/rpc/client/channel.js';
 import { AdminServiceService as Admin, GetStatusResponse, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { errorOf } from '../rpc/fixture.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
-import { whileTimePasses } from './turning-clock.js';
+import { whileTimePasses } from '../cli/turning-clock.js';
 
 const NOTHING = Buffer.alloc(0);
 const LEADER: GetStatusResponse = {

@@ -7,9 +7,9 @@ import { isDialable, splitAddress } from '../model/address.js';
 import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { mainFaultOf } from '../rpc/connection-fault.js';
-import { fetchStatuses, type NodeAnswer, type QueryOptions } from '../telemetry/cluster-health.js';
-import { discoverRoute } from '../telemetry/discovery.js';
-import { sightingsIn } from '../telemetry/histories.js';
+import { fetchStatuses, type NodeAnswer, type QueryOptions } from './cluster-health.js';
+import { discoverRoute } from './discovery.js';
+import { sightingsIn } from './histories.js';
 import { type ChoiceOptions, chooseCluster, type NodeBallot } from './cluster-choice.js';
 
 /** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */

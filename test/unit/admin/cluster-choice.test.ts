@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { chooseCluster } from '../../../src/cli/cluster-choice.js';
+import { chooseCluster } from '../../../src/admin/cluster-choice.js';
 import type { NodeIdentity } from '../../../src/model/identity.js';
 import type { SetEntry } from '../../../src/model/sets.js';
 

@@ -2,14 +2,7 @@ import { SeqError, show } from '../base/errors.js';
 import { isFollowing } from '../model/store-health.js';
 import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.js';
-import {
-  type Inspection,
-  leaderAmong,
-  memberFaultOf,
-  type NodeAnswer,
-  type Split,
-  viewOf,
-} from '../telemetry/cluster-health.js';
+import { type Inspection, leaderAmong, memberFaultOf, type NodeAnswer, type Split, viewOf } from './cluster-health.js';
 
 /** What is known about a cluster. Every release reports all of it. */
 export interface StopFacts extends Inspection {

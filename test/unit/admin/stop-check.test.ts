@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { waitForStop, wasRemoved } from '../../../src/cli/cluster/can-stop.js';
-import { checkStop, type StopFacts, type StopVerdict } from '../../../src/cli/stop-check.js';
+import { checkStop, type StopFacts, type StopVerdict } from '../../../src/admin/stop-check.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
 import {
   Alarm,
@@ -12,7 +12,7 @@ import {
 } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { LeaseTerms } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { AllocView, GetArbiterResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
-import type { NodeAnswer } from '../../../src/telemetry/cluster-health.js';
+import type { NodeAnswer } from '../../../src/admin/cluster-health.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const REFUSED = 'the port is closed';

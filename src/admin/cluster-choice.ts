@@ -1,6 +1,6 @@
 import { groupByHistory, type NodeIdentity } from '../model/identity.js';
 import { misdirected } from '../rpc/misdirected.js';
-import type { CallLog } from './connect/connection.js';
+import type { CallLog } from '../cli/connect/connection.js';
 
 /** What the node at `address` has said about its history. */
 export interface NodeBallot {
