@@ -1,6 +1,5 @@
 import { groupByHistory, type NodeIdentity } from '../model/identity.js';
 import { misdirected } from '../rpc/misdirected.js';
-import type { CallLog } from '../cli/connect/connection.js';
 
 /** What the node at `address` has said about its history. */
 export interface NodeBallot {
@@ -10,7 +9,7 @@ export interface NodeBallot {
 
 export interface ChoiceOptions {
   /** Receives the warning about addresses that were passed over. */
-  readonly calls?: CallLog | undefined;
+  readonly calls?: { readonly onWarning?: (warning: string) => void } | undefined;
   /** The caller reports other histories itself, so the largest one is chosen even without a majority. */
   readonly reportsOthers?: boolean | undefined;
 }
