@@ -1,7 +1,7 @@
 import { type Mutant, mutant } from './mutant.js';
 
 const FILE = 'admin/stop-check.ts';
-const TEST = 'cli/stop-check.test.ts';
+const TEST = 'admin/stop-check.test.ts';
 
 /** Seeded bugs in `seqctl cluster can-stop`. */
 export const STOP_MUTANTS: readonly Mutant[] = [
