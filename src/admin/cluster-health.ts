@@ -1,4 +1,4 @@
-import { type Clock, isoTime, sleep } from '../base/clock.js';
+import { type Clock, isoTime } from '../base/clock.js';
 import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.js';
 import { bareHostOf } from '../model/address.js';
 import type { RoutingTable } from '../model/routing.js';
@@ -89,7 +89,7 @@ export interface NodeView {
   readonly lag?: bigint | undefined;
   /** How many sections an AllocSvr owns. */
   readonly sections?: number | undefined;
-  /** Whether callers should prefer an AllocSvr. Releases before 0.5.0 do not report it. */
+  /** Whether callers should prefer an AllocSvr. */
   readonly isActive?: boolean | undefined;
   readonly version: string | undefined;
   readonly pid: number | undefined;
@@ -127,10 +127,6 @@ interface NextStep {
   readonly why: string;
 }
 
-/** How long a member of an older leader may take to store an entry. Those releases tolerate no disk this slow. */
-const PROGRESS_WATCH_MAX_MS = 2_000;
-const PROGRESS_POLL_EVERY_MS = 100;
-
 /** The command of the next step when a node is down. */
 export const START_COMMAND = 'seqsvr start --config FILE';
 
@@ -150,29 +146,6 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
       }
     }),
   );
-}
-
-/**
- * Adds `isBehind` to the members of a leader up to release 0.4.0, which does not report it. It polls that leader until
- * the active members have stored the entries that they lacked, for at most 2 s or `timeoutMs`. Other answers are
- * returned at once.
- */
-export async function withProgress(answer: NodeAnswer, options: QueryOptions): Promise<NodeAnswer> {
-  const { clock, timeoutMs, signal } = options;
-  const leader = leaderAmong([answer]);
-  if (answer.status === undefined || leader === undefined) return answer;
-  let behind = leader.members.filter(({ isBehind, isActive, lag }) => isBehind === undefined && isActive && lag > 0n);
-  const endMs = clock.nowMs() + Math.min(PROGRESS_WATCH_MAX_MS, timeoutMs);
-  while (behind.length > 0 && clock.nowMs() + PROGRESS_POLL_EVERY_MS < endMs) {
-    await sleep(clock, PROGRESS_POLL_EVERY_MS, signal);
-    const leftMs = Math.max(1, endMs - clock.nowMs());
-    const now = leaderAmong(await fetchStatuses([answer.address], { ...options, timeoutMs: leftMs }));
-    behind = behind.filter(
-      ({ id }) => !now?.members.some((one) => one.id === id && one.matchIndex >= leader.lastIndex),
-    );
-  }
-  const members = leader.members.map((member) => (behind.includes(member) ? { ...member, isBehind: true } : member));
-  return { ...answer, status: { ...answer.status, role: { $case: 'store', value: { ...leader, members } } } };
 }
 
 /** Derives the node rows and the overall health from an inspection. */

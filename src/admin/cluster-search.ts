@@ -32,7 +32,6 @@ export interface SearchOptions extends QueryOptions, ChoiceOptions {
 interface RouteReply {
   readonly address: string;
   readonly table: RoutingTable;
-  /** Empty if the node is too old to name its history. */
   readonly ballots: readonly NodeBallot[];
 }
 

@@ -1,6 +1,6 @@
 import { SeqError } from '../base/errors.js';
 import { groupByHistory, type NodeIdentity, nodeIdentityOf } from '../model/identity.js';
-import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
+import type { RoutingTable } from '../model/routing.js';
 import { NO_SETS } from '../model/sets.js';
 import { setMapFromWire, tableFromWire } from '../rpc/codec/model.js';
 import type { GetRouteResponse } from '../rpc/gen/seqsvr/v1/seq.js';
@@ -100,10 +100,7 @@ export async function withHistories(
   return judgeHistories([...sightings, ...(await sight([...rest]))], inspections);
 }
 
-/**
- * Returns nothing for a node that does not respond, waits to join, or is too old to name its history. The pool must
- * target no cluster.
- */
+/** Returns nothing for a node that does not respond or waits to join. The pool must target no cluster. */
 export async function fetchSighting(address: string, options: QueryOptions): Promise<Sighting[]> {
   try {
     return sightingsIn(await discoverRoute(address, options), address);
@@ -116,8 +113,7 @@ export async function fetchSighting(address: string, options: QueryOptions): Pro
 /** Returns nothing if the reply does not name a history. */
 export function sightingsIn({ routing, sets }: GetRouteResponse, address: string): Sighting[] {
   const table = routing && tableFromWire(routing);
-  // An older gateway drops the founding id.
-  if (table === undefined || (gatewayAddressOf(table) !== undefined && table.foundingId === undefined)) return [];
+  if (table === undefined) return [];
   const identity = nodeIdentityOf(table, sets === undefined ? NO_SETS : setMapFromWire(sets));
   return identity === undefined ? [] : [{ address, table, identity }];
 }

@@ -4,7 +4,7 @@ import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.js';
 import { type Inspection, leaderAmong, memberFaultOf, type NodeAnswer, type Split, viewOf } from './cluster-health.js';
 
-/** What is known about a cluster. Every release reports all of it. */
+/** What is known about a cluster. */
 export interface StopFacts extends Inspection {
   /** The leader's view, confirmed by a quorum AFTER the answers were collected. `undefined` if there is none. */
   readonly arbiter: GetArbiterResponse | undefined;

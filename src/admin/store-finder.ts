@@ -6,7 +6,7 @@ import { isDialable } from '../model/address.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
-import { fetchStatuses, type NodeAnswer, withProgress } from './cluster-health.js';
+import { fetchStatuses, type NodeAnswer } from './cluster-health.js';
 import type { ChoiceOptions } from './cluster-choice.js';
 import { ClusterSearch, STORES_MAX } from './cluster-search.js';
 
@@ -88,11 +88,9 @@ export class StoreFinder {
     return storesAmong(answers);
   }
 
-  /** Returns the stores that reply at these addresses, with all facts that the health rule needs. */
+  /** Returns the stores that reply at these addresses. */
   async inspect(addresses: readonly string[]): Promise<SeenStore[]> {
-    const answers = await this.#probe(addresses.filter(isDialable).slice(0, STORES_MAX));
-    const options = { pool: this.#pool, clock: this.#clock, timeoutMs: this.leftMs / 2 };
-    return storesAmong(await Promise.all(answers.map((answer) => withProgress(answer, options))));
+    return storesAmong(await this.#probe(addresses.filter(isDialable).slice(0, STORES_MAX)));
   }
 
   /** Returns one store's status. If there is no reply, passes the reason to `why` and returns `undefined`. */

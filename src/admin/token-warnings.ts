@@ -8,7 +8,7 @@ export interface NodeTokens extends TokenSummary {
   readonly name: string;
 }
 
-/** Lists the nodes and gateways that report their tokens, which those up to release 0.9.0 do not. */
+/** Lists the nodes and gateways that report their tokens. */
 export function tokensIn(answers: readonly { readonly status: GetStatusResponse | undefined }[]): NodeTokens[] {
   const statuses = answers.flatMap(({ status }) => status ?? []);
   const gateways = statuses

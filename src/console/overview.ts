@@ -497,8 +497,6 @@ function arbiterCheck(store: StoreStatus | undefined, { atUnixMs }: Moment): Ove
     return { ...check, value, verdict: 'warn', details: [reason], runbook: 'SeqsvrArbiterPaused' };
   }
   if (store?.raftRole !== 'leader') return { ...check, value: 'needs a leader', verdict: 'none' };
-  // Release 0.1.0 reports neither a cluster level nor a pause.
-  if (store.level === undefined) return { ...check, value: 'not reported', verdict: 'none' };
   return store.heldBackBy
     ? { ...check, value: 'blocked', verdict: 'bad', details: [store.heldBackBy] }
     : { ...check, value: 'active', verdict: 'ok' };

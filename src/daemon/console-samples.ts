@@ -10,7 +10,7 @@ import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
 import { wasRemoved } from '../store/snapshot/restart-state.js';
-import { fetchStatuses, type QueryOptions, withProgress } from '../admin/cluster-health.js';
+import { fetchStatuses, type QueryOptions } from '../admin/cluster-health.js';
 import { fetchSighting, judgeHistories, withHistories } from '../admin/histories.js';
 
 /** How long a node may take to report its status to the console. */
@@ -65,9 +65,7 @@ export async function storeSample(server: Pick<StoreServer, 'node'> | undefined,
   const { node } = server;
   const allocs = node.state.allocs.filter((alloc) => !wasRemoved(alloc));
   const addresses = [...table.stores, ...node.members.list(), ...allocs].map(({ address }) => address);
-  const answers = await query(table, addresses, async (address, options) =>
-    Promise.all((await fetchStatuses([address], options)).map((answer) => withProgress(answer, options))),
-  );
+  const answers = await query(table, addresses, (address, options) => fetchStatuses([address], options));
   const inspection = await withHistories(
     { table, answers },
     // A query closes the connections that it does not list.

@@ -154,7 +154,7 @@ function allocRemove(args: AllocArgs & { readonly isConfirmed: boolean }, stream
   const name = parseAllocId(args.name);
   return withSession(args, streams, async (session) => {
     const arbiter = await fetchArbiter(session.finder);
-    // Scripts repeat the command, because up to release 0.9.0 only the second run deleted the entry.
+    // The command succeeds again if it is repeated, as after a lost reply.
     const isRepeated =
       arbiter.allocs.every(({ id }) => id !== name) && (await fetchRemovedAllocs(session.finder)).includes(name);
     const { sectionCount, waitLeftMs } = isRepeated ? { sectionCount: 0, waitLeftMs: 0 } : requireAlloc(arbiter, name);

@@ -5,7 +5,7 @@ import { fetchArbiter } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 
 /** The whole audit trail. */
-export const HISTORY_LIMIT = 500;
+const HISTORY_LIMIT = 500;
 
 /**
  * Removes an AllocSvr, and then its entry. The stores need a request for each step, and keep the entry of one that

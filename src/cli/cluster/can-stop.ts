@@ -2,12 +2,9 @@ import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
-import type { AllocMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { leaderAmong, type QueryOptions } from '../../admin/cluster-health.js';
 import { tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
-import { HISTORY_LIMIT } from '../alloc/removal.js';
 import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
 import { inspectHistories, withPool } from '../connect/inspect.js';
 import { print } from '../print/output.js';
@@ -78,33 +75,14 @@ async function fetchFacts(endpoints: readonly string[], options: QueryOptions): 
   const channel = options.pool.to(leader.address);
   try {
     const arbiter = await channel.call(Placement.getArbiter, {}, { timeoutMs: leftMs() });
-    const gone = leader.allocs.filter(({ id }) =>
-      arbiter.allocs.some((alloc) => alloc.id === id && alloc.state === 'gone'),
+    const removed = leader.allocs.filter(
+      ({ id, isRemoved }) => isRemoved && arbiter.allocs.some((alloc) => alloc.id === id && alloc.state === 'gone'),
     );
-    const needsHistory = gone.some(({ isRemoved }) => isRemoved === undefined);
-    const history = needsHistory
-      ? await channel.call(Placement.getHistory, { limit: HISTORY_LIMIT }, { timeoutMs: leftMs() })
-      : undefined;
-    return {
-      ...inspection,
-      arbiter,
-      removed: new Set(gone.filter((alloc) => wasRemoved(alloc, history?.records ?? [])).map(({ id }) => id)),
-    };
+    return { ...inspection, arbiter, removed: new Set(removed.map(({ id }) => id)) };
   } catch (error) {
     if (SeqError.is(error) && error.retryable) return leaderless;
     throw error;
   }
-}
-
-/** Tells a removed AllocSvr from one whose supervisor reported its exit. Before 0.3.0, only the audit trail does. */
-export function wasRemoved(
-  { id, isRemoved }: Pick<AllocMember, 'id' | 'isRemoved'>,
-  history: readonly Pick<AuditRecord, 'kind' | 'reason'>[],
-): boolean {
-  const last = history.findLast(
-    ({ kind, reason }) => (kind === 'reportDeath' || kind === 'removeAlloc') && reason.split(/[ :]/).includes(id),
-  );
-  return isRemoved ?? last?.kind !== 'reportDeath';
 }
 
 function verdictText({ names, canStop, isLeader, obstacles }: StopVerdict): string {

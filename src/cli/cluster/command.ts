@@ -536,7 +536,7 @@ async function raiseLevel(
   });
 }
 
-/** Sends the request to every store that supports cluster levels, because the leader may be too old to do so. */
+/** Sends the request to every store, so that the hold outlasts a change of the leader. */
 async function holdLevel(
   args: ConnectionArgs & { readonly reason: string },
   action: 'hold' | 'release',
@@ -544,11 +544,9 @@ async function holdLevel(
 ): Promise<void> {
   const request = { isOver: action === 'release', reason: reasonFor(`${action} the level`, args.reason) };
   await withSession(args, streams, async ({ finder }) => {
-    const stores = (await finder.search()).filter(({ status }) => (status.knownLevel ?? 0) > 0);
-    if (stores.length === 0)
-      throw new SeqError('UNAVAILABLE', 'no responding store supports cluster levels: upgrade one first', {
-        definite: true,
-      });
+    // A quarantined store reports no level.
+    const stores = (await finder.search()).filter(({ store }) => store.quarantine === undefined);
+    if (stores.length === 0) throw new SeqError('UNAVAILABLE', 'no healthy store responds', { definite: true });
     for (const { address } of stores)
       await finder.callAt(address, (channel, options) => channel.call(Admin.holdLevel, request, options));
   });

@@ -99,7 +99,7 @@ function responseTo(tls: DialFiles | undefined, options: RequestOptions): Promis
   });
 }
 
-/** Decodes the node's error response. Any other body comes from an older node or from a different server. */
+/** Decodes the node's error response. Any other body comes from a different server. */
 function errorOf(text: string, { admin, path }: AdminRequest): SeqError {
   const body = tryParseJson(text);
   const options = { definite: true };

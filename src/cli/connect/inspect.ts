@@ -15,7 +15,6 @@ import {
   misplacedNodesOf,
   type NodeAnswer,
   type QueryOptions,
-  withProgress,
 } from '../../admin/cluster-health.js';
 import { fetchSighting, withHistories } from '../../admin/histories.js';
 import {
@@ -98,9 +97,7 @@ async function inspectTable(table: RoutingTable, options: QueryOptions, attemptM
     ...options,
     timeoutMs: Math.min(attemptMs, leftMs()),
   });
-  // Leave time for the caller's further calls.
-  const watch = { ...options, timeoutMs: leftMs() / 2 };
-  return { table, answers: await Promise.all([...first, ...second].map((answer) => withProgress(answer, watch))) };
+  return { table, answers: [...first, ...second] };
 }
 
 /** Fetches the statuses. With TLS, a node on the wrong machine gives none, but its certificate names it. */

@@ -176,22 +176,6 @@ export async function fetchSections(finder: StoreFinder, allocId = ''): Promise<
   }
 }
 
-/**
- * Throws INVALID_ARGUMENT, naming the stores that do not support `level`. An old leader could not explain that itself.
- */
-export async function requireStoresKnow(finder: StoreFinder, level: number, what: string): Promise<void> {
-  // A quarantined store reports no level, and applies no entries.
-  const stores = (await finder.search()).filter(({ store }) => store.quarantine === undefined);
-  const behind = stores.filter(({ status }) => (status.knownLevel ?? 0) < level);
-  if (behind.length === 0) return;
-  const names = [...new Set(behind.map(({ status }) => `${status.name} (${status.version})`))].sort().join(', ');
-  throw new SeqError(
-    'INVALID_ARGUMENT',
-    `${what} needs level ${level} of the cluster, and an older program runs on ${names}: ` +
-      `upgrade every node, then run 'seqctl cluster level raise'`,
-  );
-}
-
 /** Returns the committed policy. */
 export async function setPolicy(finder: StoreFinder, policy: Policy, reason: string): Promise<Policy> {
   const request = { policy: policyToWire(policy), reason };

@@ -15,12 +15,11 @@ import { packageFolder } from '../../daemon/version.js';
 import { ExitReporter } from '../../daemon/exit-reporter.js';
 import { Backend, sharedCore } from '../../gateway/backend.js';
 import { RedisGateway } from '../../gateway/redis/server.js';
-import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
-import type { Inspection } from '../../admin/cluster-health.js';
+import { type Inspection, leaderAmong } from '../../admin/cluster-health.js';
 import { DEFAULT_PORT } from '../connect/connection.js';
 import { inspectCluster } from '../connect/inspect.js';
 import { type Output, renderTable } from '../print/output.js';
@@ -375,9 +374,8 @@ export function whyNotServing({ table, answers }: Inspection, allocs: readonly D
 }
 
 /**
- * Gives key slots to a cluster that an older release created, if its cluster level allows them. Returns false if it
- * should be tried again. It never passes a bump, so the stores refuse it after a restore, where an operator must
- * decide.
+ * Gives key slots to a cluster whose data has none. Returns false if it should be tried again. It never passes a bump,
+ * so the stores refuse it after a restore, where an operator must decide.
  */
 async function tryEnableKeys(
   options: Pick<DevCluster, 'clock' | 'output'> & {
@@ -391,13 +389,12 @@ async function tryEnableKeys(
   try {
     const { table, answers } = await inspectCluster(endpoints, { pool, clock, ...limits });
     if (table.keySlots !== undefined) return true;
-    const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
-    const leader = stores.find(({ raftRole, level = 0 }) => raftRole === 'leader' && level >= KEYS_LEVEL);
+    const leader = leaderAmong(answers);
     if (leader === undefined) return false;
     await pool
       .to(leader.address)
       .call(Placement.enableKeys, { slotCount: 0, bump: 0n, reason: 'seqsvr dev: keys enable' }, limits);
-    output.out('keys are enabled, now that the cluster level allows them\n');
+    output.out('keys are enabled\n');
     return true;
   } catch (error) {
     if (!SeqError.is(error)) throw error;

@@ -315,7 +315,7 @@ function storeFields(store: StoreStatus) {
     commitIndex,
     appliedIndex,
     logEntries: firstIndex === 0n ? 0n : lastIndex - firstIndex + 1n,
-    // Older nodes do not report disk usage.
+    // A store reports 0 if it is quarantined or has not measured its disk.
     ...(diskFreeBytes === 0n ? {} : { dataBytes, diskFreeBytes }),
   };
 }

@@ -1,6 +1,6 @@
 import { systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { ceilingCountMaxOf, CEILINGS_LEVEL, SHARED_LEAD_RAISES } from '../../model/ceilings.js';
+import { ceilingCountMaxOf, SHARED_LEAD_RAISES } from '../../model/ceilings.js';
 import { contains, locate } from '../../model/geometry.js';
 import { toUid } from '../../model/ids.js';
 import { encodeKey, keySlotCountOf, locateKey, servedKeySlotsOf } from '../../model/keys.js';
@@ -38,7 +38,6 @@ export interface Top {
 export interface SetSurvey {
   readonly endpoints: readonly string[];
   readonly table: RoutingTable;
-  readonly level: number;
   /** By section, highest first: one counter more than the section has room for own ceilings. */
   readonly tops: ReadonlyMap<number, readonly Top[]>;
   readonly lifts: readonly SharedLift[];
@@ -56,14 +55,13 @@ export function surveyImport(job: ImportJob, args: ConnectionArgs): Promise<(Set
     const finderAt = (endpoints: readonly string[]) =>
       new StoreFinder({ ...args, endpoints, pool: pool.branch(), clock: systemClock });
     const surveySet = async (endpoints: readonly string[]): Promise<SetSurvey> => {
-      const { table, level } = await fetchSetReport(finderAt(endpoints));
-      const tops = topsOf(job, { table, level });
+      const { table } = await fetchSetReport(finderAt(endpoints));
+      const tops = topsOf(job, table);
       return {
         endpoints,
         table,
-        level,
         tops,
-        lifts: sharedLiftsOf({ table, level, tops }, await fetchSections(finderAt(endpoints))),
+        lifts: sharedLiftsOf({ table, tops }, await fetchSections(finderAt(endpoints))),
       };
     };
     const { map, firstUid } = await fetchSetReport(finderAt(args.endpoints));
@@ -99,15 +97,15 @@ export function forecastOf(surveys: readonly (Pick<SetSurvey, 'lifts'> | SeqErro
 }
 
 /** Returns the highest counters of each section that the set has. */
-export function topsOf({ counters, margin }: ImportJob, set: Pick<SetSurvey, 'table' | 'level'>): Map<number, Top[]> {
+export function topsOf({ counters, margin }: ImportJob, table: RoutingTable): Map<number, Top[]> {
   const found = new Map<number, { tops: Top[]; least: bigint; readonly count: number }>();
   for (const counter of counters) {
-    const location = locationOf(counter, set.table);
+    const location = locationOf(counter, table);
     if (location === undefined) continue;
     const section = found.get(location.section) ?? {
       tops: [],
       least: 0n,
-      count: ownCountOf(set, location.section) + 1,
+      count: ownCountOf(table, location.section) + 1,
     };
     const to = counter.seq + margin;
     if (to <= section.least) continue;
@@ -120,10 +118,7 @@ export function topsOf({ counters, margin }: ImportJob, set: Pick<SetSurvey, 'ta
 }
 
 /** Returns the shared ceilings that the import lifts. */
-export function sharedLiftsOf(
-  survey: Pick<SetSurvey, 'table' | 'level' | 'tops'>,
-  list: ListSectionsResponse,
-): SharedLift[] {
+export function sharedLiftsOf(survey: Pick<SetSurvey, 'table' | 'tops'>, list: ListSectionsResponse): SharedLift[] {
   const { raiseBy = 0n } = list;
   return withViews(survey, list).flatMap(({ section, view, tops }) => {
     const from = ceilingIn(view, undefined);
@@ -132,7 +127,7 @@ export function sharedLiftsOf(
       .filter(({ slot, to }) => to > ceilingIn(view, slot))
       .map(({ slot, to }) => ({ slot, to: to + raiseBy }));
     // The highest counters get own ceilings, unless they are close to the shared one.
-    const count = ownCountOf(survey, section);
+    const count = ownCountOf(survey.table, section);
     const shared = highestSlots([...own, ...lifted], count + 1)[count]?.to ?? 0n;
     const near = lifted.find(({ to }) => to <= from + SHARED_LEAD_RAISES * raiseBy)?.to ?? 0n;
     const to = shared > near ? shared : near;
@@ -153,8 +148,8 @@ export function withViews(
   );
 }
 
-function ownCountOf({ table, level }: Pick<SetSurvey, 'table' | 'level'>, section: number): number {
-  return level < CEILINGS_LEVEL ? 0 : ceilingCountMaxOf(keySlotCountOf(table, section));
+function ownCountOf(table: RoutingTable, section: number): number {
+  return ceilingCountMaxOf(keySlotCountOf(table, section));
 }
 
 /** Keeps the highest entry of the `count` highest slots, in the order in which a store keeps own ceilings. */

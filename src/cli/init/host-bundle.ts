@@ -65,7 +65,7 @@ export async function hostBundles(
 ): Promise<HostBundle[]> {
   const { archive, systemdFile } = await readRelease(releaseFile);
   if (isRestored && !Buffer.from(systemdFile('install-bundle.sh')).includes('restore-'))
-    throw new SeqError('INVALID_ARGUMENT', `--release must be 0.6.0 or newer for a restore, got '${releaseFile}'`);
+    throw new SeqError('INVALID_ARGUMENT', `--release must have an installer that can restore, got '${releaseFile}'`);
   const shared = [
     { path: 'install.sh', content: systemdFile('install-bundle.sh'), mode: 0o755 },
     { path: 'release.tgz', content: archive, mode: 0o644 },

@@ -1,7 +1,6 @@
 import { SeqError, show } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { reasonFor } from '../../model/audit-reason.js';
-import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { DEFAULT_KEY_SLOT_COUNT, KEY_BUMP_MAX, KEY_SLOTS_MAX } from '../../model/keys.js';
 import { keySetOf } from '../../model/sets.js';
 import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
@@ -15,7 +14,7 @@ import {
   YES,
 } from '../connect/connection.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
-import { fetchSections, fetchSetMap, requireStoresKnow, withSession } from '../connect/session.js';
+import { fetchSections, fetchSetMap, withSession } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
@@ -115,7 +114,6 @@ function keysEnable(args: EnableArgs, streams: Streams): Promise<number> {
     const { finder } = session;
     const send = (isDryRun: boolean) =>
       finder.callLeader((channel, options) => channel.call(Placement.enableKeys, { ...request, isDryRun }, options));
-    await requireStoresKnow(finder, KEYS_LEVEL, 'enabling keys');
     const { isNew } = await send(true);
     const change = isNew
       ? `the cluster gets ${slots}; their number can never change`

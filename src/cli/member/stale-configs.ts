@@ -23,7 +23,7 @@ export async function reportSoleFounder(
   const initial = members.length === 1 ? members : members.filter(({ id }) => !isJoiningMember({ nodeId: id }));
   const [founder] = initial;
   if (founder === undefined || initial.length > 1) return;
-  // A store that is down or older than 0.6.0 cannot tell, and the step is harmless if it was taken already.
+  // A store that is down cannot tell, and the step is harmless if it was taken already.
   const file = (await finder.statusAt(founder.address))?.foundingFile ?? '/etc/seqsvr/store.yaml';
   if (file !== '') output.talk(`warning: ${joinStep({ name: founder.name, file })}`);
 }

@@ -4,7 +4,6 @@ import { optional, SeqError } from '../../base/errors.js';
 import { parsePpm } from '../../config/fields.js';
 import { EXIT } from '../../daemon/exit.js';
 import { reasonFor } from '../../model/audit-reason.js';
-import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
 import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../model/stable.js';
@@ -25,7 +24,7 @@ import {
 import { inspectCluster, withPool } from '../connect/inspect.js';
 import { print } from '../print/output.js';
 import { type CommittedLease, leaseText, policyText } from '../print/placement-rows.js';
-import { fetchArbiter, requireStoresKnow, setPolicy, withSession } from '../connect/session.js';
+import { fetchArbiter, setPolicy, withSession } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, type Streams } from '../print/terminal.js';
 
@@ -252,8 +251,7 @@ function leaseSet(args: ChangeArgs & LeaseFlags & WriteTimeoutFlags, streams: St
     const writeTimeoutMs = args.writeTimeout === undefined ? before.writeTimeoutMs : parseDurationMs(args.writeTimeout);
     checkWriteTimeout(writeTimeoutMs);
     const changesTimeout = writeTimeoutMs !== before.writeTimeoutMs;
-    if (changesTimeout) await requireStoresKnow(finder, KEYS_LEVEL, 'changing the write timeout');
-    if (writeTimeoutMs < before.writeTimeoutMs) await checkLowering(finder, before, args, streams);
+    if (writeTimeoutMs < before.writeTimeoutMs) await checkLowering(before, args, streams);
     if (!changesLease && !changesTimeout) return printLease(streams, args, before);
     if (args.isDryRun) return printLease(streams, args, plannedTiming(before, { lease, writeTimeoutMs }));
     const leaseChange =
@@ -308,7 +306,6 @@ export function plannedTiming(before: Timing, wanted: Timing): Timing {
 
 /** Shows the traffic that a lowering may break. Throws INVALID_ARGUMENT unless the operator vouches for it. */
 async function checkLowering(
-  finder: StoreFinder,
   before: Timing,
   args: ConnectionArgs & WriteTimeoutFlags,
   { output }: Streams,
@@ -317,7 +314,7 @@ async function checkLowering(
   const first = await inspect();
   await sleep(systemClock, PLAIN_SAMPLE_MS);
   for (const line of plainTrafficOf(first, await inspect())) output.talk(line);
-  if (args.isLowerAllowed) return requireStoresKnow(finder, LOWERING_LEVEL, 'lowering the write timeout');
+  if (args.isLowerAllowed) return;
   throw new SeqError(
     'INVALID_ARGUMENT',
     'the write timeout can only be raised without --allow-lower: ' +
@@ -335,8 +332,6 @@ export function plainTrafficOf(first: Inspection, second: Inspection): string[] 
     );
     if (earlier?.role?.$case !== 'alloc' || status?.role?.$case !== 'alloc' || status.uptimeMs < earlier.uptimeMs)
       return `${id}: its plain numbers are unknown, because it did not answer twice`;
-    if ((status.knownLevel ?? 0) < LOWERING_LEVEL)
-      return `${id}: its plain numbers are unknown, because it runs ${status.version}`;
     const { plainCount } = status.role.value;
     const recent =
       `${plainCount - earlier.role.value.plainCount} plain numbers in the ` +

@@ -156,7 +156,7 @@ export interface AllocRow {
   /** 'joined', 'draining', or 'gone' (dead or removed). */
   readonly state: string;
   readonly sections: number;
-  /** Whether callers should prefer it. A leader older than 0.5.0 does not report it. */
+  /** Whether callers should prefer it. */
   readonly isActive?: boolean;
   readonly callsPerSecond: number;
   /** The time since the AllocSvr last contacted the leader. */

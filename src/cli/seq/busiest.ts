@@ -55,8 +55,7 @@ export async function seqBusiest(args: BusiestArgs, output: Output): Promise<num
     const ask = async ({ name, channel }: SampledNode): Promise<SampleCallsResponse | SeqError> =>
       channel.call(Inspect.sampleCalls, request, { timeoutMs: forMs + args.timeoutMs }).catch((error: unknown) => {
         const refusal = refusalOf(error);
-        const why = refusal.code === 'PROTOCOL' ? 'it runs a release before 0.11.0' : refusal.message;
-        return refusal.with({ message: `${name} was not sampled: ${why}` });
+        return refusal.with({ message: `${name} was not sampled: ${refusal.message}` });
       });
     const answers = await Promise.all([...sets.flatMap(ownersOf), ...gateways].map(ask));
     for (const { channel } of gateways) channel.close();

@@ -37,7 +37,6 @@ async function askRedirected<Answer>(
   args: ConnectionArgs,
   ask: (channel: Channel) => Promise<Answer>,
 ): Promise<Answer> {
-  if (error.code === 'PROTOCOL') throw error.with({ message: `${error.endpoint} runs a release before 0.11.0` });
   if (error.redirect === undefined) throw error;
   const channel = transportOf(args).channel({ address: error.redirect.address, clock: systemClock });
   return ask(channel).finally(() => channel.close());

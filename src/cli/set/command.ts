@@ -341,7 +341,7 @@ async function copyTo(finder: StoreFinder, map: SetMap, { name, seeds }: SetEntr
       .callLeader((channel, options) => channel.call(Placement.setSets, request, options));
     // A set keeps a map that is not older, which after a restore of the home set can be another map.
     const kept = setMapFromWire(answer.sets);
-    if (isSameMap(kept, map, 0)) return { name, state: 'copied', error: '' };
+    if (isSameMap(kept, map)) return { name, state: 'copied', error: '' };
     return { name, state: 'refused', error: `it keeps another map, of version ${kept.version}` };
   } catch (error) {
     if (!SeqError.is(error)) throw error;

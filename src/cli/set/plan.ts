@@ -5,7 +5,6 @@ import {
   NO_FOUNDING_ID,
   keySetOf,
   LINEAGE_MAX,
-  LINK_LEVEL,
   parseSetMap,
   SEEDS_MAX,
   type SetEntry,
@@ -21,8 +20,6 @@ export interface SetReport extends UidRange {
   /** The clusters that it was restored from, newest first. */
   readonly lineage: readonly string[];
   readonly isRehearsal: boolean;
-  /** The cluster level. */
-  readonly level: number;
   /** The addresses of its stores. */
   readonly stores: readonly string[];
   readonly servesKeys: boolean;
@@ -72,8 +69,7 @@ export function planSetAdd(input: SetAddInput): SetChange {
   const rehearsal = [home, added].find(({ isRehearsal }) => isRehearsal);
   if (rehearsal !== undefined)
     throw invalid(`cluster ${rehearsal.clusterId} is a rehearsal, which cannot be part of a set map`);
-  const canLink = home.level >= LINK_LEVEL;
-  const members = canLink ? [home, added, contacted, ...membersOf(input)] : [home];
+  const members = [home, added, contacted, ...membersOf(input)];
   // The sort is stable, so the home set wins among copies of one version.
   const copies = members.map(({ map }) => map).sort((one, other) => other.version - one.version);
   const entries = copies.flatMap(({ sets }) => sets);
@@ -91,7 +87,7 @@ export function planSetAdd(input: SetAddInput): SetChange {
       lastUid,
       seeds: entry.seeds,
       clusterId,
-      ...(canLink ? proof : {}),
+      ...proof,
     });
   };
 
@@ -101,7 +97,7 @@ export function planSetAdd(input: SetAddInput): SetChange {
     );
   for (const { map } of [added, contacted, home]) requireSuccessor(home, keySetOf(map), { input, entries });
   for (const entry of entries) if (entry.name === name) requireSuccessor(added, entry, { input, entries });
-  for (const { entry, report } of canLink ? answers : []) {
+  for (const { entry, report } of answers) {
     if (
       report === undefined ||
       !entries.every((other) => other.name !== entry.name || isProven(report, other, entries))
@@ -118,10 +114,8 @@ export function planSetAdd(input: SetAddInput): SetChange {
 
   const map = parseSetMap({ version: (copies[0]?.version ?? 0) + 1, home: homeName, sets: [...sets.values()] });
   checkSetChange(home.map, map);
-  const isCurrent = isSameMap(home.map, { ...map, version: home.map.version }, home.level);
-  const isAgreed = members.every(
-    (member) => member.map.version < home.map.version || isSameMap(member.map, home.map, member.level),
-  );
+  const isCurrent = isSameMap(home.map, { ...map, version: home.map.version });
+  const isAgreed = members.every((member) => member.map.version < home.map.version || isSameMap(member.map, home.map));
   return isCurrent && isAgreed ? { type: 'copyOnly', map: home.map, known } : { type: 'commit', map, known };
 }
 
@@ -152,11 +146,6 @@ function requireSuccessor(
     );
   if (!idsOf(report, [entry, ...entries], input.replaces).includes(entry.clusterId))
     throw invalid(`${fact}, and cluster ${report.clusterId} cannot prove that it was restored from it; ${advice}`);
-  if (input.home.level < LINK_LEVEL)
-    throw invalid(
-      `${fact}, and linking its successor needs cluster level ${LINK_LEVEL} in the home set: ` +
-        `see 'seqctl cluster level'`,
-    );
   if (input.answers.some((answer) => answer.report?.clusterId === entry.clusterId))
     throw invalid(
       `${fact}, which still runs: stop it permanently, because two clusters would allocate the same numbers`,
@@ -194,8 +183,8 @@ function isSameRange(one: UidRange, other: UidRange): boolean {
   return one.firstUid === other.firstUid && one.lastUid === other.lastUid;
 }
 
-/** Compares what a set at the given cluster level can store. The order of seeds does not matter. */
-export function isSameMap(one: SetMap, other: SetMap, level: number): boolean {
+/** The order of seeds does not matter. */
+export function isSameMap(one: SetMap, other: SetMap): boolean {
   const entryText = ({
     name,
     firstUid,
@@ -205,8 +194,7 @@ export function isSameMap(one: SetMap, other: SetMap, level: number): boolean {
     isConfirmed = false,
     foundingId,
   }: SetEntry): string =>
-    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ` +
-    (level < LINK_LEVEL ? '' : `${isConfirmed} ${foundingId}`);
+    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ` + `${isConfirmed} ${foundingId}`;
   const text = ({ version, home, sets }: SetMap): string => `${version} ${home} ${sets.map(entryText).join(' ')}`;
   return text(one) === text(other);
 }
@@ -250,13 +238,10 @@ function problemOf(own: SetReport, { entry, report, error }: SetAnswer, isMember
   if (report.clusterId !== entry.clusterId)
     return `was restored as cluster ${report.clusterId} and is not linked again yet`;
   if (report.map.version === 0) return 'has no copy of the set map: it missed the copy or has lost data';
-  const level = Math.min(own.level, report.level);
-  if (!isSameMap(report.map, own.map, level))
+  if (!isSameMap(report.map, own.map))
     return (
       'has another copy of the set map than this set (version ' +
       `${report.map.version} there, ${own.map.version} here)`
     );
-  return level >= LINK_LEVEL && !entry.isConfirmed
-    ? 'is not confirmed, so clients do not check its cluster id'
-    : undefined;
+  return entry.isConfirmed ? undefined : 'is not confirmed, so clients do not check its cluster id';
 }

@@ -43,7 +43,6 @@ export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & {
       foundingId: table.foundingId,
       lineage: table.formerClusterIds ?? [],
       isRehearsal,
-      level: best.store.level ?? 0,
       firstUid: table.geometry.firstUid,
       lastUid: table.geometry.lastUid,
       stores: best.store.members.map(({ address }) => address),

@@ -6,7 +6,7 @@ import { SHARED_LEAD_RAISES } from '../../model/ceilings.js';
 import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { IMPORTS_LEVEL, SPANS_MAX } from '../../store/state/imports.js';
+import { SPANS_MAX } from '../../store/state/imports.js';
 import { counterOf } from '../connect/seq-client.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import { type SetSurvey, type Top, withViews } from '../import/survey.js';
@@ -41,9 +41,7 @@ export async function recordImport(
 
 function recordInSet(client: SeqClient, survey: SetSurvey, args: ConnectionArgs): Promise<void> {
   return withPool(args, async (pool) => {
-    const { endpoints, level } = survey;
-    if (level < IMPORTS_LEVEL)
-      throw new SeqError('INVALID_ARGUMENT', `that needs cluster level ${IMPORTS_LEVEL}, and it is ${level}`);
+    const { endpoints } = survey;
     // Each finder starts a new timeout.
     const newFinder = (): StoreFinder =>
       new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });

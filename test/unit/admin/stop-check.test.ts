@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { waitForStop, wasRemoved } from '../../../src/cli/cluster/can-stop.js';
+import { waitForStop } from '../../../src/cli/cluster/can-stop.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../../../src/admin/stop-check.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
 import {
@@ -310,26 +310,6 @@ describe('checkStop:', () => {
       SeqError,
       /'gateway-1' \(nodes: s1, s2, s3, a1, a2, a3.*\/readyz/,
     );
-  });
-
-  it('wasRemoved distinguishes a removal from a crash by the audit trail if isRemoved is absent', () => {
-    const death = { kind: 'reportDeath', reason: 'a1 was killed by SIGKILL, as its supervisor saw' };
-    const removal = { kind: 'removeAlloc', reason: 'operator: remove a1: retired' };
-    const histories = [
-      [removal],
-      [death],
-      [death, removal],
-      [removal, death],
-      [death, { ...removal, reason: 'operator: remove a10' }],
-    ];
-    expect(histories.map((history) => wasRemoved({ id: 'a1' }, history))).to.deep.equal([
-      true,
-      false,
-      true,
-      false,
-      false,
-    ]);
-    expect(wasRemoved({ id: 'a1', isRemoved: false }, [removal])).to.equal(false);
   });
 });
 

@@ -28,7 +28,7 @@ describe('the warning about tokens', () => {
     expect(warning).not.to.match(/\d{6}/);
   });
 
-  it('leaves out silent nodes and those of older releases', () => {
+  it('leaves out silent nodes and those that report no tokens', () => {
     expect(warningOf(store('s1', ONE), store('s2', undefined), undefined)).to.equal('');
   });
 

@@ -51,7 +51,6 @@ describe('the console overview', () => {
     ['Alarms', 'none on the nodes that respond', 'none', { silent: ['s3'] }],
     ['Arbiter', 'paused for 42s', 'warn', { store: { pause: { reason: 'ada', sinceUnixMs: ago(42_000) } } }],
     ['Arbiter', 'blocked', 'bad', { store: { heldBackBy: 'too many are silent' } }],
-    ['Arbiter', 'not reported', 'none', { store: { level: undefined } }],
     ['Last backup', '30s ago', 'ok', { vitals: { lastBackupUnixMs: ago(30_000) } }],
     ['Last backup', '3h20m ago', 'warn', { vitals: { lastBackupUnixMs: ago(12_000_000) } }],
     ['Last backup', 'none in the last 3h20m', 'warn', { status: { uptimeMs: 12_000_000n } }],

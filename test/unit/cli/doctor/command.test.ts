@@ -25,8 +25,7 @@ const PROBES: Probes = {
 const ALLOC = "role: alloc\nname: b\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\n";
 
 const CHRONY: TimeDaemon = { name: 'chrony', slewMaxPpm: CHRONY_SLEW_PPM };
-/** As clusters of 0.1.0 have it unless their files say otherwise. */
-const FORMER: LeaseTerms = { leaseMs: 3_000, driftPpm: 10_000, marginMs: 100 };
+const SHORT_LEASE: LeaseTerms = { leaseMs: 3_000, driftPpm: 10_000, marginMs: 100 };
 
 describe('doctor', () => {
   const instant = (monoMs: number, wallMs: number, uptimeMs = monoMs) => ({ monoMs, wallMs, uptimeMs });
@@ -61,20 +60,20 @@ describe('doctor', () => {
       'corrects a clock by up to 8.33%',
     ],
     [
-      'the 0.1.0 lease with chrony',
-      diagnose.checkDrift(FORMER, CHRONY, true),
+      'a 3 s lease with chrony',
+      diagnose.checkDrift(SHORT_LEASE, CHRONY, true),
       'warn',
       'off by at most 1%; chrony on this machine',
     ],
     [
-      'the 0.1.0 lease with an unknown time daemon',
-      diagnose.checkDrift(FORMER, undefined, true),
+      'a 3 s lease with an unknown time daemon',
+      diagnose.checkDrift(SHORT_LEASE, undefined, true),
       'warn',
       'chrony, which may keep this clock',
     ],
     [
-      'the 0.1.0 lease with ntpd',
-      diagnose.checkDrift(FORMER, { name: 'ntpd', slewMaxPpm: 1_000 }, true),
+      'a 3 s lease with ntpd',
+      diagnose.checkDrift(SHORT_LEASE, { name: 'ntpd', slewMaxPpm: 1_000 }, true),
       'ok',
       'up to 0.1%',
     ],
@@ -132,11 +131,11 @@ describe('doctor', () => {
   it("checkDrift suggests lease settings that cover the time daemon's slew rate", () => {
     const todo = (lease: LeaseTerms, slewMaxPpm: number, isCommitted = true): string =>
       diagnose.checkDrift(lease, { name: 'chrony', slewMaxPpm }, isCommitted).todo;
-    expect(todo(FORMER, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --lease 2600ms --drift 8.5%' covers it");
-    expect(todo({ ...FORMER, leaseMs: 5_000 }, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --drift 8.5%'");
+    expect(todo(SHORT_LEASE, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --lease 2600ms --drift 8.5%' covers it");
+    expect(todo({ ...SHORT_LEASE, leaseMs: 5_000 }, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --drift 8.5%'");
     expect(todo(DEFAULT_LEASE_TERMS, 100_000)).to.include("'seqctl lease set --drift 10%'");
     expect(todo(DEFAULT_LEASE_TERMS, 250_000)).to.include('let it correct more slowly');
-    expect(todo(FORMER, CHRONY_SLEW_PPM, false)).to.include('set drift to 8.5% before the cluster is founded');
+    expect(todo(SHORT_LEASE, CHRONY_SLEW_PPM, false)).to.include('set drift to 8.5% before the cluster is founded');
   });
 
   it('fails for a dependency below its minimum version', () => {

@@ -22,10 +22,9 @@ const VIEW = {
   ceilings: undefined,
 };
 
-function liftsOf(counters: ImportJob['counters'], { level = 3, view = {} } = {}) {
+function liftsOf(counters: ImportJob['counters'], { view = {} } = {}) {
   const list = { ...ListSectionsResponse.decode(new Uint8Array()), sections: [{ ...VIEW, ...view }], raiseBy: 100n };
-  const set = { table: TABLE, level };
-  return sharedLiftsOf({ ...set, tops: topsOf({ counters, margin: 0n }, set) }, list).map(({ to }) => to);
+  return sharedLiftsOf({ table: TABLE, tops: topsOf({ counters, margin: 0n }, TABLE) }, list).map(({ to }) => to);
 }
 
 const keys = (...seqs: readonly bigint[]) => seqs.map((seq, at) => ({ key: `tag-${at}`, seq }));
@@ -47,17 +46,13 @@ describe('the forecast of an import', () => {
     expect(liftsOf(keys(10n ** 12n, 10n ** 9n), { view: { ceilings } })).to.deep.equal([70_000n]);
   });
 
-  it('treats keys like uids below cluster level 3', () => {
-    expect(liftsOf(keys(10n ** 9n, 50n), { level: 2 })).to.deep.equal([10n ** 9n + 100n]);
-  });
-
   it('topsOf keeps only the highest counter of a uid section, plus the margin', () => {
     const counters = Array.from({ length: 100 }, (_, at) => ({
       uid: toUid(BigInt(at % 10)),
       seq: BigInt(1 + ((at * 37) % 100)),
     }));
     expect(
-      topsOf({ counters, margin: 5n }, { table: TABLE, level: 3 })
+      topsOf({ counters, margin: 5n }, TABLE)
         .get(0)
         ?.map(({ to }) => to),
     ).to.deep.equal([105n]);

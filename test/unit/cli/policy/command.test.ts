@@ -100,12 +100,8 @@ describe('lease set --write-timeout', () => {
 
   it("reports each AllocSvr's count of plain numbers, or why it is unknown", () => {
     const inspection = (uptimeMs: bigint, plainCount: bigint) => {
-      const status = { uptimeMs, knownLevel: 3, version: '0.2.0', role: { $case: 'alloc', value: { plainCount } } };
-      const answers = [
-        { address: 'a', status },
-        { address: 'b', status: { ...status, knownLevel: 2 } },
-        { address: 'c' },
-      ];
+      const status = { uptimeMs, role: { $case: 'alloc', value: { plainCount } } };
+      const answers = [{ address: 'a', status }, { address: 'c' }];
       return {
         table: { allocs: answers.map(({ address }) => ({ id: address, address })) },
         answers,
@@ -113,7 +109,6 @@ describe('lease set --write-timeout', () => {
     };
     expect(plainTrafficOf(inspection(60_000n, 10n), inspection(60_500n, 17n))).to.deep.equal([
       'a: 7 plain numbers in the last 500ms, and 17 since its start 1m0s ago',
-      'b: its plain numbers are unknown, because it runs 0.2.0',
       'c: its plain numbers are unknown, because it did not answer twice',
     ]);
   });

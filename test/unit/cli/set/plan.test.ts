@@ -51,7 +51,6 @@ function reportOf(entry: SetEntry, map: SetMap, more: Partial<SetReport> = {}): 
     lastUid,
     stores: seeds,
     map,
-    level: 3,
     isRehearsal: false,
     servesKeys: false,
     ...more,
@@ -120,19 +119,6 @@ describe('planSetAdd', () => {
       answers: [answerOf(WEST, reportOf(WEST, old)), answerOf(EAST, stranger)],
     });
     expect(map).to.deep.equal(mapOf(5, HOME, WEST, unconfirmed(EAST)));
-  });
-
-  it('confirms and links nothing below cluster level 3', () => {
-    const old = mapOf(4, unconfirmed(HOME), unconfirmed(WEST));
-    const home = reportOf(HOME, old, { level: 2 });
-    expect(plan(WEST, { home }).type).to.equal('copyOnly');
-    expect(() => plan(NEW_WEST, { home })).to.throw('needs cluster level 3');
-  });
-
-  it('does not commit again for a member that is too old to store confirmations', () => {
-    expect(
-      plan(WEST, { added: reportOf(WEST, mapOf(4, unconfirmed(HOME), unconfirmed(WEST)), { level: 2 }) }).type,
-    ).to.equal('copyOnly');
   });
 
   it('links a restored member whether or not it has a copy of the map', () => {
@@ -255,7 +241,7 @@ describe('findSetProblems', () => {
   it('flags a set with a different founding id as unsafe', () => {
     expect(
       findSetProblems(own, [answerOf(WEST, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))])[0]?.isUnsafe,
-      'a set of 0.2.0',
+      'a set that had no founding id',
     ).to.equal(true);
     const [found] = findSetProblems(own, [
       answerOf({ ...WEST, foundingId: idOf('5') }, reportOf(WEST, NO_SETS, { foundingId: idOf('6') })),

@@ -138,7 +138,7 @@ describe('snapshot restore', function () {
       [`--hosts a,b ${BUNDLES} ${CONFIRMED}`, 2, '1, 3 or 5'],
       [`--hosts a,a,b ${BUNDLES} ${CONFIRMED}`, 2, 'must be unique'],
       [`--hosts a --out ./other --release ./release.tgz ${CONFIRMED}`, 2, '--out must be'],
-      [`--hosts a --out ./nodes --release ./old.tgz ${CONFIRMED}`, 2, '0.6.0 or newer'],
+      [`--hosts a --out ./nodes --release ./old.tgz ${CONFIRMED}`, 2, 'an installer that can restore'],
       [`--hosts a ${BUNDLES} --roots ./other ${CONFIRMED}`, 2, 'ca.crt'],
       [`--hosts a ${BUNDLES} --ignore-nodes a:b ${CONFIRMED}`, 2, '--ignore-nodes must be'],
       [`--hosts a ${BUNDLES} --confirm ${CLUSTER_ID}`, 5, 'use --bump auto'],
