@@ -64,7 +64,7 @@ export class ClusterSearch {
   }
 
   /** The options of one call to one node. */
-  get attempt(): QueryOptions {
+  get attempt(): SearchOptions {
     return { ...this.#options, timeoutMs: Math.max(1, Math.min(this.attemptMs, this.leftMs)) };
   }
 

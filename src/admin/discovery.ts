@@ -24,13 +24,19 @@ export async function discoverStatus(address: string, options: DiscoveryOptions)
   }
 }
 
-/** Asks one node for its routing table and set map. Throws a SeqError. */
-export async function discoverRoute(address: string, options: DiscoveryOptions): Promise<GetRouteResponse> {
+/**
+ * Asks one node for its routing table and set map. With `acceptsGateway`, a gateway's own reply is enough.
+ * Throws a SeqError.
+ */
+export async function discoverRoute(
+  address: string,
+  options: DiscoveryOptions & { readonly acceptsGateway?: boolean },
+): Promise<GetRouteResponse> {
   const { pool, clock, timeoutMs, signal } = options;
   const leftMs = budgetOf(timeoutMs, clock);
   const channel = pool.to(address);
   const reply = await channel.call(Route.getRoute, { setsVersion: 0n }, { timeoutMs, signal });
-  const isGateway = reply.routing?.allocs[0]?.id === GATEWAY_ID;
-  if (!isGateway || !(await pool.resolveGateway(channel, { timeoutMs: leftMs(), signal }))) return reply;
+  const needsStore = reply.routing?.allocs[0]?.id === GATEWAY_ID && options.acceptsGateway !== true;
+  if (!needsStore || !(await pool.resolveGateway(channel, { timeoutMs: leftMs(), signal }))) return reply;
   return pool.to(address).call(Route.getRoute, { setsVersion: 0n }, { timeoutMs: leftMs(), signal });
 }

@@ -1,7 +1,7 @@
 import { type Clock, sleep } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
-import { type Random, systemRandom } from '../base/random.js';
+import type { Random } from '../base/random.js';
 import { isDialable } from '../model/address.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
@@ -22,13 +22,13 @@ export interface SeenStore {
   readonly store: StoreStatus;
 }
 
-interface FinderOptions extends ChoiceOptions {
+export interface FinderOptions extends ChoiceOptions {
   readonly endpoints: readonly string[];
   /** Only nodes of this cluster, or of one that was restored from it, may answer. */
   readonly clusterId?: string | undefined;
   readonly pool: ChannelPool;
   readonly clock: Clock;
-  readonly random?: Random;
+  readonly random: Random;
   readonly timeoutMs: number;
 }
 
@@ -50,7 +50,7 @@ export class StoreFinder {
     this.#search = new ClusterSearch(options.endpoints, options);
     this.#pool = options.pool;
     this.#clock = options.clock;
-    this.#random = options.random ?? systemRandom;
+    this.#random = options.random;
   }
 
   /** The addresses at which a search has found another cluster. */

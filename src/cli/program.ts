@@ -85,6 +85,9 @@ export async function runProgram(
       if (!warnings.has(warning)) commandOutput.talk(`warning: ${warning}`);
       warnings.add(warning);
     },
+    onProgress: (message) => {
+      if (terminal.isWatched) commandOutput.talk(message);
+    },
   };
   let chosen: (() => number | Promise<number>) | undefined;
   try {
@@ -117,7 +120,7 @@ async function complete(words: readonly string[], name: string, streams: Streams
     nouns: Object.keys(NOUNS),
     locate,
     help: async (path) => (await parse([...path, '--help'], name, streams)).shown,
-    names: (kind, flags) => liveNames(kind, flags, streams),
+    names: liveNames,
   });
   streams.output.out(found.map((word) => `${word}\n`).join(''));
   return EXIT.ok;

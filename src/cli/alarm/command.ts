@@ -8,7 +8,7 @@ import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from
 import { gatewayAlarmsOf, type NodeAnswer } from '../../admin/cluster-health.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connect/connection.js';
-import { inspectCluster, requireAccess, withPool } from '../connect/inspect.js';
+import { withSession } from '../connect/session.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
@@ -170,9 +170,9 @@ async function withNodes(
   args: ConnectionArgs,
   work: (answers: readonly NodeAnswer[], pool: ChannelPool, leftMs: () => number) => number | Promise<number>,
 ): Promise<number> {
-  return withPool(args, async (pool) => {
+  return withSession(args, async (session) => {
     const leftMs = budgetOf(args.timeoutMs, systemClock);
-    const { answers } = requireAccess(await inspectCluster(args.endpoints, { ...args, pool, clock: systemClock }));
-    return work(answers, pool, leftMs);
+    const { answers } = await session.inspect();
+    return work(answers, session.pool, leftMs);
   });
 }

@@ -17,7 +17,7 @@ import {
 } from '../connect/connection.js';
 import { print, renderTable } from '../print/output.js';
 import { ALLOC_COLUMNS, allocRow } from '../print/placement-rows.js';
-import { fetchArbiter, type StoreSession, withSession } from '../connect/session.js';
+import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 
@@ -103,7 +103,7 @@ type AllocArgs = ConnectionArgs & { readonly name: string; readonly reason: stri
 
 /** `seqctl alloc list` prints the leader's view of the AllocSvrs. */
 function allocList(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const rows = (await fetchArbiter(finder)).allocs.map(allocRow);
     print(streams.output, args.output, {
       kind: 'AllocList',
@@ -117,7 +117,7 @@ function allocList(args: ConnectionArgs, streams: Streams): Promise<number> {
 /** `seqctl alloc drain NAME`. The AllocSvr keeps running but receives no sections until it is resumed or restarted. */
 function allocDrain(args: AllocArgs & { readonly waits: boolean }, streams: Streams): Promise<number> {
   const name = parseAllocId(args.name);
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     if (args.isDryRun) {
       const { sectionCount } = requireAlloc(await fetchArbiter(session.finder), name);
       return printDryRun(streams, args, {
@@ -137,7 +137,7 @@ function allocDrain(args: AllocArgs & { readonly waits: boolean }, streams: Stre
 /** `seqctl alloc resume NAME` ends a drain. */
 function allocResume(args: AllocArgs, streams: Streams): Promise<number> {
   const name = parseAllocId(args.name);
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     if (args.isDryRun) {
       const { state } = requireAlloc(await fetchArbiter(session.finder), name);
       const change =
@@ -152,7 +152,7 @@ function allocResume(args: AllocArgs, streams: Streams): Promise<number> {
 /** `seqctl alloc remove NAME`. Any remaining sections are reassigned once the AllocSvr's lease has expired. */
 function allocRemove(args: AllocArgs & { readonly isConfirmed: boolean }, streams: Streams): Promise<number> {
   const name = parseAllocId(args.name);
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const arbiter = await fetchArbiter(session.finder);
     // The command succeeds again if it is repeated, as after a lost reply.
     const isRepeated =
@@ -191,7 +191,7 @@ export function drainProgress(
 }
 
 export async function setDraining(
-  { finder }: StoreSession,
+  { finder }: ClusterSession,
   { name, isOver, reason }: { name: AllocId; isOver: boolean; reason: string },
 ): Promise<void> {
   const request = { allocId: name, isOver, reason };
@@ -199,7 +199,7 @@ export async function setDraining(
 }
 
 async function printAlloc(
-  session: StoreSession,
+  session: ClusterSession,
   { output }: Streams,
   what: { readonly args: AllocArgs; readonly kind: string; readonly name: AllocId },
 ) {

@@ -127,7 +127,7 @@ const HISTORY_COLUMNS: readonly TableColumn<HistoryRow>[] = [
 
 /** `seqctl arbiter status` prints the leader's view and its current plan. */
 function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const answer = await fetchArbiter(finder);
     const { term, heldBackBy, unassignedCount, expiredCount, movingCount } = answer;
     const policy = policyFromWire(answer.policy);
@@ -162,7 +162,7 @@ function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> 
 /** `seqctl arbiter history` prints recent decisions, oldest first. */
 function arbiterHistory(args: ConnectionArgs & { readonly limit: number }, streams: Streams): Promise<number> {
   if (args.limit < 1) throw new SeqError('INVALID_ARGUMENT', `--limit must be at least 1, got ${args.limit}`);
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const { records } = await finder.callLeader((channel, options) =>
       channel.call(Placement.getHistory, { limit: args.limit }, options),
     );
@@ -186,7 +186,7 @@ function arbiterPause(
   },
   streams: Streams,
 ): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const before = policyFromWire((await fetchArbiter(finder)).policy);
     const isChange = before.isPaused !== args.isPaused;
     if (args.isDryRun) {

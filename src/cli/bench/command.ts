@@ -4,10 +4,9 @@ import { type Clock, every, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
-import { SeqClient, type UidLike } from '../../client/client.js';
+import type { SeqClient, UidLike } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from './load.js';
 import { BenchOrderChecker } from './order-checker.js';
 import { defineCommand, defineNoun } from '../command.js';
@@ -19,11 +18,10 @@ import {
   parseInteger,
   YES,
 } from '../connect/connection.js';
-import { transportOf } from '../connect/dial.js';
-import { probe } from '../connect/inspect.js';
 import { print } from '../print/output.js';
 import { confirm, type Streams } from '../print/terminal.js';
 import { MACHINE_CHECKS } from '../doctor/command.js';
+import { withSession } from '../connect/session.js';
 
 const RATE_MAX = 10_000_000;
 const CALLERS_MAX = 10_000;
@@ -246,21 +244,11 @@ async function load(args: BenchArgs, streams: Streams, word: string): Promise<Be
     `this permanently consumes numbers of up to ${count(keys ?? uids ?? UIDS_DEFAULT)} ` +
     `${keys === undefined ? 'uids' : 'keys'}, for ${(warmUpMs + durationMs) / 1_000} s`;
   await confirm({ consequence, word, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-  quietGrpc();
-  await probe(args, systemClock);
-  const options = {
-    endpoints: args.endpoints,
-    timeoutMs: args.timeoutMs,
-    wire: transportOf(args),
-    strict: args.strict,
-  };
-  const clients: SeqClient[] = [];
-  try {
-    while (clients.length < args.clients) clients.push(await SeqClient.connect(options));
-    return await loadUntilInterrupted(clients, args, streams);
-  } finally {
-    await Promise.all(clients.map((client) => client.close()));
-  }
+  return withSession(args, async (session) => {
+    const clients: SeqClient[] = [];
+    while (clients.length < args.clients) clients.push(await session.newClient({ strict: args.strict }));
+    return loadUntilInterrupted(clients, args, streams);
+  });
 }
 
 async function loadUntilInterrupted(

@@ -6,7 +6,8 @@ import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/pl
 import { leaderAmong, type QueryOptions } from '../../admin/cluster-health.js';
 import { tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
 import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
-import { inspectHistories, withPool } from '../connect/inspect.js';
+import { inspectHistories } from '../connect/inspect.js';
+import { withSession } from '../connect/session.js';
 import { print } from '../print/output.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../../admin/stop-check.js';
 import type { Streams } from '../print/terminal.js';
@@ -20,7 +21,7 @@ export async function clusterCanStop(
 ): Promise<number> {
   const clock = systemClock;
   let warnings: string[] = [];
-  const verdict = await withPool({ ...args, isTimeoutGiven: args.isTimeoutGiven || args.waits }, (pool) => {
+  const verdict = await withSession({ ...args, skipsProbe: args.waits }, ({ pool }) => {
     const check = async (timeoutMs: number): Promise<StopVerdict> => {
       const facts = await fetchFacts(args.endpoints, { pool, clock, timeoutMs });
       warnings = tokenWarnings(tokensIn(facts.answers));

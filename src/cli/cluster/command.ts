@@ -31,13 +31,14 @@ import {
   WAIT_DEFAULT,
   YES,
 } from '../connect/connection.js';
-import { exitOfHealth, inspectCluster, inspectHistories, requireAccess, withPool } from '../connect/inspect.js';
+import { exitOfHealth } from '../print/health.js';
+import { inspectHistories } from '../connect/inspect.js';
+import { withSession, inspect } from '../connect/session.js';
 import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../print/output.js';
 import { ACTIVE_COLUMN } from '../print/placement-rows.js';
-import { withSession } from '../connect/session.js';
 import { findSetProblems, type SetProblem } from '../set/plan.js';
 import { fetchSetReport, setLimitMsOf, surveySets } from '../set/survey.js';
-import { StoreFinder } from '../../admin/store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 import { clusterCanStop } from './can-stop.js';
@@ -188,8 +189,8 @@ async function clusterStatus(
   const leftMs = budgetOf(args.timeoutMs, systemClock);
   const operator = { tls: args.tls, wallMs: systemClock.wallMs() };
   let expiries: string[] = [];
-  const report = await withPool(args, async (pool) => {
-    const options = { pool, clock: systemClock };
+  const report = await withSession(args, async (session) => {
+    const options = { pool: session.pool, clock: systemClock };
     const inspection = await inspectHistories(args.endpoints, { ...options, timeoutMs: leftMs() }).catch(
       (error: unknown) => {
         // Nodes close the connection of an expired certificate without giving a reason.
@@ -201,8 +202,7 @@ async function clusterStatus(
     const own = viewOf(inspection);
     const leader = own.nodes.find(({ state }) => state === 'leader')?.address;
     if (leader === undefined) return withSetProblems(own, []);
-    const finder = new StoreFinder({
-      ...options,
+    const finder = session.newFinder({
       endpoints: [leader],
       timeoutMs: Math.min(leftMs(), 2 * setLimitMsOf(leftMs())),
     });
@@ -262,13 +262,6 @@ function withSetProblems(view: ClusterReport, setProblems: readonly SetProblem[]
   if (unsafe.length === 0) return { ...view, next: view.next ?? step, setProblems };
   const problems = [...view.problems, ...unsafe.map(({ problem }) => problem)];
   return { ...view, health: view.health === 'healthy' ? 'degraded' : view.health, problems, next: step, setProblems };
-}
-
-/** Queries every node. Throws UNAVAILABLE, or the node's error if the caller lacks permission. */
-export async function inspect(args: ConnectionArgs): Promise<Inspection> {
-  return withPool(args, async (pool) => {
-    return requireAccess(await inspectCluster(args.endpoints, { ...args, pool, clock: systemClock }));
-  });
 }
 
 function tableOf(view: StatusView, format: Format): string {
@@ -444,7 +437,7 @@ async function clusterLevel(
     });
   }
   if (args.action === 'raise') await raiseLevel(args, before, streams);
-  if (args.action === 'hold' || args.action === 'release') await holdLevel(args, args.action, streams);
+  if (args.action === 'hold' || args.action === 'release') await holdLevel(args, args.action);
   const view = args.action === undefined ? before : levelOf(await inspect(args));
   print(streams.output, args.output, {
     kind: 'ClusterLevel',
@@ -530,7 +523,7 @@ async function raiseLevel(
   changeOf(before, 'raise');
   const consequence = 'once the level has risen no older program can join the cluster or open its data';
   await confirm({ consequence, word: 'raise', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-  await withSession(args, streams, ({ finder }) => {
+  await withSession(args, ({ finder }) => {
     const request = { reason: reasonFor('raise the level', args.reason) };
     return finder.callLeader((channel, options) => channel.call(Admin.raiseLevel, request, options));
   });
@@ -540,10 +533,9 @@ async function raiseLevel(
 async function holdLevel(
   args: ConnectionArgs & { readonly reason: string },
   action: 'hold' | 'release',
-  streams: Streams,
 ): Promise<void> {
   const request = { isOver: action === 'release', reason: reasonFor(`${action} the level`, args.reason) };
-  await withSession(args, streams, async ({ finder }) => {
+  await withSession(args, async ({ finder }) => {
     // A quarantined store reports no level.
     const stores = (await finder.search()).filter(({ store }) => store.quarantine === undefined);
     if (stores.length === 0) throw new SeqError('UNAVAILABLE', 'no healthy store responds', { definite: true });

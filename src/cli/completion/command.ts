@@ -7,7 +7,6 @@ import { type ConnectionFlags, parseConnection } from '../connect/connection.js'
 import { contextFile, readContexts } from '../connect/contexts.js';
 import { flagsIn } from '../print/help-page.js';
 import { FORMATS } from '../print/output.js';
-import type { Streams } from '../print/terminal.js';
 
 const SHELLS = {
   bash: '$0 completion bash > ~/.local/share/bash-completion/completions/seqctl',
@@ -126,17 +125,17 @@ compdef _seqctl_complete seqctl seqsvr
 `;
 
 /** Looks up current names. Returns none if the cluster does not respond. */
-export async function liveNames(kind: NameKind, flags: ConnectionFlags, streams: Streams): Promise<readonly string[]> {
+export async function liveNames(kind: NameKind, flags: ConnectionFlags): Promise<readonly string[]> {
   if (kind === 'contexts') return contextNames();
   // Loaded on demand: completing a command name needs no gRPC.
-  const [{ fetchSetMap, withSession: withMembers }, { bestOf }] = await Promise.all([
+  const [{ fetchSetMap, withSession }, { bestOf }] = await Promise.all([
     import('../connect/session.js'),
     import('../../admin/store-finder.js'),
   ]);
   const query = async (): Promise<readonly string[]> => {
     try {
       const connection = { ...parseConnection(flags), timeoutMs: LIVE_LIMIT_MS, isTimeoutGiven: true };
-      return await withMembers(connection, streams, async ({ finder }) => {
+      return await withSession(connection, async ({ finder }) => {
         if (kind === 'sets') return (await fetchSetMap(finder)).sets.map(({ name }) => name);
         const store = bestOf(await finder.search())?.store;
         const members = store?.members.map(({ name }) => name) ?? [];

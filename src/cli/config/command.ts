@@ -1,6 +1,6 @@
 import { readdirSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { hasCode, messageOf, optional, SeqError } from '../../base/errors.js';
+import { hasCode, messageOf, SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig, configError } from '../../config/config.js';
 import { type ConfigProblem, formatProblem } from '../../config/document.js';
@@ -33,7 +33,7 @@ import {
   unknownContext,
   writeContexts,
 } from '../connect/contexts.js';
-import { transportOf } from '../connect/dial.js';
+import { requireCredentials } from '../connect/dial.js';
 import { type TableColumn, type Format, isHumanReadable, type Output, print, renderTable } from '../print/output.js';
 
 const REDACT = {
@@ -405,7 +405,7 @@ export function setContext(text: string, change: Context, format: Format, output
     output: context.output ?? CONNECTION_DEFAULTS.output,
     ca: '',
   });
-  transportOf(optional('tls', dialFilesOf(context)));
+  requireCredentials(dialFilesOf(context));
   writeContexts(path, { current: current ?? name, contexts: { ...contexts, [name]: context } });
   return printContext({ name, isCurrent: (current ?? name) === name, ...context }, format, output);
 }

@@ -34,6 +34,8 @@ export interface CallLog {
   readonly onContext?: (line: string, facts: { readonly isFlagOverridden: boolean }) => void;
   /** Receives a sentence about endpoints that belong to another history. A command may repeat it. */
   readonly onWarning?: (warning: string) => void;
+  /** Receives what a command is waiting for, if somebody watches it. */
+  readonly onProgress?: (message: string) => void;
 }
 
 /** The paths of a command's TLS credentials. */

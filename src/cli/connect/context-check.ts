@@ -2,13 +2,10 @@ import { systemClock as clock } from '../../base/clock.js';
 import { optional } from '../../base/errors.js';
 import { RefusedError } from '../../daemon/exit.js';
 import type { RoutingTable } from '../../model/routing.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
 import { type ConnectionArgs, dialFilesOf } from './connection.js';
 import type { Context } from './contexts.js';
-import { transportOf } from './dial.js';
-import { probe } from './inspect.js';
+import { type SessionArgs, withSession } from './session.js';
 
 /** Lets a third endpoint of the context answer after two silent ones. */
 const CONTEXT_LIMIT_MS = 4 * ATTEMPT_LIMIT_MS;
@@ -20,12 +17,10 @@ export async function requireClusterOf(
 ): Promise<void> {
   const endpoints = context.endpoints?.split(',').map((endpoint) => endpoint.trim()) ?? args.endpoints;
   if (args.endpoints.every((endpoint) => endpoints.includes(endpoint))) return;
-  quietGrpc();
-  await probe(args, clock);
   const found = await tableAt(args);
   // From outside a tunnel, the context's own addresses may not answer.
   const isListed = [...found.stores, ...found.allocs].some(({ address }) => endpoints.includes(address));
-  const own = { endpoints, timeoutMs: isListed ? ATTEMPT_LIMIT_MS : CONTEXT_LIMIT_MS };
+  const own = { endpoints, skipsProbe: true, timeoutMs: isListed ? ATTEMPT_LIMIT_MS : CONTEXT_LIMIT_MS };
   // The credentials in the environment may be meant for either cluster.
   const withOwnFiles = async () => tableAt({ ...own, ...optional('tls', dialFilesOf(context)) });
   const meant = await Promise.any([withOwnFiles(), tableAt({ ...args, ...own })]).catch(() => undefined);
@@ -37,9 +32,7 @@ export async function requireClusterOf(
   );
 }
 
-function tableAt(args: Pick<ConnectionArgs, 'endpoints' | 'timeoutMs' | 'tls' | 'calls'>): Promise<RoutingTable> {
-  const pool = new ChannelPool({ clock, wire: transportOf(args) });
-  return fetchTable(args.endpoints, { pool, clock, timeoutMs: args.timeoutMs, acceptsGateway: true }).finally(() =>
-    pool.close(),
-  );
+function tableAt(args: SessionArgs): Promise<RoutingTable> {
+  const { endpoints, timeoutMs } = args;
+  return withSession(args, ({ pool }) => fetchTable(endpoints, { pool, clock, timeoutMs, acceptsGateway: true }));
 }

@@ -4,17 +4,17 @@ import { readTls } from '../../daemon/tls-files.js';
 import { readToken } from '../../daemon/token-file.js';
 import { TlsIdentity } from '../../rpc/auth/tls.js';
 import type { DialSecurity } from '../../rpc/client/channel.js';
-import type { Dialer } from '../../rpc/client/channel-pool.js';
 import { withCallLogging } from '../../rpc/client/logging-channel.js';
 import { clientTransport, type Transport, withLookupWait } from '../../rpc/transport.js';
 import type { ConnectionArgs, DialFiles } from './connection.js';
-import { withLocalStore } from './local-store.js';
 
 /**
  * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags
  * does not load gRPC. Throws INVALID_ARGUMENT for an unreadable or invalid file.
  */
-export function transportOf(args: Pick<ConnectionArgs, 'tls' | 'calls'> & { readonly timeoutMs?: number }): Transport {
+export function transportOf(
+  args: Pick<ConnectionArgs, 'calls'> & { readonly tls?: DialFiles | undefined; readonly timeoutMs?: number },
+): Transport {
   const { tls, calls, timeoutMs = 0 } = args;
   const plain = clientTransport({ security: securityOf(tls), request: calls?.request });
   // A name that never resolves must leave time for the other nodes.
@@ -29,10 +29,9 @@ export function transportOf(args: Pick<ConnectionArgs, 'tls' | 'calls'> & { read
   );
 }
 
-/** Like transportOf(), for a command that needs a store, and may be given the main port of `serve`. */
-export function adminDialerOf(args: Parameters<typeof transportOf>[0]): Dialer {
-  const { tls: _, ...withoutTls } = args;
-  return withLocalStore({ wire: transportOf(args), plain: transportOf(withoutTls) });
+/** Throws INVALID_ARGUMENT for an unreadable or invalid file. */
+export function requireCredentials(tls: DialFiles | undefined): void {
+  securityOf(tls);
 }
 
 function securityOf(tls: DialFiles | undefined): DialSecurity | undefined {

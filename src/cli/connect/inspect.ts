@@ -1,52 +1,19 @@
-import { createConnection, isIP } from 'node:net';
+import { isIP } from 'node:net';
 import { checkServerIdentity, connect } from 'node:tls';
-import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.js';
+import { budgetOf, type Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
 import { bareHostOf, splitAddress } from '../../model/address.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { principalOfAltNames } from '../../rpc/auth/access.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import {
   fetchStatuses,
-  type Health,
   type Inspection,
   misplacedNodesOf,
   type NodeAnswer,
   type QueryOptions,
 } from '../../admin/cluster-health.js';
 import { fetchSighting, withHistories } from '../../admin/histories.js';
-import {
-  ATTEMPT_LIMIT_MS,
-  ClusterSearch,
-  isDenied,
-  ROUND_PAUSE_MS,
-  type SearchOptions,
-} from '../../admin/cluster-search.js';
-import type { ConnectionArgs } from './connection.js';
-import { adminDialerOf } from './dial.js';
-
-/** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
-export const REFUSED_LIMIT_MS = 1_000;
-
-/** The probe passes if an endpoint neither accepts nor refuses within this time. */
-const ANSWER_LIMIT_MS = 300;
-
-/** Probes the endpoints, then runs `work` with a channel pool that is closed afterwards. */
-export async function withPool<Result>(
-  args: ConnectionArgs,
-  work: (pool: ChannelPool) => Promise<Result>,
-): Promise<Result> {
-  quietGrpc();
-  await probe(args, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: adminDialerOf(args) });
-  try {
-    return await work(pool);
-  } finally {
-    pool.close();
-  }
-}
+import { ATTEMPT_LIMIT_MS, ClusterSearch, isDenied, type SearchOptions } from '../../admin/cluster-search.js';
 
 /** Queries all nodes of the routing table concurrently, and then any further nodes that the stores report. */
 export async function inspectCluster(endpoints: readonly string[], options: SearchOptions): Promise<Inspection> {
@@ -130,51 +97,6 @@ export function membersOf(answers: readonly NodeAnswer[]): string[] {
   });
 }
 
-/**
- * Fails fast if nothing is listening. Throws UNAVAILABLE once all endpoints have refused connections for
- * REFUSED_LIMIT_MS. Does nothing if the user set a timeout, because the user then wants to wait that long.
- */
-export async function probe(
-  { endpoints, isTimeoutGiven }: Pick<ConnectionArgs, 'endpoints' | 'isTimeoutGiven'>,
-  clock: Clock,
-): Promise<void> {
-  if (isTimeoutGiven) return;
-  const endMs = clock.nowMs() + REFUSED_LIMIT_MS;
-  while (!(await isAnyListening(endpoints, clock))) {
-    if (clock.nowMs() >= endMs) {
-      throw new SeqError('UNAVAILABLE', `nothing is listening at ${endpoints.join(', ')} (connection refused)`, {
-        connectionFault: 'refused',
-        definite: true,
-      });
-    }
-    await sleep(clock, ROUND_PAUSE_MS);
-  }
-}
-
-function isAnyListening(endpoints: readonly string[], clock: Clock): Promise<boolean> {
-  return Promise.any(endpoints.map((endpoint) => unlessRefused(endpoint, clock))).then(
-    () => true,
-    () => false,
-  );
-}
-
-/** Rejects if the connection is refused, and resolves on any other outcome. */
-function unlessRefused(endpoint: string, clock: Clock): Promise<void> {
-  const { host, port } = splitAddress(endpoint);
-  return new Promise((resolve, reject) => {
-    const socket = createConnection({ host, port });
-    const cancel = clock.after(ANSWER_LIMIT_MS, () => socket.destroy());
-    socket.once('connect', () => socket.destroy());
-    socket.once('error', (error: Error & { readonly code?: string }) =>
-      error.code === 'ECONNREFUSED' ? reject(error) : resolve(),
-    );
-    socket.once('close', () => {
-      cancel();
-      resolve();
-    });
-  });
-}
-
 /** Returns the node in the server's certificate, or `undefined` if no node certificate is presented. */
 export function certifiedNodeAt(address: string, clock: Clock): Promise<NodeAnswer['certified']> {
   return new Promise((resolve) => {
@@ -207,18 +129,4 @@ export function certifiedNodeAt(address: string, clock: Clock): Promise<NodeAnsw
       resolve(undefined);
     });
   });
-}
-
-/** Maps health to an exit code. Both 'unavailable' and 'unknown' count as unreachable. */
-export function exitOfHealth(health: Health): number {
-  if (health === 'healthy') return EXIT.ok;
-  return health === 'degraded' ? EXIT.unhealthy : EXIT.unreachable;
-}
-
-/** Combines the health of several nodes. The result is at worst 'degraded' while any node is serving. */
-export function combinedHealth(all: readonly Health[]): Health {
-  const [first] = all;
-  if (first === undefined) return 'unknown';
-  if (all.every((health) => health === first)) return first;
-  return all.some((health) => health === 'healthy' || health === 'degraded') ? 'degraded' : 'unknown';
 }

@@ -3,14 +3,12 @@ import { invalid, show } from '../../base/errors.js';
 import type { TlsFiles } from '../../config/tls.js';
 import { RefusedError } from '../../daemon/exit.js';
 import { isDialable, splitAddress } from '../../model/address.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { processHosts } from '../../rpc/client/host-cache.js';
-import { quietGrpc } from '../../rpc/transport.js';
-import { fetchStatuses } from '../../admin/cluster-health.js';
 import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
-import { transportOf } from './dial.js';
 import { certifiedNodeAt } from './inspect.js';
 import type { Output } from '../print/output.js';
+import type { GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { withSession } from './session.js';
 
 /** A running node that belongs, or may belong, to a cluster that must be stopped. */
 export interface LiveNode {
@@ -25,28 +23,22 @@ export async function liveNodes(
   addresses: readonly string[],
   { clusterIds, tls }: { readonly clusterIds: readonly string[]; readonly tls: TlsFiles | undefined },
 ): Promise<LiveNode[]> {
-  quietGrpc();
-  const plain = new ChannelPool({ clock });
-  const secure = tls && new ChannelPool({ clock, wire: transportOf({ tls: { ...tls, tokenFile: undefined } }) });
   const identify = async (address: string): Promise<LiveNode[]> => {
     // A slow name server must not make a running node look stopped.
     await processHosts.preload([address]);
     // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
     const certified = await certifiedNodeAt(address, clock);
-    const pool = certified === undefined ? plain : secure;
-    const [answer] =
-      pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
-    const status = answer?.status;
+    const status = certified === undefined ? await statusAt(address) : tls && (await statusAt(address, tls));
     if (status !== undefined)
       return clusterIds.includes(status.clusterId) ? [{ name: status.name, address, isCertain: true }] : [];
     return certified === undefined ? [] : [{ name: certified.name, address, isCertain: false }];
   };
-  try {
-    return (await Promise.all([...new Set(addresses)].map(identify))).flat();
-  } finally {
-    plain.close();
-    secure?.close();
-  }
+  return (await Promise.all([...new Set(addresses)].map(identify))).flat();
+}
+
+async function statusAt(address: string, tls?: TlsFiles): Promise<GetStatusResponse | undefined> {
+  const args = { endpoints: [address], timeoutMs: ATTEMPT_LIMIT_MS, tls: tls && { ...tls, tokenFile: undefined } };
+  return withSession({ ...args, skipsProbe: true }, ({ finder }) => finder.statusAt(address));
 }
 
 interface StopRequirement {

@@ -1,5 +1,5 @@
 import { systemClock } from '../../base/clock.js';
-import { ERRORS, optional, SeqError } from '../../base/errors.js';
+import { ERRORS, optional, SeqError, refusalOf } from '../../base/errors.js';
 import { memberNamed } from '../../model/member-checks.js';
 import type { Policy } from '../../model/policy.js';
 import { NO_SETS, type SetMap } from '../../model/sets.js';
@@ -15,38 +15,103 @@ import {
   type ListSectionsResponse,
   PlacementServiceService as Placement,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { ConnectionArgs } from './connection.js';
-import { withPool } from './inspect.js';
-import { bestOf, StoreFinder } from '../../admin/store-finder.js';
-import type { Streams } from '../print/terminal.js';
+import type { ConnectionArgs, CounterName, DialFiles } from './connection.js';
+import { bestOf, StoreFinder, type FinderOptions } from '../../admin/store-finder.js';
+import { chooseCluster } from '../../admin/cluster-choice.js';
+import type { Inspection } from '../../admin/cluster-health.js';
+import { fetchSighting } from '../../admin/histories.js';
+import { systemRandom } from '../../base/random.js';
+import type { Counter, SeqClient, SeqClientOptions } from '../../client/client.js';
+import type { ClientCore } from '../../client/core.js';
+import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { quietGrpc, type Transport } from '../../rpc/transport.js';
+import { transportOf } from './dial.js';
+import { inspectCluster, requireAccess } from './inspect.js';
+import { withLocalStore } from './local-store.js';
+import { probe } from './probe.js';
 
 const POLL_EVERY_MS = 250;
 /** Without --timeout, a store may take this long to start. A mistyped address should not block for five minutes. */
 const START_WAIT_DEFAULT_MS = 15_000;
 
-/** Runs `work` in a session with the stores of a set. The command's timeout starts here. */
-export async function withSession<Result>(
-  args: ConnectionArgs,
-  streams: Streams,
-  work: (session: StoreSession) => Promise<Result>,
-): Promise<Result> {
-  return withPool(args, async (pool) => {
-    const finder = new StoreFinder({ ...args, pool, clock: systemClock });
-    return work(new StoreSession(finder, streams, args.isTimeoutGiven ? args.timeoutMs : undefined));
-  });
+/** How long a silent endpoint can delay a client, only for the sake of a warning. */
+const WARNING_LIMIT_MS = 500;
+
+export interface SessionArgs extends Pick<ConnectionArgs, 'endpoints' | 'timeoutMs' | 'calls' | 'clusterId'> {
+  readonly tls?: DialFiles | undefined;
+  readonly isTimeoutGiven?: boolean;
+  /** Set by a command that reports or awaits endpoints at which nothing listens. */
+  readonly skipsProbe?: boolean;
 }
 
-/** Lets a command read and change the membership through the leader, and wait for changes to complete. */
-export class StoreSession {
+/**
+ * Connects a command to its cluster, runs `work`, and closes all connections. The command's timeout starts here. Throws
+ * UNAVAILABLE early if nothing listens at the endpoints.
+ */
+export async function withSession<Result>(
+  args: SessionArgs,
+  work: (session: ClusterSession) => Promise<Result>,
+): Promise<Result> {
+  if (args.skipsProbe !== true) await probe(args, systemClock);
+  const session = new ClusterSession(args);
+  try {
+    return await work(session);
+  } finally {
+    await session.close();
+  }
+}
+
+/** A command's access to the nodes, the leader and the counters of a cluster. Connections open on first use. */
+export class ClusterSession {
+  readonly endpoints: readonly string[];
+  /** Carries the command's credentials, request ID and call log. */
+  readonly wire: Transport;
+  /** Also leads from the main port of a local `serve` to its store. */
+  readonly pool: ChannelPool;
+  /** Calls the stores within the command's timeout. */
   readonly finder: StoreFinder;
-  readonly #voices: Streams;
-  readonly #startWaitMs: number;
+  readonly #args: SessionArgs;
+  readonly #clients: { close(): Promise<void> }[] = [];
   #lastMessage = '';
 
-  constructor(finder: StoreFinder, streams: Streams, startWaitMs = START_WAIT_DEFAULT_MS) {
-    this.#startWaitMs = startWaitMs;
-    this.finder = finder;
-    this.#voices = streams;
+  /** Throws INVALID_ARGUMENT for unreadable or invalid credentials. */
+  constructor(args: SessionArgs) {
+    quietGrpc();
+    this.#args = args;
+    this.endpoints = args.endpoints;
+    this.wire = transportOf(args);
+    const plain = transportOf({ ...args, tls: undefined });
+    this.pool = new ChannelPool({ clock: systemClock, wire: withLocalStore({ wire: this.wire, plain }) });
+    this.finder = this.newFinder();
+  }
+
+  /** Returns a finder whose timeout starts now. One for another set needs a branch of the pool. */
+  newFinder(options: Partial<Pick<FinderOptions, 'endpoints' | 'timeoutMs' | 'pool'>> = {}): StoreFinder {
+    return new StoreFinder({ ...this.#args, pool: this.pool, clock: systemClock, random: systemRandom, ...options });
+  }
+
+  /** Queries every node. Throws UNAVAILABLE, or a node's error if the caller lacks permission. */
+  async inspect(): Promise<Inspection> {
+    const options = { ...this.#args, pool: this.pool, clock: systemClock };
+    return requireAccess(await inspectCluster(this.#args.endpoints, options));
+  }
+
+  /** Connects a new client, and warns of endpoints that belong to another history. Rejects like SeqClient.connect(). */
+  async newClient(options: Pick<SeqClientOptions, 'timeoutMs' | 'strict'> = {}): Promise<SeqClient> {
+    // Loaded on demand, because most commands call only the stores.
+    const { SeqClient } = await import('../../client/client.js');
+    return this.#connect((defaults) => SeqClient.connect({ ...defaults, ...options }));
+  }
+
+  /** Does newClient() for a command that also calls the owners of counters itself. */
+  async newClientCore(): Promise<ClientCore> {
+    const { connectCore } = await import('./client-core.js');
+    return this.#connect(connectCore);
+  }
+
+  async close(): Promise<void> {
+    this.pool.close();
+    await Promise.all(this.#clients.map((client) => client.close()));
   }
 
   /** Returns the ID of the endpoints' cluster. Throws UNAVAILABLE if no responding store is a member. */
@@ -72,8 +137,9 @@ export class StoreSession {
    * with the message that `describe` makes, at the timeout or after an error that waiting cannot cure.
    */
   async awaitStatus(address: string, describe: (reason: string) => string): Promise<GetStatusResponse> {
+    const startWaitMs = this.#args.isTimeoutGiven ? this.#args.timeoutMs : START_WAIT_DEFAULT_MS;
     // An attempt that is cut short would hide the real error behind a timeout.
-    const reservedMs = Math.max(2 * POLL_EVERY_MS, this.finder.leftMs - this.#startWaitMs);
+    const reservedMs = Math.max(2 * POLL_EVERY_MS, this.finder.leftMs - startWaitMs);
     for (;;) {
       const { status, error, code = 'UNAVAILABLE', connectionFault } = await this.finder.answerAt(address);
       if (status !== undefined) return status;
@@ -147,12 +213,41 @@ export class StoreSession {
     );
   }
 
-  /** Prints a progress message if it is new and stderr is a terminal. */
+  /** Shows a progress message if it is new. */
   progress(message: string): void {
-    if (message === this.#lastMessage || !this.#voices.terminal.isWatched) return;
+    if (message !== this.#lastMessage) this.#args.calls?.onProgress?.(message);
     this.#lastMessage = message;
-    this.#voices.output.talk(message);
   }
+
+  async #connect<Client extends { close(): Promise<void> }>(
+    open: (options: SeqClientOptions) => Promise<Client>,
+  ): Promise<Client> {
+    const { endpoints, timeoutMs } = this.#args;
+    const [client] = await Promise.all([
+      open({ endpoints, timeoutMs, wire: this.wire }),
+      // The client waits longer for a majority, and reports it if there is none.
+      this.#clients.length === 0 && this.#warnOfOtherHistories().catch(refusalOf),
+    ]);
+    this.#clients.push(client);
+    return client;
+  }
+
+  async #warnOfOtherHistories(): Promise<void> {
+    const { endpoints, timeoutMs } = this.#args;
+    if (endpoints.length < 2) return;
+    const options = { pool: this.pool.branch(), clock: systemClock, timeoutMs: Math.min(WARNING_LIMIT_MS, timeoutMs) };
+    const sightings = await Promise.all(endpoints.map((endpoint) => fetchSighting(endpoint, options)));
+    chooseCluster(sightings.flat(), this.#args);
+  }
+}
+
+/** Runs a session that only queries every node. See ClusterSession.inspect(). */
+export function inspect(args: SessionArgs): Promise<Inspection> {
+  return withSession(args, (session) => session.inspect());
+}
+
+export function counterOf(client: SeqClient, name: CounterName): Counter {
+  return name.key === undefined ? client.uid(name.uid) : client.key(name.key);
 }
 
 export function fetchArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {

@@ -10,18 +10,15 @@ import { settingsOf } from '../../config/reference.js';
 import { dependencyFindings } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { type NodeAnswer, viewOf } from '../../admin/cluster-health.js';
 import { adminAddressOf, type AdminRequest, readAdminPort, requestDebugPage, textOf } from '../connect/admin-client.js';
 import type { ConnectionArgs } from '../connect/connection.js';
-import { adminDialerOf } from '../connect/dial.js';
 import type { Probes } from '../doctor/probes.js';
 import { inspectCluster } from '../connect/inspect.js';
 import { type Output, print, toJson } from '../print/output.js';
-import { fetchArbiter } from '../connect/session.js';
-import { StoreFinder } from '../../admin/store-finder.js';
+import { fetchArbiter, withSession } from '../connect/session.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import { historyRow } from '../arbiter/command.js';
 import { DOCTOR_PARTS, examine } from '../doctor/command.js';
 
@@ -127,21 +124,16 @@ class Bundle {
 
 /** Adds the status of the nodes, and the arbiter's state and decisions, which include pauses. Returns the nodes. */
 async function addCluster(bundle: Bundle, args: BundleArgs, clock: Clock): Promise<readonly NodeAnswer[]> {
-  const { endpoints, timeoutMs } = args;
-  quietGrpc();
   let nodes: readonly NodeAnswer[] = [];
-  await bundle.add('nodes.json', async () => {
-    const pool = new ChannelPool({ clock, wire: adminDialerOf(args) });
-    try {
-      const inspection = await inspectCluster(endpoints, { ...args, pool, clock });
+  await bundle.add('nodes.json', () =>
+    withSession({ ...args, skipsProbe: true }, async (session) => {
+      const inspection = await inspectCluster(args.endpoints, { ...args, pool: session.pool, clock });
       nodes = inspection.answers;
       await bundle.add('cluster.json', () => toJson('ClusterStatus', viewOf(inspection)));
-      await addArbiter(bundle, new StoreFinder({ endpoints, pool, clock, timeoutMs }));
+      await addArbiter(bundle, session.newFinder());
       return toJson('DebugNodes', { nodes });
-    } finally {
-      pool.close();
-    }
-  });
+    }),
+  );
   return nodes;
 }
 

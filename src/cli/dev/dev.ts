@@ -15,7 +15,6 @@ import { packageFolder } from '../../daemon/version.js';
 import { ExitReporter } from '../../daemon/exit-reporter.js';
 import { Backend, sharedCore } from '../../gateway/backend.js';
 import { RedisGateway } from '../../gateway/redis/server.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
@@ -45,6 +44,7 @@ import {
 import { isAlive, PidFile, type ProcessIdentity } from './pid-file.js';
 import { openPlayground, type Playground } from './playground.js';
 import { anyFreePort, TcpProxy, isPortFree } from './proxy.js';
+import { withSession } from '../connect/session.js';
 
 export interface DevOptions {
   readonly data: string;
@@ -330,11 +330,10 @@ interface DevAddress {
 }
 
 /** Waits until these AllocSvrs together serve every section. Throws UNAVAILABLE on timeout, ABORTED on abort. */
-async function waitUntilServing(allocs: readonly DevAddress[], clock: Clock, signal: AbortSignal): Promise<Inspection> {
-  const pool = new ChannelPool({ clock });
+function waitUntilServing(allocs: readonly DevAddress[], clock: Clock, signal: AbortSignal): Promise<Inspection> {
+  const endpoints = allocs.map(({ address }) => address);
   const endMs = clock.nowMs() + SERVING_LIMIT_MS;
-  try {
-    const endpoints = allocs.map(({ address }) => address);
+  return withSession({ endpoints, timeoutMs: SERVING_LIMIT_MS, skipsProbe: true }, async ({ pool }) => {
     for (;;) {
       const inspection = await inspectCluster(endpoints, {
         pool,
@@ -348,9 +347,7 @@ async function waitUntilServing(allocs: readonly DevAddress[], clock: Clock, sig
         throw new SeqError('UNAVAILABLE', `the cluster is not serving after ${SERVING_LIMIT_MS / 1000}s: ${missing}`);
       await sleep(clock, SERVING_CHECK_EVERY_MS, signal);
     }
-  } finally {
-    pool.close();
-  }
+  });
 }
 
 /** Returns why these AllocSvrs do not serve every section yet, or `undefined` if they do. */
@@ -377,16 +374,15 @@ export function whyNotServing({ table, answers }: Inspection, allocs: readonly D
  * Gives key slots to a cluster whose data has none. Returns false if it should be tried again. It never passes a bump,
  * so the stores refuse it after a restore, where an operator must decide.
  */
-async function tryEnableKeys(
+function tryEnableKeys(
   options: Pick<DevCluster, 'clock' | 'output'> & {
     readonly endpoints: readonly string[];
     readonly signal: AbortSignal;
   },
 ): Promise<boolean> {
   const { endpoints, clock, signal, output } = options;
-  const pool = new ChannelPool({ clock });
   const limits = { timeoutMs: KEYS_CHECK_LIMIT_MS, signal };
-  try {
+  return withSession({ endpoints, ...limits, skipsProbe: true }, async ({ pool }) => {
     const { table, answers } = await inspectCluster(endpoints, { pool, clock, ...limits });
     if (table.keySlots !== undefined) return true;
     const leader = leaderAmong(answers);
@@ -396,14 +392,12 @@ async function tryEnableKeys(
       .call(Placement.enableKeys, { slotCount: 0, bump: 0n, reason: 'seqsvr dev: keys enable' }, limits);
     output.out('keys are enabled\n');
     return true;
-  } catch (error) {
+  }).catch((error: unknown) => {
     if (!SeqError.is(error)) throw error;
     if (error.retryable || signal.aborted) return false;
     output.talk(`keys were not enabled: ${error.message}`);
     return true;
-  } finally {
-    pool.close();
-  }
+  });
 }
 
 /** Describes the exit or restart of a child process. */

@@ -4,10 +4,10 @@ import { SeqClient } from '../../client/client.js';
 import { type Act, CONSOLE_PATH, ConsoleHandler } from '../../console/handler.js';
 import { Monitor } from '../../console/overview.js';
 import type { Child, Supervisor } from '../../daemon/supervisor.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServer } from '../../telemetry/admin-server.js';
 import { START_COMMAND } from '../../admin/cluster-health.js';
 import { remoteSampler } from '../top/command.js';
+import { ClusterSession } from '../connect/session.js';
 
 /** How long a node on this machine may take to report its status. A paused node delays each refresh by this much. */
 const STATUS_LIMIT_MS = 500;
@@ -56,10 +56,10 @@ export async function openPlayground({
   clock,
   onBug,
 }: PlaygroundOptions): Promise<Playground> {
-  const pool = new ChannelPool({ clock });
+  const session = new ClusterSession({ endpoints, timeoutMs: FIND_LIMIT_MS });
   const monitor = new Monitor(
     clock,
-    remoteSampler({ endpoints, pool, clock, timeoutMs: FIND_LIMIT_MS, attemptMs: STATUS_LIMIT_MS }),
+    remoteSampler({ endpoints, pool: session.pool, clock, timeoutMs: FIND_LIMIT_MS, attemptMs: STATUS_LIMIT_MS }),
   );
   // The client's own order check is off, because it would hide a wrong number from the load's checker.
   const client = SeqClient.lazy({
@@ -101,7 +101,7 @@ export async function openPlayground({
     close: async () => {
       load.stop();
       await server.close();
-      pool.close();
+      await session.close();
       await client.close();
     },
   };

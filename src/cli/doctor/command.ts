@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import { type Clock, systemClock } from '../../base/clock.js';
-import { messageOf, optional, refusalOf, SeqError } from '../../base/errors.js';
+import { messageOf, refusalOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig } from '../../config/config.js';
@@ -13,19 +13,19 @@ import { parseTokens, readToken } from '../../daemon/token-file.js';
 import { programVersion } from '../../daemon/version.js';
 import { isDialable } from '../../model/address.js';
 import type { LeaseTerms } from '../../model/lease.js';
-import { ChannelPool, type Dialer } from '../../rpc/client/channel-pool.js';
-import { quietGrpc } from '../../rpc/transport.js';
+import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { fetchStatuses, sharedAddressProblems } from '../../admin/cluster-health.js';
 import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, type DialFiles, parseConnection } from '../connect/connection.js';
-import { adminDialerOf } from '../connect/dial.js';
+import { requireCredentials } from '../connect/dial.js';
 import * as checks from './findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from './probes.js';
 import { checkHandshake, checkTlsSetup, type TlsSetup, tlsSetupsOf } from './tls.js';
 import { inspectCluster } from '../connect/inspect.js';
 import { type Format, type Output, print, renderTable } from '../print/output.js';
 import { infoOf } from '../cluster/command.js';
+import { withSession } from '../connect/session.js';
 
 const CONFIG = {
   type: 'string',
@@ -319,10 +319,8 @@ async function examineNodes(
   probes: Probes,
 ): Promise<Finding[]> {
   const { clock } = probes;
-  quietGrpc();
-  let wire: Dialer;
   try {
-    wire = adminDialerOf({ ...optional('tls', targets.tls), timeoutMs: NETWORK_LIMIT_MS });
+    requireCredentials(targets.tls);
   } catch (error) {
     // The TLS check reports the details.
     return [
@@ -334,8 +332,8 @@ async function examineNodes(
       },
     ];
   }
-  const pool = new ChannelPool({ clock, wire });
-  try {
+  const args = { endpoints: targets.addresses, tls: targets.tls, timeoutMs: NETWORK_LIMIT_MS, skipsProbe: true };
+  return withSession(args, async ({ pool }) => {
     const addresses = (targets.config && (await currentStores(targets.config, pool, clock))) ?? targets.addresses;
     const first = await fetchStatuses(addresses, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
     const findings: Finding[] = [];
@@ -358,9 +356,7 @@ async function examineNodes(
       findings.push(...(await sharedAddresses(addresses, pool, clock)));
     const lease = first.some(({ error }) => error === '') ? await committedLease(addresses, pool, clock) : undefined;
     return lease === undefined ? findings : [...findings, checks.checkDrift(lease, probes.timeDaemon(), true)];
-  } finally {
-    pool.close();
-  }
+  });
 }
 
 /** Asks the cluster, because a config still lists replaced stores. Returns `undefined` if it does not answer. */

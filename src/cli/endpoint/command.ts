@@ -3,15 +3,14 @@ import { formatAge } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { storeFaultOf } from '../../model/store-health.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type Health, type NodeAnswer } from '../../admin/cluster-health.js';
 import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connect/connection.js';
-import { adminDialerOf } from '../connect/dial.js';
-import { combinedHealth, exitOfHealth, inspectCluster } from '../connect/inspect.js';
+import { combinedHealth, exitOfHealth } from '../print/health.js';
+import { inspectCluster } from '../connect/inspect.js';
 import { type TableColumn, numberText, print, renderTable } from '../print/output.js';
 import { withSession } from '../connect/session.js';
 import type { SeenStore } from '../../admin/store-finder.js';
@@ -86,7 +85,7 @@ function endpointStatus(args: EndpointArgs, streams: Streams): Promise<number> {
 
 /** `seqctl endpoint hash`. Exits with 4 if two stores differ, and with 3 if they could not be compared. */
 export function endpointHash(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const comparison = new HashComparison();
     for (let poll = 0; poll < POLLS_MAX && finder.leftMs > 0; poll += 1) {
       comparison.add(await finder.search());
@@ -121,10 +120,8 @@ async function printEndpoints(
   { output }: Streams,
   how: { readonly kind: string; readonly columns: readonly TableColumn<EndpointRow>[] },
 ): Promise<number> {
-  quietGrpc();
   const leftMs = budgetOf(args.timeoutMs, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: adminDialerOf(args) });
-  try {
+  return withSession({ ...args, skipsProbe: true }, async ({ pool }) => {
     const endpoints = args.allNodes ? await everyNode(args, pool) : args.endpoints;
     const timeoutMs = args.isTimeoutGiven ? leftMs() : ATTEMPT_LIMIT_MS;
     const results = await Promise.all(
@@ -145,9 +142,7 @@ async function printEndpoints(
     // If the caller lacks permission, the result says nothing about health, so exit with "denied".
     const isDenied = results.some(({ code }) => code === 'UNAUTHENTICATED' || code === 'PERMISSION_DENIED');
     return isDenied ? EXIT.denied : exitOfHealth(health);
-  } finally {
-    pool.close();
-  }
+  });
 }
 
 async function everyNode(args: EndpointArgs, pool: ChannelPool): Promise<string[]> {

@@ -12,7 +12,7 @@ import { Settings } from '../connect/contexts.js';
 import { allocAddressFor, parseHost } from '../init/configs.js';
 import { memberReplace } from '../member/replace.js';
 import { storeOf } from '../member/target.js';
-import { fetchArbiter, setPolicy, type StoreSession, withSession } from '../connect/session.js';
+import { fetchArbiter, setPolicy, type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { warnOfTokens } from './tokens.js';
 
@@ -30,7 +30,7 @@ interface AddArgs extends ConnectionArgs {
 export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
   const address = parseHost(args.host);
   const oldAddress = parseHost(args.replaces ?? args.host);
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const notRunning = (why: string): string =>
       `${args.host} does not answer (${why}): install its bundle first, and read its log`;
     const { members } = await session.list();
@@ -80,7 +80,7 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
 }
 
 /** Returns all AllocSvrs, also those that have stopped, once `name` runs. Throws UNAVAILABLE at the timeout. */
-function awaitRegistration({ finder }: StoreSession, name: AllocId) {
+function awaitRegistration({ finder }: ClusterSession, name: AllocId) {
   return finder.callLeader(async (channel, options) => {
     const { allocs } = await channel.call(Placement.getArbiter, {}, options);
     if (allocs.some(({ id, state }) => id === name && state !== 'gone')) return allocs;
@@ -90,7 +90,7 @@ function awaitRegistration({ finder }: StoreSession, name: AllocId) {
 
 /** Changes nothing under the policy `balanced`. */
 async function updateStandbys(
-  { finder }: StoreSession,
+  { finder }: ClusterSession,
   { joining, leaving, reason }: { readonly joining: AllocId; readonly leaving?: AllocId; readonly reason: string },
 ): Promise<void> {
   const policy = policyFromWire((await fetchArbiter(finder)).policy);

@@ -18,7 +18,7 @@ import { allocAddressFor, type NamedAddress, parseHost, TLS_ROOT } from '../init
 import { type JoinedCluster, joiningAllocConfig, joiningConfig } from '../init/joining-config.js';
 import { fetchJoinedCluster } from '../member/config.js';
 import { print } from '../print/output.js';
-import { fetchArbiter, type StoreSession, withSession } from '../connect/session.js';
+import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 import { type BundledTokens, bundleTokenWarnings, fetchTokens } from './tokens.js';
 
@@ -43,7 +43,7 @@ type BundledConfig = ReturnType<typeof bundledConfigs>[number];
 export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<number> {
   const address = parseHost(args.host);
   const configs = bundledConfigs(args.out);
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const { finder } = session;
     await awaitReachableMembers(session, args.endpoints, address);
     const cluster = await fetchJoinedCluster(finder, args);
@@ -110,7 +110,11 @@ export function writeBundle(out: string, { name, files }: HostBundle): void {
 }
 
 /** A single node that begins to grow has just restarted, and commits its new address only once it leads again. */
-async function awaitReachableMembers(session: StoreSession, endpoints: readonly string[], from: string): Promise<void> {
+async function awaitReachableMembers(
+  session: ClusterSession,
+  endpoints: readonly string[],
+  from: string,
+): Promise<void> {
   if (endpoints.length === 1) await session.awaitStatus(endpoints.join(), (why) => why);
   await session.finder.callLeader(async (channel, options) => {
     const { members } = await channel.call(Admin.listMembers, { confirm: true }, options);

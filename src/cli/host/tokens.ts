@@ -2,7 +2,7 @@ import { refusalOf, SeqError } from '../../base/errors.js';
 import { parseTokens, summarizeTokens } from '../../daemon/token-file.js';
 import { nameOf } from '../../rpc/auth/access.js';
 import { type NodeTokens, tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
-import { inspect } from '../cluster/command.js';
+import { inspect } from '../connect/session.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import type { Output } from '../print/output.js';
 

@@ -5,7 +5,7 @@ import type { Counter, SeqClient } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX } from '../../model/operation.js';
-import { connect, counterOf } from '../connect/seq-client.js';
+import { type ClusterSession, counterOf, withSession } from '../connect/session.js';
 import type { ConnectionArgs, CounterName } from '../connect/connection.js';
 import { print } from '../print/output.js';
 import { recordImport } from '../snapshot/import-record.js';
@@ -73,53 +73,55 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
   // The question follows the forecast, unless nobody could answer it then.
   const asksFirst = !voices.terminal.isInteractive || (source.type === 'files' && source.files.includes('-'));
   if (mode === 'apply' && asksFirst) await ask();
-  await using client = await connect(args);
-  const state = new ImportState(kind, (warning) => voices.output.talk(`warning: ${warning}`));
-  const showProgress = () =>
-    voices.terminal.isWatched
-      ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress))
-      : undefined;
-  let stop = showProgress();
-  try {
-    const tables = await tablesOf(args, state);
-    await readAll(tables, state);
-    if (source.type === 'redis') warnOfNewNames(source.redis.prefix, state);
-    if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
-    const surveys = mode === 'shadow' ? [] : await forecast(state.counters, args, voices);
-    if (mode === 'apply') {
+  return withSession(args, async (session) => {
+    const client = await session.newClient();
+    const state = new ImportState(kind, (warning) => voices.output.talk(`warning: ${warning}`));
+    const showProgress = () =>
+      voices.terminal.isWatched
+        ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress))
+        : undefined;
+    let stop = showProgress();
+    try {
+      const tables = await tablesOf(args, state);
+      await readAll(tables, state);
+      if (source.type === 'redis') warnOfNewNames(source.redis.prefix, state);
+      if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
+      const surveys = mode === 'shadow' ? [] : await forecast({ counters: state.counters, margin }, session, voices);
+      if (mode === 'apply') {
+        stop?.();
+        if (!asksFirst) await ask();
+        stop = showProgress();
+        state.begin('advanced');
+        await recordImport({ client, surveys }, session, voices);
+        await inBatches(state, 'advanced', async (counter) =>
+          state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)),
+        );
+        // The source may have issued more numbers in the meantime.
+        if (source.type !== 'files') await readAll(tables, state);
+      }
+      if (mode !== 'dry-run')
+        await inBatches(state, 'compared', async (counter) =>
+          state.compared(counter, await currentOf(client, counter, tables)),
+        );
+    } catch (error) {
+      throw SeqError.is(error) && state.hasAdvanced
+        ? error.with({
+            message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)`,
+          })
+        : error;
+    } finally {
       stop?.();
-      if (!asksFirst) await ask();
-      stop = showProgress();
-      state.begin('advanced');
-      await recordImport({ client, surveys }, args, voices);
-      await inBatches(state, 'advanced', async (counter) =>
-        state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)),
-      );
-      // The source may have issued more numbers in the meantime.
-      if (source.type !== 'files') await readAll(tables, state);
+      // A restore estimates its bump from allocation rates, which do not include imports.
+      if (state.hasAdvanced)
+        voices.output.talk(
+          'no snapshot covers this import, so a restore with --bump auto could repeat its numbers: ' +
+            "run 'seqctl snapshot save FILE' now",
+        );
     }
-    if (mode !== 'dry-run')
-      await inBatches(state, 'compared', async (counter) =>
-        state.compared(counter, await currentOf(client, counter, tables)),
-      );
-  } catch (error) {
-    throw SeqError.is(error) && state.hasAdvanced
-      ? error.with({
-          message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)`,
-        })
-      : error;
-  } finally {
-    stop?.();
-    // A restore estimates its bump from allocation rates, which do not include imports.
-    if (state.hasAdvanced)
-      voices.output.talk(
-        'no snapshot covers this import, so a restore with --bump auto could repeat its numbers: ' +
-          "run 'seqctl snapshot save FILE' now",
-      );
-  }
-  const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
-  print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
-  return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
+    const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
+    print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
+    return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
+  });
 }
 
 /** NO OVERLAP holds for the imported names. A caller that keeps the name it used in Redis would start at 1. */
@@ -136,12 +138,12 @@ function warnOfNewNames(prefix: string, state: ImportState): void {
 
 /** Says how far a crash could lift other counters after the import, and returns the surveys that show it. */
 async function forecast(
-  counters: SourceCounters,
-  args: ImportArgs,
+  job: { readonly counters: SourceCounters; readonly margin: bigint },
+  session: ClusterSession,
   { output }: Streams,
 ): Promise<(SetSurvey | SeqError)[]> {
-  const surveys = await surveyImport({ counters, margin: args.margin }, args);
-  for (const line of forecastOf(surveys, counters.highest + args.margin)) output.talk(line);
+  const surveys = await surveyImport(job, session);
+  for (const line of forecastOf(surveys, job.counters.highest + job.margin)) output.talk(line);
   return surveys;
 }
 

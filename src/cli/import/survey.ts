@@ -1,5 +1,4 @@
-import { systemClock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { SeqError, refusalOf } from '../../base/errors.js';
 import { ceilingCountMaxOf, SHARED_LEAD_RAISES } from '../../model/ceilings.js';
 import { contains, locate } from '../../model/geometry.js';
 import { toUid } from '../../model/ids.js';
@@ -7,12 +6,10 @@ import { encodeKey, keySlotCountOf, locateKey, servedKeySlotsOf } from '../../mo
 import type { RoutingTable } from '../../model/routing.js';
 import type { SetEntry, SetMap } from '../../model/sets.js';
 import type { ListSectionsResponse, SectionView } from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { ConnectionArgs, CounterName } from '../connect/connection.js';
-import { withPool } from '../connect/inspect.js';
+import type { CounterName } from '../connect/connection.js';
+import { fetchSections, type ClusterSession } from '../connect/session.js';
 import { allSectionsOf, ceilingIn } from '../print/placement-rows.js';
-import { fetchSections } from '../connect/session.js';
 import { fetchSetReport } from '../set/survey.js';
-import { StoreFinder } from '../../admin/store-finder.js';
 
 /** The limits of signed 32-bit columns and of exact floating-point numbers. */
 const LIMITS = [
@@ -50,27 +47,26 @@ export interface SharedLift {
 }
 
 /** Surveys each set that the import touches, and changes nothing. A set that cannot be asked yields its error. */
-export function surveyImport(job: ImportJob, args: ConnectionArgs): Promise<(SetSurvey | SeqError)[]> {
-  return withPool(args, async (pool) => {
-    const finderAt = (endpoints: readonly string[]) =>
-      new StoreFinder({ ...args, endpoints, pool: pool.branch(), clock: systemClock });
-    const surveySet = async (endpoints: readonly string[]): Promise<SetSurvey> => {
-      const { table } = await fetchSetReport(finderAt(endpoints));
-      const tops = topsOf(job, table);
-      return {
-        endpoints,
-        table,
-        tops,
-        lifts: sharedLiftsOf({ table, tops }, await fetchSections(finderAt(endpoints))),
-      };
+export async function surveyImport(job: ImportJob, session: ClusterSession): Promise<(SetSurvey | SeqError)[]> {
+  const finderAt = (endpoints: readonly string[]) => session.newFinder({ endpoints, pool: session.pool.branch() });
+  const surveySet = async (endpoints: readonly string[]): Promise<SetSurvey> => {
+    const { table } = await fetchSetReport(finderAt(endpoints));
+    const tops = topsOf(job, table);
+    return {
+      endpoints,
+      table,
+      tops,
+      lifts: sharedLiftsOf({ table, tops }, await fetchSections(finderAt(endpoints))),
     };
-    const { map, firstUid } = await fetchSetReport(finderAt(args.endpoints));
-    const surveys = [await surveySet(args.endpoints).catch(asValue)];
-    for (const set of map.sets)
-      if (set.firstUid !== firstUid && isAffected(job, set, map))
-        surveys.push(await surveySet(set.seeds).catch(asValue));
-    return surveys;
-  }).catch((error: unknown) => [asValue(error)]);
+  };
+  const home = await fetchSetReport(finderAt(session.endpoints)).catch(refusalOf);
+  if (home instanceof SeqError) return [home];
+  const { map, firstUid } = home;
+  const surveys = [await surveySet(session.endpoints).catch(refusalOf)];
+  for (const set of map.sets)
+    if (set.firstUid !== firstUid && isAffected(job, set, map))
+      surveys.push(await surveySet(set.seeds).catch(refusalOf));
+  return surveys;
 }
 
 /**
@@ -173,9 +169,4 @@ function locationOf(
 ): { readonly section: number; readonly slot: number } | undefined {
   if (key !== undefined) return servedKeySlotsOf(table) && locateKey(table, encodeKey(key));
   return contains(table.geometry, toUid(uid)) ? locate(table.geometry, toUid(uid)) : undefined;
-}
-
-function asValue(error: unknown): SeqError {
-  if (SeqError.is(error)) return error;
-  throw error;
 }

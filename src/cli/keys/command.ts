@@ -100,7 +100,7 @@ interface EnableArgs extends ConnectionArgs {
 }
 
 function keysShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async (session) =>
+  return withSession(args, async (session) =>
     printReport(streams, args, await fetchReport(session.finder, await session.clusterId())),
   );
 }
@@ -110,7 +110,7 @@ function keysEnable(args: EnableArgs, streams: Streams): Promise<number> {
   const { slotCount, bump } = args;
   const slots = `${slotCount === 0 ? DEFAULT_KEY_SLOT_COUNT : slotCount} key slots, starting at ${bump + 1n}`;
   const request = { slotCount, bump, reason: reasonFor(slots, args.reason) };
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const { finder } = session;
     const send = (isDryRun: boolean) =>
       finder.callLeader((channel, options) => channel.call(Placement.enableKeys, { ...request, isDryRun }, options));

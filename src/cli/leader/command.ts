@@ -7,7 +7,7 @@ import { defineCommand, defineNoun } from '../command.js';
 import { type ConnectionArgs, DRY_RUN, parseConnection, WAITING_OPTIONS } from '../connect/connection.js';
 import { type CheckedGroup, checkGroup } from '../member/checks.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
-import { type StoreSession, withSession } from '../connect/session.js';
+import { type ClusterSession, withSession } from '../connect/session.js';
 import { leaderOf } from '../../admin/store-finder.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
@@ -79,7 +79,7 @@ const COLUMNS: readonly TableColumn<LeaderRow>[] = [
 
 /** `seqctl leader show` reports the leader without a quorum read. Throws UNAVAILABLE if there is none. */
 function leaderShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, (session) => show(session, streams, { args, kind: 'Leader' }));
+  return withSession(args, (session) => show(session, streams, { args, kind: 'Leader' }));
 }
 
 /** `seqctl leader transfer [NAME]` resolves once leadership has moved. */
@@ -88,7 +88,7 @@ function leaderTransfer(
   streams: Streams,
 ): Promise<number> {
   const asked = args.name === undefined ? '' : parseName(args.name, 'NAME');
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const { finder } = session;
     const { from, to: name } = await checkGroup(session, (group) => planTransfer(group, asked));
     const change = `leadership moves from ${from} to ${name}`;
@@ -127,7 +127,7 @@ export function planTransfer(
 }
 
 async function show(
-  { finder }: StoreSession,
+  { finder }: ClusterSession,
   { output }: Streams,
   what: { readonly args: ConnectionArgs; readonly kind: string },
 ): Promise<number> {

@@ -4,7 +4,7 @@ import { storeFaultOf } from '../../model/store-health.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { refuseAdd } from '../../store/state/membership-change.js';
 import { refusalError } from '../../store/state/result.js';
-import type { StoreSession } from '../connect/session.js';
+import type { ClusterSession } from '../connect/session.js';
 import { leaderOf } from '../../admin/store-finder.js';
 import type { JoiningMember } from './target.js';
 
@@ -19,7 +19,7 @@ export interface CheckedGroup {
 
 /** Runs the check that precedes a membership change, with or without --dry-run, once earlier changes are complete. */
 export async function checkChange<Result>(
-  session: StoreSession,
+  session: ClusterSession,
   check: (group: CheckedGroup & { readonly removedIds: readonly number[] }) => Result,
 ): Promise<Result> {
   const { removedIds } = await session.list();
@@ -35,7 +35,10 @@ export async function checkChange<Result>(
  * view decides about a member that this program cannot reach. It requests only statuses, which a store's certificate
  * allows, because the stop hook has no other.
  */
-export function checkGroup<Result>({ finder }: StoreSession, check: (group: CheckedGroup) => Result): Promise<Result> {
+export function checkGroup<Result>(
+  { finder }: ClusterSession,
+  check: (group: CheckedGroup) => Result,
+): Promise<Result> {
   return finder.callLeader(async ({ address }) => {
     const leader = leaderOf(await finder.inspect([address]))?.store;
     if (leader === undefined) throw new SeqError('UNAVAILABLE', `${address} no longer leads`, { definite: true });
@@ -50,7 +53,7 @@ export function checkGroup<Result>({ finder }: StoreSession, check: (group: Chec
 }
 
 /** Throws INVALID_ARGUMENT if the leader would refuse to add the store. */
-export function checkAdd(session: StoreSession, member: JoiningMember, replacesId?: number): Promise<void> {
+export function checkAdd(session: ClusterSession, member: JoiningMember, replacesId?: number): Promise<void> {
   return checkChange(session, ({ members, removedIds }) => {
     const refusal = refuseAdd({ members, wasMember: () => removedIds.includes(member.id) }, { member, replacesId });
     if (refusal !== undefined) throw refusalError(refusal);
@@ -62,7 +65,7 @@ export function checkAdd(session: StoreSession, member: JoiningMember, replacesI
  * afterwards or swap two addresses. Throws INVALID_ARGUMENT for an unknown name.
  */
 export function checkUpdate(
-  session: StoreSession,
+  session: ClusterSession,
   to: Pick<StoreMember, 'name' | 'address' | 'peerAddress'>,
 ): Promise<{ readonly member: StoreMember; readonly warnings: readonly string[] }> {
   const reservedMs = Math.max(session.finder.leftMs / 2, session.finder.leftMs - STOP_NOTICED_MS);

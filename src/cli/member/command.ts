@@ -240,7 +240,7 @@ export const memberCommand = defineNoun({
 
 /** `seqctl member list`. Without a leader, it uses the store with the highest applied index. */
 function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const stores = await finder.search();
     const leader = leaderOf(stores);
     const best = bestOf([...(await finder.inspect(leader === undefined ? [] : [leader.address])), ...stores]);
@@ -278,7 +278,7 @@ export function memberAdd(
 ): Promise<number> {
   const name = parseName(args.name, 'NAME');
   const address = parseTarget(args.address, 'ADDR');
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const clusterId = await session.clusterId();
     const joining = await fetchJoiningMember(session, { name, address, clusterId });
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
@@ -307,7 +307,7 @@ export function memberAdd(
 /** `seqctl member promote NAME`. */
 function memberPromote(args: MemberArgs, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const isTarget = (member: StoreMember): boolean => member.name === name;
     const learner = await checkChange(session, ({ members }) => {
       const member = memberNamed(members, name);
@@ -329,7 +329,7 @@ function memberRemove(
   streams: Streams,
 ): Promise<number> {
   const name = parseName(args.name, 'NAME');
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const before = await checkChange(session, ({ members }) => {
       requireRemovable(memberNamed(members, name), members);
       return members;
@@ -368,7 +368,7 @@ function memberUpdate(
   if (peerAddress === '' && address === '') {
     throw new SeqError('INVALID_ARGUMENT', 'an update needs --peer-address or --address, got neither');
   }
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const isTarget = (member: StoreMember): boolean => member.name === name;
     const isUpdated = (member: StoreMember | undefined): boolean =>
       (peerAddress === '' || member?.peerAddress === peerAddress) && (address === '' || member?.address === address);

@@ -26,7 +26,7 @@ export async function memberConfig(
   const { name, from, out } = args;
   const { output } = streams;
   const template = from === undefined ? undefined : { file: from, text: readTextFile(from, 'config file') };
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const cluster = await fetchJoinedCluster(finder, args);
     const { clusterId, members } = cluster;
     const text = joiningConfig({ ...args, template }, cluster);

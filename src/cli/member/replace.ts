@@ -7,7 +7,7 @@ import {
   type StoreMember,
   type StoreStatus,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { type StoreSession, withSession } from '../connect/session.js';
+import { type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { checkAdd } from './checks.js';
 import { printMember, promotionProgress } from './rows.js';
@@ -42,7 +42,7 @@ export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<numb
     args.by === undefined
       ? undefined
       : { name: parseName(args.by.name, 'NEWNAME'), address: parseTarget(args.by.address, 'ADDR') };
-  return withSession(args, streams, async (session) => {
+  return withSession(args, async (session) => {
     const clusterId = await session.clusterId();
     const { members } = await session.list();
     const inProgress = members.find(
@@ -127,7 +127,7 @@ interface ReplacementPlan {
 
 /** Checks the preconditions and changes nothing, so that a dry run fails where the real command does. */
 async function planReplacement(
-  session: StoreSession,
+  session: ClusterSession,
   { old, by, clusterId, inProgress }: Replacement,
 ): Promise<ReplacementPlan> {
   if (inProgress !== undefined) {
@@ -162,7 +162,7 @@ function consequenceOf({ name, id, address }: StoreMember, { quarantine }: Store
 }
 
 /** Makes a quarantined store move its data aside, and returns its new identity. */
-async function rejoin(session: StoreSession, old: StoreMember, request: RejoinRequest): Promise<JoiningMember> {
+async function rejoin(session: ClusterSession, old: StoreMember, request: RejoinRequest): Promise<JoiningMember> {
   const { name, address } = old;
   const { movedTo } = await session.finder.callAt(address, (channel, options) =>
     channel.call(Admin.rejoin, request, options),
@@ -174,7 +174,7 @@ async function rejoin(session: StoreSession, old: StoreMember, request: RejoinRe
 
 /** Returns the status of the store at the old member's address. Throws unless it is quarantined or has new data. */
 async function requireReplaceable(
-  session: StoreSession,
+  session: ClusterSession,
   { old, clusterId }: Pick<Replacement, 'old' | 'clusterId'>,
 ): Promise<StoreStatus> {
   const { name, address } = old;
@@ -203,7 +203,7 @@ async function requireReplaceable(
 }
 
 /** Waits until the store that moved its data aside is ready to join. */
-async function waitUntilJoining(session: StoreSession, { name, address }: StoreMember): Promise<void> {
+async function waitUntilJoining(session: ClusterSession, { name, address }: StoreMember): Promise<void> {
   let word = `${name} does not answer yet`;
   while (session.finder.leftMs > 0) {
     const status = await session.finder.statusAt(address, (reason) => {

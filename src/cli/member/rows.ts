@@ -3,7 +3,7 @@ import { type StoreFault, storeFaultOf } from '../../model/store-health.js';
 import type { GetStatusResponse, StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
-import type { StoreSession } from '../connect/session.js';
+import type { ClusterSession } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 
 /** This many digits of a UUID distinguish the data directories of one set. */
@@ -11,7 +11,7 @@ const UUID_SHOWN = 8;
 
 /** Prints a member from the quorum-confirmed list. */
 export async function printMember(
-  session: StoreSession,
+  session: ClusterSession,
   { output }: Streams,
   what: { readonly args: ConnectionArgs; readonly kind: string; readonly is: (member: StoreMember) => boolean },
 ): Promise<number> {

@@ -7,16 +7,15 @@ import type { NodeAnswer } from '../../admin/cluster-health.js';
 import { adminAddressOf, requestDebugPage, textOf } from '../connect/admin-client.js';
 import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
 import type { ConnectionArgs } from '../connect/connection.js';
-import type { StoreSession } from '../connect/session.js';
+import { type ClusterSession, inspect } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
-import { inspect } from '../cluster/command.js';
 
 /** The time for finding the nodes whose config names a former member. */
 const SEARCH_LIMIT_MS = 2_000;
 
 /** Prints the step that corrects a sole founder's config. Call it BEFORE a change, which may end that store. */
 export async function reportSoleFounder(
-  { finder }: StoreSession,
+  { finder }: ClusterSession,
   { output }: Streams,
   members: readonly StoreMember[],
 ): Promise<void> {

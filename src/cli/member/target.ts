@@ -2,7 +2,7 @@ import { SeqError } from '../../base/errors.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import type { GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { ConnectionArgs } from '../connect/connection.js';
-import type { StoreSession } from '../connect/session.js';
+import type { ClusterSession } from '../connect/session.js';
 
 export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
 
@@ -29,7 +29,7 @@ export interface JoiningMember {
  * to join with the expected name and cluster. An existing member is accepted, so that the command can be repeated.
  */
 export async function fetchJoiningMember(
-  session: StoreSession,
+  session: ClusterSession,
   expected: { readonly name: string; readonly address: string; readonly clusterId: string },
 ): Promise<JoiningMember> {
   const { name, address } = expected;

@@ -21,10 +21,9 @@ import {
   REASON,
   YES,
 } from '../connect/connection.js';
-import { inspectCluster, withPool } from '../connect/inspect.js';
+import { withSession, fetchArbiter, setPolicy, type ClusterSession } from '../connect/session.js';
 import { print } from '../print/output.js';
 import { type CommittedLease, leaseText, policyText } from '../print/placement-rows.js';
-import { fetchArbiter, setPolicy, withSession } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, type Streams } from '../print/terminal.js';
 
@@ -205,7 +204,7 @@ interface WriteTimeoutFlags {
 
 /** `seqctl policy show`. */
 function policyShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) =>
+  return withSession(args, async ({ finder }) =>
     printPolicy(streams, args, policyFromWire((await fetchArbiter(finder)).policy)),
   );
 }
@@ -218,7 +217,7 @@ function policySet(args: ChangeArgs & PolicyFlags, streams: Streams): Promise<nu
     ['--placement', '--standby', '--moves', '--silent-share'],
     [args.placement, args.standby, args.moves, args.silentShare],
   );
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const before = policyFromWire((await fetchArbiter(finder)).policy);
     const wanted = changedPolicy(before, args);
     if (args.isDryRun) return printPolicy(streams, args, wanted);
@@ -231,7 +230,7 @@ function policySet(args: ChangeArgs & PolicyFlags, streams: Streams): Promise<nu
 
 /** `seqctl lease show`. */
 function leaseShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => printLease(streams, args, await fetchTiming(finder)));
+  return withSession(args, async ({ finder }) => printLease(streams, args, await fetchTiming(finder)));
 }
 
 /** `seqctl lease set` changes only the given settings. */
@@ -244,14 +243,15 @@ function leaseSet(args: ChangeArgs & LeaseFlags & WriteTimeoutFlags, streams: St
     [...leaseFlags, args.writeTimeout],
   );
   const changesLease = leaseFlags.some((flag) => flag !== undefined);
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async (session) => {
+    const { finder } = session;
     const before = await fetchTiming(finder);
     const terms = changedLease(before.lease, args);
     let lease = { ...terms, waitMs: Math.max(before.lease.waitMs, waitMsOf(terms)) };
     const writeTimeoutMs = args.writeTimeout === undefined ? before.writeTimeoutMs : parseDurationMs(args.writeTimeout);
     checkWriteTimeout(writeTimeoutMs);
     const changesTimeout = writeTimeoutMs !== before.writeTimeoutMs;
-    if (writeTimeoutMs < before.writeTimeoutMs) await checkLowering(before, args, streams);
+    if (writeTimeoutMs < before.writeTimeoutMs) await checkLowering(session, before, args, streams);
     if (!changesLease && !changesTimeout) return printLease(streams, args, before);
     if (args.isDryRun) return printLease(streams, args, plannedTiming(before, { lease, writeTimeoutMs }));
     const leaseChange =
@@ -306,14 +306,14 @@ export function plannedTiming(before: Timing, wanted: Timing): Timing {
 
 /** Shows the traffic that a lowering may break. Throws INVALID_ARGUMENT unless the operator vouches for it. */
 async function checkLowering(
+  session: ClusterSession,
   before: Timing,
   args: ConnectionArgs & WriteTimeoutFlags,
   { output }: Streams,
 ): Promise<void> {
-  const inspect = () => withPool(args, (pool) => inspectCluster(args.endpoints, { ...args, pool, clock: systemClock }));
-  const first = await inspect();
+  const first = await session.inspect();
   await sleep(systemClock, PLAIN_SAMPLE_MS);
-  for (const line of plainTrafficOf(first, await inspect())) output.talk(line);
+  for (const line of plainTrafficOf(first, await session.inspect())) output.talk(line);
   if (args.isLowerAllowed) return;
   throw new SeqError(
     'INVALID_ARGUMENT',

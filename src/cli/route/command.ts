@@ -32,8 +32,16 @@ import {
   parseConnection,
   parseCounterArgs,
   parseInteger,
+  type CounterName,
 } from '../connect/connection.js';
-import { withPool } from '../connect/inspect.js';
+import {
+  withSession,
+  type ClusterSession,
+  counterOf,
+  fetchArbiter,
+  fetchSections,
+  fetchSetMap,
+} from '../connect/session.js';
 import { type TableColumn, type Output, print, rangeText, renderTable } from '../print/output.js';
 import {
   allocRow,
@@ -44,9 +52,7 @@ import {
   type SectionRow,
   uidsText,
 } from '../print/placement-rows.js';
-import { connect, counterOf } from '../connect/seq-client.js';
-import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../connect/session.js';
-import { StoreFinder } from '../../admin/store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 
@@ -126,7 +132,7 @@ const COLUMNS: readonly TableColumn<KeyRouteRow & Partial<RouteRow>>[] = [
 
 /** `seqctl route show`. */
 async function routeShow(args: ConnectionArgs, output: Output): Promise<number> {
-  return withPool(args, async (pool) => {
+  return withSession(args, async ({ pool }) => {
     const table = await fetchTable(args.endpoints, { ...args, pool, clock: systemClock });
     const routes = routeRowsOf(table);
     const keyRoutes = keyRouteRowsOf(table);
@@ -201,19 +207,18 @@ type ExplainArgs = ReturnType<typeof parseCounterArgs>;
  */
 async function routeExplain(args: ExplainArgs, streams: Streams): Promise<number> {
   const { counter } = args;
-  return withPool(args, async (pool) => {
+  return withSession(args, async (session) => {
     const { endpoints, timeoutMs } = args;
     const leftMs = budgetOf(timeoutMs, systemClock);
-    const table = await fetchTable(endpoints, { ...args, pool, clock: systemClock });
-    const newFinder = () =>
-      new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
+    const table = await fetchTable(endpoints, { ...args, pool: session.pool, clock: systemClock });
+    const newFinder = () => session.newFinder({ timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
     const isHere =
       counter.key === undefined ? contains(table.geometry, counter.uid) : servedKeySlotsOf(table) !== undefined;
     if (!isHere) await rejectOtherSet(newFinder(), counter, table);
     const route = counter.key === undefined ? explainFromTable(table, counter.uid) : explainKey(table, counter.key);
     // Read the counter BEFORE its ceiling, so that it cannot be above it.
     const current =
-      route.alloc === '' ? undefined : await fetchCurrent({ ...args, timeoutMs: Math.min(leftMs(), OWNER_LIMIT_MS) });
+      route.alloc === '' ? undefined : await fetchCurrent(session, counter, Math.min(leftMs(), OWNER_LIMIT_MS));
     const explanation = { ...route, ...(await fetchLeaderDetails(newFinder(), { ...route, current }, table)) };
     const kind = counter.key === undefined ? 'RouteExplanation' : 'KeyRouteExplanation';
     print(streams.output, args.output, { kind, body: explanation, table: explainText(explanation) });
@@ -222,10 +227,13 @@ async function routeExplain(args: ExplainArgs, streams: Streams): Promise<number
 }
 
 /** Returns `undefined` if the owner does not answer or the caller may not ask it. */
-async function fetchCurrent(args: ExplainArgs): Promise<bigint | undefined> {
+async function fetchCurrent(
+  session: ClusterSession,
+  counter: CounterName,
+  timeoutMs: number,
+): Promise<bigint | undefined> {
   try {
-    await using client = await connect(args);
-    return (await counterOf(client, args.counter).current()).seq;
+    return (await counterOf(await session.newClient({ timeoutMs }), counter).current()).seq;
   } catch (error) {
     if (!SeqError.is(error)) throw error;
     return undefined;
@@ -416,7 +424,7 @@ const CHANGE_COLUMNS: readonly TableColumn<ChangeRow>[] = [
 /** `seqctl route history` prints recent versions of the routing table, oldest first. */
 function routeHistory(args: ConnectionArgs & { readonly limit: number }, streams: Streams): Promise<number> {
   if (args.limit < 1) throw new SeqError('INVALID_ARGUMENT', `--limit must be at least 1, got ${args.limit}`);
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const { steps } = await finder.callLeader((channel, options) =>
       channel.call(Placement.getRouteHistory, { limit: args.limit }, options),
     );
@@ -438,7 +446,7 @@ function routeDiff(
   streams: Streams,
 ): Promise<number> {
   const request = { from: versionFrom(args.from), to: versionFrom(args.to) };
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const { changes } = await finder.callLeader((channel, options) =>
       channel.call(Placement.diffRoutes, request, options),
     );

@@ -31,7 +31,7 @@ import {
   SECTION_COLUMNS,
   sectionRow,
 } from '../print/placement-rows.js';
-import { fetchSections, type StoreSession, withSession } from '../connect/session.js';
+import { fetchSections, type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
 
@@ -169,7 +169,7 @@ interface MoveArgs extends ConnectionArgs {
 /** `seqctl section list [--alloc A]` prints the leader's view of the sections. */
 function sectionList(args: ConnectionArgs & { readonly alloc: string | undefined }, streams: Streams): Promise<number> {
   const allocId = args.alloc === undefined ? '' : parseAllocId(args.alloc);
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const { version, geometry, rows } = decodeSections(await fetchSections(finder, allocId));
     const sections = rows.filter(({ firstUid }) => firstUid !== undefined);
     const keySections = rows.slice(sections.length);
@@ -188,7 +188,7 @@ function sectionShow(args: ConnectionArgs & { readonly section: string }, stream
   const { firstSection: id, sectionCount } = parseSectionRange(args.section);
   if (sectionCount !== 1)
     throw new SeqError('INVALID_ARGUMENT', `section show must be given one section, got ${args.section}`);
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const { geometry, rows, sections } = decodeSections(await fetchSections(finder));
     const at = rows.findIndex(({ firstSection, lastSection }) => firstSection <= id && id <= lastSection);
     const range = sections[at];
@@ -213,7 +213,7 @@ function sectionMove(
   streams: Streams,
 ): Promise<number> {
   const request = { ...parseSectionRange(args.sections), toAllocId: parseAllocId(args.to), reason: args.reason };
-  return withSession(args, streams, (session) =>
+  return withSession(args, (session) =>
     runMoves(session, streams, {
       args,
       word: request.toAllocId,
@@ -228,7 +228,7 @@ function sectionMove(
 
 /** `seqctl section rebalance` starts as many moves as the policy allows at once. The arbiter makes the rest later. */
 function sectionRebalance(args: MoveArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, (session) =>
+  return withSession(args, (session) =>
     runMoves(session, streams, {
       args,
       word: 'rebalance',
@@ -252,7 +252,7 @@ interface MoveOptions {
 
 /** Shows the plan, asks for confirmation, starts the moves and waits for them to complete. */
 async function runMoves(
-  session: StoreSession,
+  session: ClusterSession,
   streams: Streams,
   { args, word, emptyMessage, send }: MoveOptions,
 ): Promise<number> {
@@ -283,7 +283,7 @@ function printMoves(
  * Waits for the moves. They run in batches, so a section that is not moving yet may only be waiting for its turn.
  * Throws UNAVAILABLE if moves were cancelled, or TIMEOUT if they outlast the command's timeout.
  */
-export async function untilMoved(session: StoreSession, moves: readonly MoveRow[]): Promise<void> {
+export async function untilMoved(session: ClusterSession, moves: readonly MoveRow[]): Promise<void> {
   let failure: string | undefined;
   let lastActive = { done: 0, leftMs: session.finder.leftMs };
   const poll = async (): Promise<string | undefined> => {
@@ -326,7 +326,7 @@ function sectionPin(
     ? ['pin', 'balancing leaves them where they are; takeovers, drains and section move do not']
     : ['unpin', 'balancing may move them again'];
   const sections = rangeText(firstSection, lastSection);
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     if (args.isDryRun)
       return printDryRun(streams, args, { command: `section ${verb}`, change: `${verb}s ${sections}: ${effect}` });
     const request = {

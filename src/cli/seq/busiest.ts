@@ -12,9 +12,10 @@ import { InspectServiceService as Inspect, type SampleCallsResponse } from '../.
 import { callerGroupOf } from '../../service/call-sampler.js';
 import { ATTEMPT_LIMIT_MS, isDenied } from '../../admin/cluster-search.js';
 import type { ConnectionArgs, CounterName } from '../connect/connection.js';
-import { counterToWire, setOf, withRouting } from './counter-owners.js';
-import { transportOf } from '../connect/dial.js';
-import { probe } from '../connect/inspect.js';
+import { setOf } from '../connect/client-core.js';
+import { withSession } from '../connect/session.js';
+import { counterToWire } from './explanation.js';
+import type { Transport } from '../../rpc/transport.js';
 import { type Output, print, renderTable, type TableColumn } from '../print/output.js';
 
 /** Without `-o wide`, a list of all counters shows this many callers of each. */
@@ -46,11 +47,10 @@ interface SampledNode {
 /** `seqctl seq busiest` samples the calls at every AllocSvr and gateway at once. */
 export async function seqBusiest(args: BusiestArgs, output: Output): Promise<number> {
   const { counter, forMs, count } = args;
-  await probe(args, systemClock);
   const warnings: string[] = [];
-  const samples = await withRouting(args, async (core) => {
-    const sets = await setsOf(core, warnings);
-    const gateways = await gatewaysOf(sets, args);
+  const samples = await withSession(args, async (session) => {
+    const sets = await setsOf(await session.newClientCore(), warnings);
+    const gateways = await gatewaysOf(sets, session.wire);
     const request = { forMs, counter: counter && counterToWire(counter) };
     const ask = async ({ name, channel }: SampledNode): Promise<SampleCallsResponse | SeqError> =>
       channel.call(Inspect.sampleCalls, request, { timeoutMs: forMs + args.timeoutMs }).catch((error: unknown) => {
@@ -84,10 +84,10 @@ export async function seqBusiest(args: BusiestArgs, output: Output): Promise<num
 
 /** A set that is down does not hide the calls of the others. */
 async function setsOf(core: ClientCore, warnings: string[]): Promise<SetConnection[]> {
-  const home = await setOf(core);
+  const { home } = core.sets;
   const others = await Promise.all(
     core.sets.map.sets.map(({ name, firstUid }) =>
-      setOf(core, toUid(firstUid)).catch((error: unknown) => {
+      setOf(core, toUid(firstUid), core.config.timeoutMs).catch((error: unknown) => {
         warnings.push(`set ${name} was not sampled: ${refusalOf(error).message}`);
         return home;
       }),
@@ -101,7 +101,7 @@ function ownersOf(set: SetConnection): SampledNode[] {
 }
 
 /** Connects to the gateways that have checked in with a store. The owners still count the calls of all others. */
-async function gatewaysOf(sets: readonly SetConnection[], args: ConnectionArgs): Promise<SampledNode[]> {
+async function gatewaysOf(sets: readonly SetConnection[], wire: Transport): Promise<SampledNode[]> {
   const askStore = async (set: SetConnection, address: string): Promise<GatewayStatus[]> => {
     const status = await set
       .channelTo(address)
@@ -113,7 +113,6 @@ async function gatewaysOf(sets: readonly SetConnection[], args: ConnectionArgs):
   };
   const asked = sets.flatMap((set) => (set.cache.table?.stores ?? []).map(({ address }) => askStore(set, address)));
   const byAddress = new Map((await Promise.all(asked)).flat().map((gateway) => [gateway.grpcAddress ?? '', gateway]));
-  const wire = transportOf(args);
   return [...byAddress].map(([via, { name, advertise }]) => ({
     name: `${name} at ${via}`,
     channel: wire.channel({ address: advertise ?? via, via, clock: systemClock }),

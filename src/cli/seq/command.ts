@@ -22,7 +22,9 @@ import {
 } from '../connect/connection.js';
 import { explanationLines, fetchExplanation } from './explanation.js';
 import { type Format, isHumanReadable, type Output, print, printStreamed } from '../print/output.js';
-import { connect, counterOf } from '../connect/seq-client.js';
+import { counterOf, withSession } from '../connect/session.js';
+import { CounterHandle } from '../../client/counter.js';
+import { parseKey } from '../../model/keys.js';
 
 /** Each poll costs a call, and a reader gains nothing from faster updates. */
 const POLL_EVERY_MIN_MS = 50;
@@ -246,16 +248,19 @@ function withFloor(flags: ConnectionFlags & { readonly floor: string }): FloorAr
   return { ...parseCounterArgs(flags), floor: parseSeqText('--floor', flags.floor) };
 }
 
+function withCounter<Result>(args: CounterArgs, work: (counter: Counter) => Promise<Result>): Promise<Result> {
+  return withSession(args, async (session) => work(counterOf(await session.newClient(), args.counter)));
+}
+
 /** `seqctl seq next UID [-n N]` prints a number or `first..last`. In JSON, `seq` is the last number allocated. */
 async function seqNext(args: FloorArgs & { readonly count: string | undefined }, output: Output): Promise<number> {
   const { counter, floor } = args;
   const count = args.count === undefined ? undefined : parseCountText(args.count);
-  await using client = await connect(args);
   if (count === undefined) {
-    const seq = await counterOf(client, counter).next({ floor });
+    const seq = await withCounter(args, (handle) => handle.next({ floor }));
     print(output, args.output, { kind: 'Sequence', body: { ...counter, seq }, table: `${seq}\n` });
   } else {
-    const { first, last } = await counterOf(client, counter).nextRange(count, { floor });
+    const { first, last } = await withCounter(args, (handle) => handle.nextRange(count, { floor }));
     print(output, args.output, {
       kind: 'Sequence',
       body: { ...counter, seq: last, first, last },
@@ -278,8 +283,10 @@ async function seqNextMany(
   const counters = flags.names.map((name) =>
     flags.keys ? { key: parseDecodedKey(name) } : { uid: parseUidArgument(name, '--keys') },
   );
-  await using client = await connect(args);
-  const results = await (flags.keys ? client.nextManyKeys(flags.names) : client.nextMany(flags.names));
+  const results = await withSession(args, async (session) => {
+    const client = await session.newClient();
+    return flags.keys ? client.nextManyKeys(flags.names) : client.nextMany(flags.names);
+  });
   const items = results.map((result, at) => ({
     ...counters[at],
     ...(typeof result === 'bigint' ? { seq: result } : { error: result.code }),
@@ -294,8 +301,7 @@ async function seqNextMany(
 /** `seqctl seq current UID` prints the last allocated number without allocating one. */
 async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
   const { counter } = args;
-  await using client = await connect(args);
-  const { seq, exact } = await counterOf(client, counter).current({ floor: args.floor });
+  const { seq, exact } = await withCounter(args, (handle) => handle.current({ floor: args.floor }));
   print(output, args.output, { kind: 'CurrentSequence', body: { ...counter, seq, exact }, table: `${seq}\n` });
   if (!exact && isHumanReadable(args.output)) {
     const why =
@@ -309,16 +315,14 @@ async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
 
 /** `seqctl seq advance UID --to N` prints the resulting value of the counter. */
 async function seqAdvance(args: CounterArgs & { readonly to: bigint }, output: Output): Promise<number> {
-  await using client = await connect(args);
-  const seq = await counterOf(client, args.counter).advance(args.to);
+  const seq = await withCounter(args, (handle) => handle.advance(args.to));
   print(output, args.output, { kind: 'AdvancedSequence', body: { ...args.counter, seq }, table: `${seq}\n` });
   return EXIT.ok;
 }
 
 /** `seqctl seq reserve UID --id ID` prints the reserved number. */
 async function seqReserve(args: FloorArgs & { readonly id: string }, output: Output): Promise<number> {
-  await using client = await connect(args);
-  const { seq, id, lastsMs } = await counterOf(client, args.counter).reserve({ id: args.id, floor: args.floor });
+  const { seq, id, lastsMs } = await withCounter(args, (handle) => handle.reserve({ id: args.id, floor: args.floor }));
   print(output, args.output, { kind: 'Reservation', body: { ...args.counter, id, seq, lastsMs }, table: `${seq}\n` });
   const advice =
     lastsMs === 0
@@ -333,8 +337,7 @@ async function seqSettle(
   args: CounterArgs & { readonly id: string; readonly seq: bigint | undefined; readonly cancel: boolean },
   output: Output,
 ): Promise<number> {
-  await using client = await connect(args);
-  const outcome = await counterOf(client, args.counter).settle(args.id, { seq: args.seq, cancel: args.cancel });
+  const outcome = await withCounter(args, (handle) => handle.settle(args.id, { seq: args.seq, cancel: args.cancel }));
   print(output, args.output, {
     kind: 'Settlement',
     body: { ...args.counter, id: args.id, outcome },
@@ -355,22 +358,22 @@ async function seqStable(
       `--wait must be shorter than the timeout of ${formatDuration(args.timeoutMs)}, got ${formatDuration(waitMs)}`,
     );
   const endMs = isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
-  await using client = await connect(args);
-  const explain = async () => {
-    const answer = await fetchExplanation(args);
-    if (!(answer instanceof SeqError) && isHumanReadable(args.output))
-      for (const line of explanationLines(counter, answer)) output.talk(line);
-    return answer;
-  };
-  let explanation = await explain();
-  const answer = await counterOf(client, counter).stability({
-    after,
-    waitMs,
-    token,
-    timeoutMs: args.timeoutMs - (isTimeoutGiven ? waitMs : 0),
+  const { answer, explanation } = await withSession(args, async (session) => {
+    const core = await session.newClientCore();
+    const explain = async () => {
+      const found = await fetchExplanation(args, { core, pool: session.pool });
+      if (!(found instanceof SeqError) && isHumanReadable(args.output))
+        for (const line of explanationLines(counter, found)) output.talk(line);
+      return found;
+    };
+    const first = await explain();
+    const timeoutMs = args.timeoutMs - (isTimeoutGiven ? waitMs : 0);
+    const handle = new CounterHandle(core, counter.key === undefined ? counter.uid : parseKey(counter.key));
+    const stability = await handle.stability({ after, waitMs, token, timeoutMs });
+    // The first attempt may have met an owner that has since been replaced.
+    const isRetried = first instanceof SeqError && stability.stable !== stability.latest;
+    return { answer: stability, explanation: isRetried ? await explain() : first };
   });
-  // The first attempt may have met an owner that has since been replaced.
-  if (explanation instanceof SeqError && answer.stable !== answer.latest) explanation = await explain();
   if (explanation instanceof SeqError && isHumanReadable(args.output) && answer.stable !== answer.latest)
     output.talk(`no explanation: ${explanation.message}`);
   const { stable, latest, latestStableInMs } = await untilKnown(answer, { after, endMs, clock: systemClock, output });
@@ -440,18 +443,15 @@ interface TailOptions {
 }
 
 /** `seqctl seq tail UID` runs until --timeout or Ctrl-C. */
-async function seqTail(
+function seqTail(
   args: CounterArgs & { readonly everyMs: number; readonly count: number | undefined },
   output: Output,
 ): Promise<number> {
-  const { counter } = args;
-  await using client = await connect(args);
-  const endMs = args.isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
-  return await tail(
-    counter,
-    { current: (timeoutMs) => counterOf(client, counter).current({ timeoutMs }), clock: systemClock, output },
-    { ...args, endMs, format: args.output },
-  );
+  return withCounter(args, (handle) => {
+    const endMs = args.isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
+    const current = (timeoutMs: number): Promise<CurrentSeq> => handle.current({ timeoutMs });
+    return tail(args.counter, { current, clock: systemClock, output }, { ...args, endMs, format: args.output });
+  });
 }
 
 /** Prints the last number whenever it grows. Reports an outage once and keeps polling. */

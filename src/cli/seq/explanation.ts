@@ -7,39 +7,41 @@ import {
   type ExplainCounterResponse,
   type ExplainedReservation,
   InspectServiceService as Inspect,
+  type ExplainCounterRequest,
 } from '../../rpc/gen/seqsvr/v1/inspect.js';
-import type { ConnectionArgs, CounterArgs, CounterName } from '../connect/connection.js';
-import { counterToWire, setOf, withRouting } from './counter-owners.js';
-import { transportOf } from '../connect/dial.js';
+import type { CounterArgs, CounterName } from '../connect/connection.js';
+import { setOf } from '../connect/client-core.js';
+import type { ClientCore } from '../../client/core.js';
+import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 
 /** A dead owner may delay the command by at most this long, or by this part of its timeout. */
 const EXPLAIN_LIMIT = { ms: 1_500, share: 0.3 };
 
 /** Asks a counter's owner what holds it back. Returns the error if it gets no answer. */
-export async function fetchExplanation(args: CounterArgs): Promise<ExplainCounterResponse | SeqError> {
+export async function fetchExplanation(
+  args: CounterArgs,
+  { core, pool }: { readonly core: ClientCore; readonly pool: ChannelPool },
+): Promise<ExplainCounterResponse | SeqError> {
   const timeoutMs = Math.ceil(Math.min(EXPLAIN_LIMIT.ms, EXPLAIN_LIMIT.share * args.timeoutMs));
   const endMs = systemClock.nowMs() + timeoutMs;
   const counter = counterToWire(args.counter);
   const ask = (channel: Channel): Promise<ExplainCounterResponse> =>
     channel.call(Inspect.explainCounter, { counter }, { timeoutMs: Math.max(1, endMs - systemClock.nowMs()) });
-  return withRouting({ ...args, timeoutMs }, async (core) => {
+  try {
     const target = counter.value as Target;
-    const set = await setOf(core, target);
+    const set = await setOf(core, target, timeoutMs);
     const address = set.cache.pick(target);
-    if (address === undefined) throw new SeqError('UNAVAILABLE', 'the counter has no owner at the moment');
-    return ask(set.channelTo(address)).catch((error: unknown) => askRedirected(refusalOf(error), args, ask));
-  }).catch(refusalOf);
+    if (address === undefined) return new SeqError('UNAVAILABLE', 'the counter has no owner at the moment');
+    const answer = await ask(set.channelTo(address)).catch(refusalOf);
+    // A gateway and a former owner name the owner.
+    return answer instanceof SeqError && answer.redirect ? await ask(pool.to(answer.redirect.address)) : answer;
+  } catch (error) {
+    return refusalOf(error);
+  }
 }
 
-/** A gateway and a former owner name the owner. */
-async function askRedirected<Answer>(
-  error: SeqError,
-  args: ConnectionArgs,
-  ask: (channel: Channel) => Promise<Answer>,
-): Promise<Answer> {
-  if (error.redirect === undefined) throw error;
-  const channel = transportOf(args).channel({ address: error.redirect.address, clock: systemClock });
-  return ask(channel).finally(() => channel.close());
+export function counterToWire({ uid, key }: CounterName): NonNullable<ExplainCounterRequest['counter']> {
+  return key === undefined ? { $case: 'uid', value: uid } : { $case: 'key', value: key };
 }
 
 /** Returns one line for the present hold, and one for each reservation that expired or was late. */

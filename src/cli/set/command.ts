@@ -113,7 +113,7 @@ const SET_COLUMNS: readonly TableColumn<SetEntry>[] = [
 
 /** `seqctl set list` prints the contacted set's copy of the set map. */
 function setList(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, async ({ finder }) => {
     const map = await fetchSetMap(finder);
     print(streams.output, args.output, {
       kind: 'SetMap',
@@ -160,7 +160,7 @@ const COPY_COLUMNS: readonly TableColumn<CopyRow>[] = [
 function setAdd(args: SetAddArgs, streams: Streams): Promise<number> {
   // Reject bad arguments before connecting.
   parseSetAdd(args);
-  return withSession(args, streams, ({ finder }) => addSet(finder, args, streams));
+  return withSession(args, ({ finder }) => addSet(finder, args, streams));
 }
 
 /**

@@ -1,5 +1,4 @@
 import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.js';
-import { systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { SeqClient } from '../../client/client.js';
 import { SHARED_LEAD_RAISES } from '../../model/ceilings.js';
@@ -7,13 +6,10 @@ import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { SPANS_MAX } from '../../store/state/imports.js';
-import { counterOf } from '../connect/seq-client.js';
-import type { ConnectionArgs } from '../connect/connection.js';
+import { type ClusterSession, counterOf, fetchSections } from '../connect/session.js';
 import { type SetSurvey, type Top, withViews } from '../import/survey.js';
-import { withPool } from '../connect/inspect.js';
 import { ceilingIn } from '../print/placement-rows.js';
-import { fetchSections } from '../connect/session.js';
-import { StoreFinder } from '../../admin/store-finder.js';
+import type { StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
 
 /**
@@ -23,7 +19,7 @@ import type { Streams } from '../print/terminal.js';
  */
 export async function recordImport(
   { client, surveys }: { readonly client: SeqClient; readonly surveys: readonly (SetSurvey | SeqError)[] },
-  args: ConnectionArgs,
+  session: ClusterSession,
   { output }: Streams,
 ): Promise<void> {
   const report = (error: unknown): void => {
@@ -35,32 +31,29 @@ export async function recordImport(
   };
   for (const survey of surveys) {
     if (survey instanceof SeqError) report(survey);
-    else if (survey.tops.size > 0) await recordInSet(client, survey, args).catch(report);
+    else if (survey.tops.size > 0) await recordInSet(client, survey, session).catch(report);
   }
 }
 
-function recordInSet(client: SeqClient, survey: SetSurvey, args: ConnectionArgs): Promise<void> {
-  return withPool(args, async (pool) => {
-    const { endpoints } = survey;
-    // Each finder starts a new timeout.
-    const newFinder = (): StoreFinder =>
-      new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
-    const list = await fetchSections(newFinder());
-    const lifts = withViews(survey, list).flatMap(({ section, view, tops }) => {
-      // One counter near the shared ceiling lifts it for all lower ones.
-      const nearAt = tops.findIndex(
-        ({ to }) => to < ceilingIn(view, undefined) + (SHARED_LEAD_RAISES - 1n) * (list.raiseBy ?? 0n),
-      );
-      const needed = nearAt < 0 ? tops : tops.slice(0, nearAt + 1);
-      return needed
-        .map((top) => ({ ...top, section, ceiling: ceilingIn(view, top.slot) }))
-        .filter(({ to, ceiling }) => to > ceiling);
-    });
-    for (let from = 0; from < lifts.length; from += SPANS_MAX) {
-      const spans = await Promise.all(lifts.slice(from, from + SPANS_MAX).map((top) => lift(client, top)));
-      await newFinder().callLeader((channel, options) => channel.call(Placement.recordImport, { spans }, options));
-    }
+async function recordInSet(client: SeqClient, survey: SetSurvey, session: ClusterSession): Promise<void> {
+  const pool = session.pool.branch();
+  // Each finder starts a new timeout.
+  const newFinder = (): StoreFinder => session.newFinder({ endpoints: survey.endpoints, pool });
+  const list = await fetchSections(newFinder());
+  const lifts = withViews(survey, list).flatMap(({ section, view, tops }) => {
+    // One counter near the shared ceiling lifts it for all lower ones.
+    const nearAt = tops.findIndex(
+      ({ to }) => to < ceilingIn(view, undefined) + (SHARED_LEAD_RAISES - 1n) * (list.raiseBy ?? 0n),
+    );
+    const needed = nearAt < 0 ? tops : tops.slice(0, nearAt + 1);
+    return needed
+      .map((top) => ({ ...top, section, ceiling: ceilingIn(view, top.slot) }))
+      .filter(({ to, ceiling }) => to > ceiling);
   });
+  for (let from = 0; from < lifts.length; from += SPANS_MAX) {
+    const spans = await Promise.all(lifts.slice(from, from + SPANS_MAX).map((top) => lift(client, top)));
+    await newFinder().callLeader((channel, options) => channel.call(Placement.recordImport, { spans }, options));
+  }
 }
 
 /**

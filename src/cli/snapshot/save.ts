@@ -15,7 +15,7 @@ import { type SnapshotCounts, SnapshotWriter } from '../../store/snapshot/file.j
 import { type SnapshotHeader, type SnapshotMetadata, metadataFromWire } from '../../store/snapshot/metadata.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import { print } from '../print/output.js';
-import { type StoreSession, withSession } from '../connect/session.js';
+import { type ClusterSession, withSession } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 
 /** A stream that is silent for this long is abandoned. The leader is then looked up again if time remains. */
@@ -29,7 +29,7 @@ export interface SavedSnapshot extends SnapshotMetadata {
 /** `seqctl snapshot save FILE` writes the leader's quorum-confirmed state to a file, atomically. */
 export function snapshotSave(args: ConnectionArgs & { readonly file: string }, voices: Streams): Promise<number> {
   const file = targetPath(args.file);
-  return withSession(args, voices, async (session) => {
+  return withSession(args, async (session) => {
     const body = savedSummary(await save(session, file));
     const table =
       `${body.file}: ${body.fileBytes} bytes, ` +
@@ -40,7 +40,7 @@ export function snapshotSave(args: ConnectionArgs & { readonly file: string }, v
 }
 
 /** Downloads a snapshot from the current leader, retrying until the session's deadline. */
-export function save(session: StoreSession, file: string): Promise<SavedSnapshot> {
+export function save(session: ClusterSession, file: string): Promise<SavedSnapshot> {
   return session.finder.callLeader(async (channel) => {
     try {
       return await receive(channel, file, session);
@@ -101,7 +101,7 @@ export function requireFolder(given: string): string {
 }
 
 /** Writes one stream to the file. Partial data is discarded, because a retry may get a snapshot at another index. */
-async function receive(channel: Channel, file: string, session: StoreSession): Promise<SavedSnapshot> {
+async function receive(channel: Channel, file: string, session: ClusterSession): Promise<SavedSnapshot> {
   const stream = channel.serverStream(Admin.saveSnapshot, { clusterId: '', knownLevel: NEWEST_LEVEL });
   const timeoutMs = (): number => Math.min(STALL_MS, session.finder.leftMs);
   const stallTimer = new StallTimer(timeoutMs, () =>

@@ -199,7 +199,7 @@ export function ageOf(takenAtMs: number, nowMs: number): number | undefined {
 /** Takes one backup, verifies it by reading it back, and prunes old ones. */
 async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Promise<void> {
   const path = await nextBackupPath(folder, systemClock.wallMs());
-  const saved = await withSession(args, voices, (session) => save(session, path));
+  const saved = await withSession(args, (session) => save(session, path));
   const backup = await verifyBackup(path);
   if (backup.state === 'bad') throw new RefusedError(`the saved snapshot failed verification: ${backup.why}`);
   // Prune only AFTER the new backup has been verified.

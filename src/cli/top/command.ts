@@ -12,17 +12,18 @@ import {
 } from '../../console/overview.js';
 import type { GatewayRow } from '../../console/traffic.js';
 import type { RoutingTable } from '../../model/routing.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type NodeAnswer } from '../../admin/cluster-health.js';
 import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
 import { defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connect/connection.js';
-import { adminDialerOf } from '../connect/dial.js';
-import { exitOfHealth, inspectHistories, membersOf, probe } from '../connect/inspect.js';
+import { exitOfHealth } from '../print/health.js';
+import { inspectHistories, membersOf } from '../connect/inspect.js';
+import { probe } from '../connect/probe.js';
 import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../print/output.js';
 import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { withSession } from '../connect/session.js';
 
 const STRIP_WIDTH = 72;
 /** The letters that stand for AllocSvrs in the strip. Further AllocSvrs are '+', and listed only with `-o wide`. */
@@ -48,19 +49,18 @@ export const topCommand = defineNoun({
     '$0 top --once -o wide': 'Print every AllocSvr and certificate once',
   },
   seeAlso: ['cluster status', 'arbiter history', 'alarm list'],
-  async run(flags, streams) {
+  run(flags, streams) {
     const args = parseConnection(flags);
     const clock = systemClock;
     const watch = !flags.once && (flags.watch || (streams.terminal.isScreen === true && isHumanReadable(args.output)));
-    quietGrpc();
-    const pool = new ChannelPool({ clock, wire: adminDialerOf(args) });
-    const monitor = new Monitor(
-      clock,
-      remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }),
-    );
-    let hasSample = false;
-    try {
-      return await watching({ ...flags, watch }, streams, async (connection, { output }) => {
+    // A watch outlasts an outage, so only its first poll probes the endpoints.
+    return withSession({ ...args, skipsProbe: true }, ({ pool }) => {
+      const monitor = new Monitor(
+        clock,
+        remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }),
+      );
+      let hasSample = false;
+      return watching({ ...flags, watch }, streams, async (connection, { output }) => {
         if (!hasSample) {
           await probe(connection, clock);
           // Rates need two samples. A timer may fire slightly early, which would return the first one again.
@@ -75,9 +75,7 @@ export const topCommand = defineNoun({
         });
         return exitOfHealth(overview.health);
       });
-    } finally {
-      pool.close();
-    }
+    });
   },
 });
 

@@ -7,6 +7,7 @@ import { AdminServiceService as Admin, GetStatusResponse, StoreStatus } from '..
 import { errorOf } from '../rpc/fixture.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { whileTimePasses } from '../cli/turning-clock.js';
+import { systemRandom } from '../../../src/base/random.js';
 
 const NOTHING = Buffer.alloc(0);
 const LEADER: GetStatusResponse = {
@@ -31,6 +32,7 @@ describe('StoreFinder.callLeader', () => {
       serve: () => Promise.reject(refusal),
     };
     const finder = new StoreFinder({
+      random: systemRandom,
       endpoints: ['s1:1'],
       pool: new ChannelPool({ clock, wire }),
       clock,
@@ -56,7 +58,9 @@ describe('StoreFinder', () => {
       return LEADER;
     };
     const pool = new ChannelPool({ clock, wire: { channel: () => ({ call }) as unknown as Channel } });
-    expect(await new StoreFinder({ endpoints: ['s1:1'], pool, clock, timeoutMs: 10_000 }).search()).to.have.length(1);
+    expect(
+      await new StoreFinder({ random: systemRandom, endpoints: ['s1:1'], pool, clock, timeoutMs: 10_000 }).search(),
+    ).to.have.length(1);
   });
 
   it('gives an attempt no more time than the whole command has left', async () => {
@@ -67,6 +71,7 @@ describe('StoreFinder', () => {
       serve: () => Promise.reject(new SeqError('UNAVAILABLE', 'nobody serves here')),
     };
     const finder = new StoreFinder({
+      random: systemRandom,
       endpoints: ['s1:1'],
       pool: new ChannelPool({ clock, wire }),
       clock,

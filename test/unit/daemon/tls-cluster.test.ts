@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
+import { systemRandom as random, systemRandom } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
 import { transportOf } from '../../../src/cli/connect/dial.js';
 import { inspectCluster } from '../../../src/cli/connect/inspect.js';
@@ -277,6 +277,7 @@ describe('a cluster with TLS', function () {
   it('StoreFinder.search rejects with PERMISSION_DENIED for a client certificate', async () => {
     const pool = await poolOf(await leaf('client', 'alice'));
     const finder = new StoreFinder({
+      random: systemRandom,
       endpoints: stores.map((port) => `127.0.0.1:${port}`),
       pool,
       clock,

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { exitOfHealth, combinedHealth } from '../../../../src/cli/connect/inspect.js';
+import { exitOfHealth, combinedHealth } from '../../../../src/cli/print/health.js';
 import type { Health } from '../../../../src/admin/cluster-health.js';
 
 describe('combinedHealth', () => {

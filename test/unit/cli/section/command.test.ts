@@ -1,9 +1,7 @@
 import { expect } from 'chai';
 import { messageOf } from '../../../../src/base/errors.js';
 import { untilMoved } from '../../../../src/cli/section/command.js';
-import { StoreSession } from '../../../../src/cli/connect/session.js';
-import type { StoreFinder } from '../../../../src/admin/store-finder.js';
-import type { Streams } from '../../../../src/cli/print/terminal.js';
+import { ClusterSession } from '../../../../src/cli/connect/session.js';
 
 /**
  * Waits for a uid section and a key section to reach b. One state, such as `a>b a`, holds for a second; the last stays.
@@ -20,7 +18,7 @@ function outcomeOf(states: readonly string[]): Promise<string> {
       return { sections: [uids], keys: { sections: [keys] } };
     },
   };
-  const session = new StoreSession(finder as unknown as StoreFinder, { terminal: { isWatched: false } } as Streams);
+  const session = Object.assign(new ClusterSession({ endpoints: [], timeoutMs: 1 }), { finder });
   return untilMoved(session, [
     { firstSection: 0, lastSection: 1, sectionCount: 2, from: 'a', to: 'b', reason: '' },
   ]).then(() => 'done', messageOf);

@@ -12,6 +12,7 @@ import {
   StoreStatus,
 } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { systemRandom } from '../../../../src/base/random.js';
 
 const NOTHING = Buffer.alloc(0);
 const LEADER: GetStatusResponse = {
@@ -33,7 +34,7 @@ describe('surveySets', () => {
       throw new SeqError('PERMISSION_DENIED', 'the leader answered', { definite: true });
     };
     const pool = new ChannelPool({ clock, wire: { channel: () => ({ call }) as unknown as Channel } });
-    const finder = new StoreFinder({ endpoints: [], pool, clock, timeoutMs });
+    const finder = new StoreFinder({ random: systemRandom, endpoints: [], pool, clock, timeoutMs });
     const [answer] = await surveySets(finder, [{ name: 'b', seeds: ['b:1'] } as unknown as SetEntry]);
     return answer?.error;
   }
