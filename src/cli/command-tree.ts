@@ -88,7 +88,7 @@ export const NOUNS: Readonly<Record<string, NounEntry>> = {
   },
   lease: {
     summary: 'Show or change the AllocSvr lease settings',
-    load: async () => (await import('./policy/command.js')).leaseCommand,
+    load: async () => (await import('./lease/command.js')).leaseCommand,
   },
   keys: {
     summary: 'Show or create the counters for text keys',

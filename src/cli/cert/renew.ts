@@ -12,7 +12,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { packageFolder } from '../../daemon/version.js';
 import { principalOfAltNames } from '../../rpc/auth/access.js';
-import { ROOTS } from '../init/certificates.js';
+import { ROOTS } from './roots.js';
 import { type Format, type Output, print } from '../print/output.js';
 import { certificatesOf, daysOf, expiryMsOf, validityFrom } from './lifetime.js';
 import { droppedFrom, issueLeaf, type KeyedCertificate } from './x509.js';

@@ -1,7 +1,7 @@
 import type { Options } from 'yargs';
 import { parseDurationMs } from '../../base/duration.js';
 import { optional, SeqError, show } from '../../base/errors.js';
-import { splitAddress } from '../../model/address.js';
+import { isWildcard, splitAddress } from '../../model/address.js';
 import { parseUid, type Uid } from '../../model/ids.js';
 import { parseKey } from '../../model/keys.js';
 import { type Context, CONTEXT_KEYS, Settings, variableOf } from './contexts.js';
@@ -281,6 +281,14 @@ export function parseFormat(flag: string | undefined, context?: string): Format 
       `--output must be one of ${FORMATS.join(', ')}, or id for lists, got '${output}'`,
     );
   return format;
+}
+
+/** Validates a dialable `host:port`. Throws INVALID_ARGUMENT. */
+export function parseTarget(text: string, what: string): string {
+  if (splitAddress(text).port === 0 || isWildcard(text)) {
+    throw new SeqError('INVALID_ARGUMENT', `${what} must be host:port that others can dial, got '${text}'`);
+  }
+  return text;
 }
 
 /**

@@ -13,7 +13,7 @@ import { daysOf } from '../cert/lifetime.js';
 import { below, writeNewFiles } from '../init/command.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import { type HostBundle, hostBundles, hostOf, type NewFile } from '../init/host-bundle.js';
-import { nodeCertificates, readRoots, ROOTS } from '../init/certificates.js';
+import { nodeCertificates, readRoots } from '../init/certificates.js';
 import { allocAddressFor, type NamedAddress, parseHost, TLS_ROOT } from '../init/configs.js';
 import { type JoinedCluster, joiningAllocConfig, joiningConfig } from '../init/joining-config.js';
 import { fetchJoinedCluster } from '../member/config.js';
@@ -21,6 +21,7 @@ import { print } from '../print/output.js';
 import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 import { type BundledTokens, bundleTokenWarnings, fetchTokens } from './tokens.js';
+import { ROOTS } from '../cert/roots.js';
 
 /** The directory that `init` wrote, the release, and the two CAs if they were moved. */
 export interface BundleSource {

@@ -7,11 +7,11 @@ import { NODE_DAYS, validityFrom } from '../cert/lifetime.js';
 import type { KeyedCertificate } from '../cert/x509.js';
 import type { NewFile } from './host-bundle.js';
 import type { InitFile } from './configs.js';
+import { ROOTS } from '../cert/roots.js';
 
 /** A CA lasts longer if that is needed for one renewal. */
 const CA_DAYS = 3_650;
-/** These directories sit next to those of the nodes, so no node may have their names. */
-export const ROOTS = 'roots';
+/** This directory and ROOTS sit next to those of the nodes, so no node may have their names. */
 export const ADMIN = 'admin';
 /** The hosts that local hooks and probes use to reach a node. */
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];

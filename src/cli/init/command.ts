@@ -12,7 +12,7 @@ import { defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, parseFormat, parseInteger } from '../connect/connection.js';
 import { contextFile, readContexts, writeContexts } from '../connect/contexts.js';
 import type { HostBundle, NewFile } from './host-bundle.js';
-import { ADMIN, initTls, ROOTS } from './certificates.js';
+import { ADMIN, initTls } from './certificates.js';
 import {
   allocAddressFor,
   DATA_ROOT,
@@ -25,6 +25,7 @@ import {
   TLS_ROOT,
 } from './configs.js';
 import { type Format, type Output, print } from '../print/output.js';
+import { ROOTS } from '../cert/roots.js';
 
 /** The directory of seqsvr-backup.service in DATA_ROOT. */
 const BACKUP = 'backup';

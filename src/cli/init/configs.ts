@@ -10,7 +10,7 @@ import type { TlsFiles } from '../../config/tls.js';
 import { isLoopback, splitAddress } from '../../model/address.js';
 import type { Geometry } from '../../model/geometry.js';
 import { parseName } from '../../model/ids.js';
-import { parseTarget } from '../member/target.js';
+import { parseTarget } from '../connect/connection.js';
 
 /** The offsets from a store's client port match those in deploy/config. */
 const PEER_PORT_OFFSET = 10;

@@ -12,13 +12,14 @@ import {
   WAIT_DEFAULT,
   WAITING_OPTIONS,
   YES,
+  parseTarget,
 } from '../connect/connection.js';
 import { checkAdd, checkChange, checkUpdate } from './checks.js';
 import { memberConfig } from './config.js';
 import { memberReplace } from './replace.js';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from './rows.js';
 import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';
-import { fetchJoiningMember, type JoiningMember, type MemberArgs, parseTarget } from './target.js';
+import { fetchJoiningMember, type JoiningMember, type MemberArgs } from './target.js';
 import { print, renderTable } from '../print/output.js';
 import { withSession } from '../connect/session.js';
 import { bestOf, leaderOf } from '../../admin/store-finder.js';

@@ -12,14 +12,8 @@ import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { checkAdd } from './checks.js';
 import { printMember, promotionProgress } from './rows.js';
 import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';
-import {
-  fetchJoiningMember,
-  type JoiningMember,
-  type MemberArgs,
-  parseTarget,
-  requireSameCluster,
-  storeOf,
-} from './target.js';
+import { fetchJoiningMember, type JoiningMember, type MemberArgs, requireSameCluster, storeOf } from './target.js';
+import { parseTarget } from '../connect/connection.js';
 
 /** The polling interval while a store restarts to rejoin. */
 const POLL_EVERY_MS = 250;

@@ -1,18 +1,9 @@
 import { SeqError } from '../../base/errors.js';
-import { isWildcard, splitAddress } from '../../model/address.js';
 import type { GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import type { ClusterSession } from '../connect/session.js';
 
 export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
-
-/** Validates a dialable `host:port`. Throws INVALID_ARGUMENT. */
-export function parseTarget(text: string, what: string): string {
-  if (splitAddress(text).port === 0 || isWildcard(text)) {
-    throw new SeqError('INVALID_ARGUMENT', `${what} must be host:port that others can dial, got '${text}'`);
-  }
-  return text;
-}
 
 /** A running store that is waiting to be added. */
 export interface JoiningMember {

@@ -1,8 +1,7 @@
 import { createInterface } from 'node:readline';
 import { SeqError } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import { escapeControls, type Output, print } from './output.js';
+import { escapeControls, type Format, type Output, print } from './output.js';
 
 /** The input and output of a command, like kubectl's IOStreams. */
 export interface Streams {
@@ -65,7 +64,7 @@ export async function confirm(
  */
 export function printDryRun(
   { output }: Streams,
-  args: Pick<ConnectionArgs, 'output'>,
+  args: { readonly output: Format },
   plan: { readonly command: string; readonly change: string },
 ): number {
   print(output, args.output, {

@@ -1,0 +1,2 @@
+/** The directory of the two CAs, below the `tls` directory that `init` writes. */
+export const ROOTS = 'roots';
