@@ -311,7 +311,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'cli/init/configs.ts',
     from: 'options.adopt === undefined',
     to: 'true',
-    test: ['cli/config-join.test.ts', 'is not needed for an adopted node'],
+    test: ['cli/config/join.test.ts', 'is not needed for an adopted node'],
   }),
   mutant('import-beyond-max-seq', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',

@@ -11,7 +11,7 @@ import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } fro
 import { withSession } from '../connect/session.js';
 import { type TableColumn, print, renderTable } from '../print/output.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 /** `seqctl alarm ...` */
 export const alarmCommand = defineNoun({

@@ -19,7 +19,7 @@ import { print, renderTable } from '../print/output.js';
 import { ALLOC_COLUMNS, allocRow } from '../print/placement-rows.js';
 import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 const NAME = { type: 'string', demandOption: true, describe: "AllocSvr name, as shown by 'alloc list'" } as const;
 

@@ -22,7 +22,7 @@ import { type TableColumn, print, renderTable } from '../print/output.js';
 import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../print/placement-rows.js';
 import { fetchArbiter, setPolicy, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 const HISTORY_LIMIT = '50';
 /** The longest reason that a store accepts. */

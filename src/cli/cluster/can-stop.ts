@@ -6,7 +6,7 @@ import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/pl
 import { leaderAmong, type QueryOptions } from '../../admin/cluster-health.js';
 import { tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
 import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
-import { inspectHistories } from '../connect/inspect.js';
+import { inspectHistories } from '../../admin/inspection.js';
 import { withSession } from '../connect/session.js';
 import { print } from '../print/output.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../../admin/stop-check.js';

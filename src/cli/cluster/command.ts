@@ -32,7 +32,7 @@ import {
   YES,
 } from '../connect/connection.js';
 import { exitOfHealth } from '../print/health.js';
-import { inspectHistories } from '../connect/inspect.js';
+import { inspectHistories } from '../../admin/inspection.js';
 import { withSession, inspect } from '../connect/session.js';
 import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../print/output.js';
 import { ACTIVE_COLUMN } from '../print/placement-rows.js';
@@ -40,7 +40,7 @@ import { findSetProblems, type SetProblem } from '../set/plan.js';
 import { fetchSetReport, setLimitMsOf, surveySets } from '../set/survey.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 import { clusterCanStop } from './can-stop.js';
 
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;

@@ -5,7 +5,7 @@ import { RefusedError } from '../../daemon/exit.js';
 import { isDialable, splitAddress } from '../../model/address.js';
 import { processHosts } from '../../rpc/client/host-cache.js';
 import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
-import { certifiedNodeAt } from './inspect.js';
+import { certifiedNodeAt } from '../../admin/inspection.js';
 import type { Output } from '../print/output.js';
 import type { GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { withSession } from './session.js';

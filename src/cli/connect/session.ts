@@ -26,7 +26,7 @@ import type { ClientCore } from '../../client/core.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc, type Transport } from '../../rpc/transport.js';
 import { transportOf } from './dial.js';
-import { inspectCluster, requireAccess } from './inspect.js';
+import { inspectCluster, requireAccess } from '../../admin/inspection.js';
 import { withLocalStore } from './local-store.js';
 import { probe } from './probe.js';
 

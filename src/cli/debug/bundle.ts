@@ -15,7 +15,7 @@ import { type NodeAnswer, viewOf } from '../../admin/cluster-health.js';
 import { adminAddressOf, type AdminRequest, readAdminPort, requestDebugPage, textOf } from '../connect/admin-client.js';
 import type { ConnectionArgs } from '../connect/connection.js';
 import type { Probes } from '../doctor/probes.js';
-import { inspectCluster } from '../connect/inspect.js';
+import { inspectCluster } from '../../admin/inspection.js';
 import { type Output, print, toJson } from '../print/output.js';
 import { fetchArbiter, withSession } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';

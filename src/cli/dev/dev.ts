@@ -20,7 +20,7 @@ import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
 import { type Inspection, leaderAmong } from '../../admin/cluster-health.js';
 import { DEFAULT_PORT } from '../connect/connection.js';
-import { inspectCluster } from '../connect/inspect.js';
+import { inspectCluster } from '../../admin/inspection.js';
 import { type Output, renderTable } from '../print/output.js';
 import { readTextFile } from '../../base/text-file.js';
 import { localShell } from '../print/shell.js';

@@ -22,7 +22,7 @@ import { requireCredentials } from '../connect/dial.js';
 import * as checks from './findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from './probes.js';
 import { checkHandshake, checkTlsSetup, type TlsSetup, tlsSetupsOf } from './tls.js';
-import { inspectCluster } from '../connect/inspect.js';
+import { inspectCluster } from '../../admin/inspection.js';
 import { type Format, type Output, print, renderTable } from '../print/output.js';
 import { infoOf } from '../cluster/command.js';
 import { withSession } from '../connect/session.js';

@@ -10,12 +10,12 @@ import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connect/connection.js';
 import { combinedHealth, exitOfHealth } from '../print/health.js';
-import { inspectCluster } from '../connect/inspect.js';
+import { inspectCluster } from '../../admin/inspection.js';
 import { type TableColumn, numberText, print, renderTable } from '../print/output.js';
 import { withSession } from '../connect/session.js';
 import type { SeenStore } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 const ALL_NODES = {
   type: 'boolean',

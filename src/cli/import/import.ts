@@ -8,7 +8,7 @@ import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import { type ClusterSession, counterOf, withSession } from '../connect/session.js';
 import type { ConnectionArgs, CounterName } from '../connect/connection.js';
 import { print } from '../print/output.js';
-import { recordImport } from '../snapshot/import-record.js';
+import { recordImport } from './record.js';
 import { confirm, type Streams } from '../print/terminal.js';
 import type { CounterKind } from './columns.js';
 import { type Pair, quotedOrPlaceholder, type SourceCounter, SourceCounters } from './counters.js';

@@ -17,7 +17,7 @@ import { type TableColumn, print, renderTable } from '../print/output.js';
 import { fetchSections, fetchSetMap, withSession } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 /** `seqctl keys ...` */
 export const keysCommand = defineNoun({

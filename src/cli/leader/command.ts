@@ -10,7 +10,7 @@ import { type TableColumn, print, renderTable } from '../print/output.js';
 import { type ClusterSession, withSession } from '../connect/session.js';
 import { leaderOf } from '../../admin/store-finder.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 const SEARCH_PAUSE_MS = 200;
 /** An election on slow disks takes several seconds. */

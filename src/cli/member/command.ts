@@ -24,7 +24,7 @@ import { print, renderTable } from '../print/output.js';
 import { withSession } from '../connect/session.js';
 import { bestOf, leaderOf } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 const NAME = { type: 'string', demandOption: true, describe: "Member name, as shown by 'member list'" } as const;
 

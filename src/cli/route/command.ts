@@ -54,7 +54,7 @@ import {
 } from '../print/placement-rows.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 /** How long `route explain` waits for the leader. The routing table alone provides most of the answer. */
 const LEADER_LIMIT_MS = 2_000;

@@ -33,7 +33,7 @@ import {
 } from '../print/placement-rows.js';
 import { fetchSections, type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 const PLAN = {
   type: 'boolean',

@@ -21,7 +21,7 @@ import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from './plan.
 import { fetchSetReport, forEachSet, setLimitMsOf, surveySets } from './survey.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 
 /** How often to try when the map is changed concurrently. */
 const ATTEMPTS_MAX = 3;

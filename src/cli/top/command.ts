@@ -19,10 +19,10 @@ import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
 import { defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connect/connection.js';
 import { exitOfHealth } from '../print/health.js';
-import { inspectHistories, membersOf } from '../connect/inspect.js';
+import { inspectHistories, membersOf } from '../../admin/inspection.js';
 import { probe } from '../connect/probe.js';
 import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../print/output.js';
-import { WATCH_OPTIONS, watching } from '../print/watch.js';
+import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 import { withSession } from '../connect/session.js';
 
 const STRIP_WIDTH = 72;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { inspectHistories } from '../../../src/cli/connect/inspect.js';
+import { inspectHistories } from '../../../src/admin/inspection.js';
 import { checkStop } from '../../../src/admin/stop-check.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { NO_SETS, type SetMap } from '../../../src/model/sets.js';

@@ -7,7 +7,7 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random, systemRandom } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
 import { transportOf } from '../../../src/cli/connect/dial.js';
-import { inspectCluster } from '../../../src/cli/connect/inspect.js';
+import { inspectCluster } from '../../../src/admin/inspection.js';
 import { liveNodes } from '../../../src/cli/connect/live-nodes.js';
 import { StoreFinder } from '../../../src/admin/store-finder.js';
 import { SeqClient } from '../../../src/client/client.js';

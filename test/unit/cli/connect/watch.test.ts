@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Format } from '../../../../src/cli/print/output.js';
-import { watch } from '../../../../src/cli/print/watch.js';
+import { watch } from '../../../../src/cli/connect/watch.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 /** What a look does: prints this with exit code 0, or fails. */

@@ -7,7 +7,7 @@ import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { SPANS_MAX } from '../../store/state/imports.js';
 import { type ClusterSession, counterOf, fetchSections } from '../connect/session.js';
-import { type SetSurvey, type Top, withViews } from '../import/survey.js';
+import { type SetSurvey, type Top, withViews } from './survey.js';
 import { ceilingIn } from '../print/placement-rows.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import type { Streams } from '../print/terminal.js';

@@ -3,9 +3,9 @@ import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { exitCodeOf, headline } from '../../daemon/exit.js';
-import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from '../connect/connection.js';
-import { CLEAR_SCREEN, type Format } from './output.js';
-import type { Streams } from './terminal.js';
+import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './connection.js';
+import { CLEAR_SCREEN, type Format } from '../print/output.js';
+import type { Streams } from '../print/terminal.js';
 
 const EVERY_DEFAULT = '2s';
 /** Limits the load, because every refresh queries all nodes again. */
