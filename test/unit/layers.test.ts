@@ -85,6 +85,21 @@ describe('the layering of src', () => {
     expect(inCircles([...edges, { from: 'base/assert.ts', to: 'client/client.ts' }])).to.not.deep.equal([]);
   });
 
+  it('has no import cycle between the folders of cli', () => {
+    const folderOf = (path: string): string => path.split('/', 2).join('/').replace(/\.js$/, '.ts');
+    const edges = imports
+      .filter(({ path, target }) => path.startsWith('cli/') && target.startsWith('.'))
+      .map(({ path, target }) => ({ from: folderOf(path), to: folderOf(posix.join(posix.dirname(path), target)) }))
+      .filter(({ from, to }) => from !== to);
+    expect(inCircles(edges)).to.deep.equal([]);
+    expect(inCircles([...edges, { from: 'cli/print', to: 'cli/connect' }])).to.not.deep.equal([]);
+  });
+
+  it('connects commands to a cluster only in cli/connect', () => {
+    const connects = /\bnew (ChannelPool|StoreFinder|ClientCore)\b|\bSeqClient\.connect\b|\btransportOf\b/;
+    expect(offences(handMade, (path) => /^cli\/(?!connect\/)/.test(path), connects)).to.deep.equal([]);
+  });
+
   it('imports each npm package only where PACKAGE_LIVES_IN allows', () => {
     const wrong = imports.filter(({ path, target }) => {
       const name = target.split('/', target.startsWith('@') ? 2 : 1).join('/');

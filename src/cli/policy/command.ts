@@ -3,7 +3,6 @@ import { EXIT } from '../../daemon/exit.js';
 import { reasonFor } from '../../model/audit-reason.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
 import { policyFromWire } from '../../rpc/codec/model.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   CONNECTION_OPTIONS,

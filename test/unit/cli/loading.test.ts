@@ -38,7 +38,7 @@ async function loadedBy(line: string) {
   const { code, scripts } = await runListingScripts(join(projectRoot, 'dist/src/cli/main.js'), line);
   return {
     code,
-    nouns: scripts.flatMap((url) => /\/cli\/commands\/(.+)\.js$/.exec(url)?.[1] ?? []),
+    nouns: scripts.flatMap((url) => /\/cli\/([^/]+)\/command\.js$/.exec(url)?.[1] ?? []),
     packages: HEAVY_PACKAGES.filter((name) => scripts.some((url) => url.includes(`/node_modules/${name}/`))),
   };
 }
