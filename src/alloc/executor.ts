@@ -6,6 +6,7 @@ import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_
 import type { SectionAllocator } from './counters/section-allocator.js';
 import type { StabilityTracker } from './readers/stability.js';
 import type { AdvanceOrigin, CallOrigin, CounterLocation, LocatedOperation } from './types.js';
+import type { CallSource } from '../base/caller.js';
 
 /** An advance that skips more numbers than this leaves an audit line. */
 const LARGE_ADVANCE = 1_000_000n;
@@ -158,7 +159,7 @@ function tokenOf(epoch: number, signal: number): bigint {
 /** A reservation's name includes its key, because keys that share a slot must not settle each other's reservations. */
 function claimOf(
   { counter: { slot, key }, id }: { readonly counter: CounterLocation; readonly id: string },
-  caller?: string,
+  caller?: CallSource,
 ) {
   // The byte 0xff never occurs in UTF-8.
   return { slot, id: key === undefined ? id : `${key}\xff${id}`, caller };

@@ -32,6 +32,7 @@ import type {
   RoutingUpdatesSent,
   WaitContext,
 } from './types.js';
+import { describeCaller } from '../base/caller.js';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;
@@ -272,7 +273,12 @@ export class AllocNode implements Locator<CounterLocation> {
 
   #reportOverdue(counter: CounterLocation, { reservation: { seq, caller }, settledAfterMs: tookMs }: Overdue): void {
     (tookMs === undefined ? this.#expiries : this.#lateSettles).emit((leftOutCount) => {
-      const fields = { ...(this.table && publicNameOf(this.table, counter)), seq, caller, leftOutCount };
+      const fields = {
+        ...(this.table && publicNameOf(this.table, counter)),
+        seq,
+        caller: caller && describeCaller(caller),
+        leftOutCount,
+      };
       if (tookMs === undefined) this.#observe({ type: 'reservationExpired', ...fields });
       else this.#observe({ type: 'reservationLate', ...fields, tookMs });
     });

@@ -2,6 +2,7 @@ import type { SeqError } from '../base/errors.js';
 import type { SectionId, Slot } from '../model/ids.js';
 import type { Operation } from '../model/operation.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
+import type { CallSource } from '../base/caller.js';
 
 /** The counter of a uid or a key. */
 export interface CounterLocation {
@@ -30,7 +31,7 @@ export type Confirmed = ReadonlyMap<SectionId, SectionAllocator | SeqError>;
 /** Where an operation comes from. Only a reserve reads it, so `caller` may be computed on demand. */
 export interface CallOrigin {
   /** The caller's names and its address, for an operator. */
-  readonly caller?: string | undefined;
+  readonly caller?: CallSource | undefined;
 }
 
 /** Limits how long a call waits: until its deadline, or until the caller cancels. */

@@ -72,21 +72,21 @@ export function consoleService(options: {
   readonly adminAddress: () => string | undefined;
 }): Service {
   const { handlers, gateways, adminAddress } = options;
-  const checkIn = handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }, { caller = '' }) => {
-    if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](withSourceHost(gateway, caller));
+  const checkIn = handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }, { caller }) => {
+    if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](withSourceHost(gateway, caller?.host ?? ''));
     return { adminAddress: adminAddress() ?? '' };
   });
   return { definition: ConsoleServiceService, implementation: { checkIn } };
 }
 
 /** A gateway that listens on a wildcard does not know its own address, and may advertise that of a load balancer. */
-function withSourceHost(gateway: GatewayStatus, caller: string): GatewayStatus {
+function withSourceHost(gateway: GatewayStatus, sourceHost: string): GatewayStatus {
   const { grpcAddress, advertise = '' } = gateway;
   if (grpcAddress === undefined) return gateway;
   if (Math.max(grpcAddress.length, advertise.length) > TEXT_MAX)
     throw new SeqError('INVALID_ARGUMENT', `an address of a gateway must have at most ${TEXT_MAX} characters`);
   if (!isWildcard(grpcAddress)) return gateway;
-  const host = caller.slice(caller.lastIndexOf(' ') + 1, caller.lastIndexOf(':')).replace(/^::ffff:(?=.*\.)/, '');
+  const host = sourceHost.replace(/^::ffff:(?=.*\.)/, '');
   return { ...gateway, grpcAddress: `${/^[^[].*:/.test(host) ? `[${host}]` : host}:${splitAddress(grpcAddress).port}` };
 }
 

@@ -20,6 +20,7 @@ import type { Balancers } from './balancers.js';
 import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
 import { Watches, type WatchLimits } from './watches.js';
+import type { CallSource } from '../base/caller.js';
 
 /** One turn of the event loop starts this many operations of large batches. Their replies cost far more than that. */
 export const SLICE_OPERATIONS = 256;
@@ -99,7 +100,7 @@ export interface BackendOptions extends BudgetHost {
 export interface GatewayCall extends OperationTerms {
   readonly holder: Holder;
   /** The caller's names and its address, for an operator. */
-  readonly caller?: string | undefined;
+  readonly caller?: CallSource | undefined;
   /** Called whenever an operation begins to wait for an unavailable owner, so that the port can free its own room. */
   readonly onOutage?: (() => void) | undefined;
 }

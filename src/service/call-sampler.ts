@@ -1,8 +1,8 @@
+import { type CallSource, describeCaller } from '../base/caller.js';
 import { type Clock, sleep } from '../base/clock.js';
 import { invalid, SeqError } from '../base/errors.js';
 import { KEY_BYTES_MAX } from '../model/keys.js';
 import { costOf, type OperationType } from '../model/operation.js';
-import { forwarderIn } from '../rpc/auth/authenticator.js';
 import type { OpsFrame } from '../rpc/codec/exchange.js';
 import type { SampledCaller, SampledCounter } from '../rpc/gen/seqsvr/v1/inspect.js';
 import { operationAt } from './codec.js';
@@ -64,7 +64,7 @@ export class CallSampler {
   }
 
   /** Counts one such call for each of the counters. */
-  note(counters: Iterable<Name>, call: SampledCall, caller = ''): void {
+  note(counters: Iterable<Name>, call: SampledCall, caller?: CallSource): void {
     for (const counter of counters) for (const sample of this.#samples) sample.add(counter, call, caller);
   }
 
@@ -76,7 +76,7 @@ export class CallSampler {
   }
 
   /** Counts the valid operations of a frame. */
-  noteFrame(frame: OpsFrame, caller: string): void {
+  noteFrame(frame: OpsFrame, caller: CallSource): void {
     for (let index = 0; index < frame.opCount; index++) {
       const operation = operationAt(NAMES, frame, index);
       if (!(operation instanceof SeqError)) this.note([operation.counter], operation, caller);
@@ -84,9 +84,12 @@ export class CallSampler {
   }
 }
 
+/** `caller` is `undefined` for the callers beyond the limit of a counter. */
+type CallerTally = Omit<SampledCaller, 'caller'> & { caller: CallSource | undefined };
+
 interface CounterTally {
   callCount: number;
-  readonly callers: Map<string, SampledCaller>;
+  readonly callers: Map<string, CallerTally>;
 }
 
 class RunningSample {
@@ -97,7 +100,7 @@ class RunningSample {
     this.#only = only;
   }
 
-  add(counter: Name, call: SampledCall, caller: string): void {
+  add(counter: Name, call: SampledCall, caller: CallSource | undefined): void {
     if (this.#only !== undefined && counter !== this.#only) return;
     const tally = this.#tallyOf(counter);
     const counts = this.#countsOf(tally, caller);
@@ -112,7 +115,10 @@ class RunningSample {
   result(): SampledCounter[] {
     return this.#busiest(COUNTERS_SHOWN_MAX).map(([name, { callers }]) => ({
       counter: typeof name === 'string' ? { $case: 'key', value: name } : { $case: 'uid', value: name },
-      callers: [...callers.values()],
+      callers: [...callers.values()].map(({ caller, ...counts }) => ({
+        caller: caller ? describeCaller(caller) : '',
+        ...counts,
+      })),
     }));
   }
 
@@ -127,21 +133,15 @@ class RunningSample {
   }
 
   /** The connections of one caller differ only in their ports, so they count together and show the latest. */
-  #countsOf({ callers }: CounterTally, caller: string): SampledCaller {
-    const group = callerGroupOf(caller);
+  #countsOf({ callers }: CounterTally, caller: CallSource | undefined): CallerTally {
+    const { forwarder = '', name, clientName, host } = caller ?? {};
+    const group = [forwarder, name, host, clientName].join('\n');
     const isFull = !callers.has(group) && callers.size >= CALLERS_MAX[this.#only === undefined ? 'ofEach' : 'ofOne'];
     // Forwarded calls must stay apart even then, or they would count twice.
-    const key = isFull ? forwarderIn(caller) : group;
+    const key = isFull ? forwarder : group;
     let counts = callers.get(key);
     if (counts === undefined) {
-      counts = {
-        caller: '',
-        forwarder: forwarderIn(caller),
-        callCount: 0,
-        numberCount: 0,
-        plainCount: 0,
-        settleCount: 0,
-      };
+      counts = { caller: undefined, forwarder, callCount: 0, numberCount: 0, plainCount: 0, settleCount: 0 };
       if (callers.size >= 2 * CALLERS_MAX.ofOne) return counts;
       callers.set(key, counts);
     }
@@ -152,9 +152,4 @@ class RunningSample {
   #busiest(countMax: number): [Name, CounterTally][] {
     return [...this.#counters].sort(([, one], [, other]) => other.callCount - one.callCount).slice(0, countMax);
   }
-}
-
-/** Returns a caller's description without its port. */
-export function callerGroupOf(caller: string): string {
-  return caller.slice(0, Math.max(0, caller.lastIndexOf(':')));
 }

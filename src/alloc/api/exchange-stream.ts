@@ -6,7 +6,7 @@ import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { costOf } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
-import { describeCall } from '../../rpc/auth/authenticator.js';
+import { sourceOfCall } from '../../rpc/auth/authenticator.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
@@ -18,6 +18,7 @@ import type { Confirmed, WaitContext } from '../types.js';
 import type { FrameServer } from './frame.js';
 import type { Quota } from './limits.js';
 import { PendingOperations, roomOf, tooManyPending, type WaitingOp } from './pending-operations.js';
+import type { CallSource } from '../../base/caller.js';
 
 /**
  * Reading from a stream pauses while this many of its frames wait for a table or a confirmation. Operations that wait
@@ -97,7 +98,7 @@ export class ExchangeStream {
   readonly #call: OpsServerStream;
   readonly #stream: MessageStream;
   /** The caller's names and its address, for an operator. */
-  readonly #description: string;
+  readonly #source: CallSource;
   /** Frames that are not fully answered, by id. */
   readonly #pending = new Map<number, FrameState>();
   /** The newest table version sent on this stream. Frames already in flight must not cause it to be sent again. */
@@ -120,7 +121,7 @@ export class ExchangeStream {
   constructor(call: OpsServerStream, options: ExchangeStreamOptions) {
     this.#call = call;
     this.#options = options;
-    this.#description = describeCall(call);
+    this.#source = sourceOfCall(call);
     options.stats.streamCount += 1;
     const tracing = Tracing.find();
     this.#stream = serverMessages(call, {
@@ -190,7 +191,7 @@ export class ExchangeStream {
     if (this.#pending.has(frame.id))
       return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${frame.id} was sent again before it was answered`));
     const { node, stats, waitForTable, isStrict, quota, sampler } = this.#options;
-    const caller = this.#description;
+    const caller = this.#source;
     if (sampler.isActive) sampler.noteFrame(frame, caller);
     stats.frameCount += 1;
     stats.opCount += frame.opCount;

@@ -7,6 +7,7 @@ import { locateName } from '../../service/codec.js';
 import { splitClaim } from '../executor.js';
 import type { AllocNode } from '../node.js';
 import type { Overdue } from '../readers/overdue-log.js';
+import { describeCaller } from '../../base/caller.js';
 
 /** Explains a counter with all names. Throws like AllocNode.tryServe() unless the node serves it. */
 export function explainCounter(node: AllocNode, name: Uid | string, now: Instant): ExplainCounterResponse {
@@ -17,7 +18,7 @@ export function explainCounter(node: AllocNode, name: Uid | string, now: Instant
     ageMs: Math.round(now.monoMs - at.monoMs),
     settledAfterMs,
     ...splitClaim(id, { hasKey: typeof name === 'string' }),
-    caller,
+    caller: caller && describeCaller(caller),
   });
   return {
     owner: node.id,

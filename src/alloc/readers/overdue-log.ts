@@ -1,4 +1,5 @@
 import type { Instant } from '../../base/clock.js';
+import type { CallSource } from '../../base/caller.js';
 
 /** A counter keeps only its last few entries, so that one faulty writer cannot displace those of all others. */
 const ENTRIES_PER_COUNTER_MAX = 3;
@@ -15,7 +16,7 @@ export interface KnownReservation {
   /** When this owner allocated the number, or received it in a handoff. */
   readonly at: Instant;
   /** `undefined` after a handoff. */
-  readonly caller: string | undefined;
+  readonly caller: CallSource | undefined;
 }
 
 export interface Overdue {

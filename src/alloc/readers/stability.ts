@@ -9,6 +9,7 @@ import { type KnownReservation, type Overdue, OverdueLog } from './overdue-log.j
 import { PlainLog, SECTION_STRIDE } from './plain-log.js';
 import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
+import type { CallSource } from '../../base/caller.js';
 
 /** A counter stays tracked for this long after a reader last asked about it. */
 export const TRACK_IDLE_MS = 60_000;
@@ -55,7 +56,7 @@ interface Claim {
   readonly slot: Slot;
   readonly id: string;
   /** Who reserves the number. It is kept only to be shown to an operator. */
-  readonly caller?: string | undefined;
+  readonly caller?: CallSource | undefined;
 }
 
 /** Ends a reservation. */
@@ -733,7 +734,7 @@ class ReservationHold extends Hold implements ReservationName, KnownReservation 
   readonly at: Instant;
   /** The write timeout that came with the number. Readers rely on it, so a later table does not prolong it. */
   readonly lastsMs: number;
-  readonly caller: string | undefined;
+  readonly caller: CallSource | undefined;
   /** `undefined` until the writer settles. */
   outcome: 'inTime' | 'late' | undefined;
   /** Set while the reservation is open. ReservationTable owns this field and the following ones. */

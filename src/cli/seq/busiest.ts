@@ -9,7 +9,6 @@ import { toUid } from '../../model/ids.js';
 import type { Channel } from '../../rpc/client/channel.js';
 import { AdminServiceService as Admin, type GatewayStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { InspectServiceService as Inspect, type SampleCallsResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
-import { callerGroupOf } from '../../service/call-sampler.js';
 import { ATTEMPT_LIMIT_MS, isDenied } from '../../admin/cluster-search.js';
 import type { ConnectionArgs, CounterName } from '../connect/connection.js';
 import { setOf } from '../connect/client-core.js';
@@ -136,7 +135,8 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
       if (forwarder !== '') unsampled.add(forwarder);
       const known = byCounter.get(counter.value) ?? new Map<string, BusyCaller>();
       const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount, settles: settleCount };
-      const group = callerGroupOf(caller);
+      // A reply has the caller only as text. Its connections to different nodes differ in the port.
+      const group = caller.replace(/:\d+$/, '');
       known.set(group, { caller: caller || 'others', ...sumOf([counts, known.get(group) ?? []].flat()) });
       byCounter.set(counter.value, known);
     }

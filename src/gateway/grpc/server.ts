@@ -17,7 +17,7 @@ import {
 } from '../../model/operation.js';
 import { GATEWAY_ID } from '../../model/routing.js';
 import { NO_VERSION } from '../../model/version.js';
-import { describeCall, holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
+import { sourceOfCall, holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
 import { AdminServiceService } from '../../rpc/gen/seqsvr/v1/admin.js';
@@ -252,7 +252,7 @@ export class GrpcGateway implements Gateway {
 
   #exchange(stream: OpsServerStream): void {
     const backend = this.#requireOpen();
-    const [quotaKey, holder, caller] = [quotaKeyOf(stream), holderOfCall(stream), describeCall(stream)];
+    const [quotaKey, holder, caller] = [quotaKeyOf(stream), holderOfCall(stream), sourceOfCall(stream)];
     const admit = (operation: Operation<Target> | SeqError): Operation<Target> | SeqError => {
       try {
         if (!(operation instanceof SeqError)) this.#charge(quotaKey, costOf(operation));

@@ -9,7 +9,7 @@ import type { Holder } from '../../base/shares.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { isLoopback } from '../../model/address.js';
 import type { Principal } from '../../rpc/auth/access.js';
-import { describeCaller, holderOf } from '../../rpc/auth/authenticator.js';
+import { sourceOf, holderOf } from '../../rpc/auth/authenticator.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
 import { Http1Listener } from '../../rpc/server/http1.js';
 import type { Listener, PortOptions } from '../../rpc/server/listener.js';
@@ -184,7 +184,7 @@ export class HttpGateway implements Gateway {
     const principal = this.#authorize(endpoint, request);
     const { remoteAddress, remotePort } = request.socket;
     const holder = holderOf(principal, { remoteAddress, remotePort });
-    const caller = describeCaller(principal, { address: `${remoteAddress}:${remotePort}` });
+    const caller = sourceOf(principal, { remoteAddress, remotePort });
     // A health check must tell of the node, however busy the callers behind the same balancer are.
     if (endpoint.path !== READY_PATH) this.#connections.start(httpRequest, holder);
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);

@@ -4,7 +4,7 @@ import { SeqError } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Results } from '../../model/operation.js';
 import { authorize, type Principal } from '../../rpc/auth/access.js';
-import { type Authenticator, type CallerCredentials, describeCaller, holderOf } from '../../rpc/auth/authenticator.js';
+import { type Authenticator, type CallerCredentials, sourceOf, holderOf } from '../../rpc/auth/authenticator.js';
 import type { PeerAddress } from '../../rpc/server/listener.js';
 import type { StartObstacle } from '../../rpc/server/service.js';
 import type { Backend, GatewayCall } from '../backend.js';
@@ -193,10 +193,9 @@ export class Session {
 
   #callOf(principal: Principal | undefined): GatewayCall {
     const holder = holderOf(principal, this.#peer);
-    const address = `${this.#peer.remoteAddress}:${this.#peer.remotePort}`;
     return {
       holder,
-      caller: describeCaller(principal, { address, clientName: Buffer.from(this.#name, 'latin1').toString() }),
+      caller: { ...sourceOf(principal, this.#peer), clientName: Buffer.from(this.#name, 'latin1').toString() },
       timeoutMs: this.host.limits.holdMs,
       strict: false,
       signal: undefined,

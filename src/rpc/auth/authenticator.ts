@@ -2,6 +2,7 @@ import type { Metadata, ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { SeqError } from '../../base/errors.js';
 import type { Holder } from '../../base/shares.js';
 import { authorize, nameOf, type Principal, principalOfAltNames } from './access.js';
+import type { CallSource } from '../../base/caller.js';
 
 /** Returns the holder of a token, or `undefined` if it is unknown. Takes constant time for a given token length. */
 export type TokenLookup = (token: string) => Principal | undefined;
@@ -22,12 +23,11 @@ export interface CallerCredentials {
 const BEARER = /^bearer ([A-Za-z0-9._~+/-]{1,256}=*)$/i;
 
 /**
- * Marks a call as already charged to a quota. A gateway sends it with every call to an AllocSvr. Since release 0.11.0,
- * its value identifies the gateway's process.
+ * Marks a call as already charged to a quota. A gateway sends it with every call to an AllocSvr. Its value
+ * identifies the gateway's process.
  */
 export const COUNTED_HEADER = 'seqsvr-counted';
 const FORWARDER = /^[!-~]{1,200}$/;
-const FORWARDED_BY = 'forwarded by ';
 
 /** Identifies gRPC and HTTP callers by certificate or token. A certificate is parsed once per connection. */
 export class Authenticator {
@@ -98,24 +98,20 @@ interface IdentifiedCall {
   getAuthContext(): CallerContext;
 }
 
+interface RemoteEnd {
+  readonly remoteAddress?: string | undefined;
+  readonly remotePort?: number | undefined;
+}
+
 /** Identifies a caller by its principal, or else by its address. The name is also the key of its quota. */
-export function holderOf(
-  principal: Principal | undefined,
-  {
-    remoteAddress = '',
-    remotePort,
-  }: { readonly remoteAddress?: string | undefined; readonly remotePort?: number | undefined },
-): Holder {
+export function holderOf(principal: Principal | undefined, { remoteAddress = '', remotePort }: RemoteEnd): Holder {
   if (principal !== undefined) return { name: nameOf(principal), connection: undefined };
   return { name: remoteAddress, connection: `${remoteAddress} ${remotePort}` };
 }
 
 /** Does holderOf() for a gRPC call. */
 export function holderOfCall(call: IdentifiedCall): Holder {
-  const peer = call.getPeer();
-  const colon = Math.max(0, peer.lastIndexOf(':'));
-  const address = { remoteAddress: peer.slice(0, colon), remotePort: Number(peer.slice(colon + 1)) };
-  return holderOf(call.getAuthContext().principal, address);
+  return holderOf(call.getAuthContext().principal, remoteEndOf(call));
 }
 
 /**
@@ -126,27 +122,25 @@ export function quotaKeyOf(call: IdentifiedCall): string | undefined {
   return countedHeaderOf(call) === undefined ? holderOfCall(call).name : undefined;
 }
 
-/** Describes a caller for an operator, such as `client 'shop' named 'billing-7' at 10.0.0.5:41200`. */
-export function describeCaller(
-  principal: Principal | undefined,
-  { address, clientName = '' }: { readonly address: string; readonly clientName?: string },
-): string {
-  const names = [...(principal ? [nameOf(principal)] : []), ...(clientName ? [`named '${clientName}'`] : [])];
-  return names.length === 0 ? address : `${names.join(' ')} at ${address}`;
+/** Identifies the caller at a socket's other end for an operator. */
+export function sourceOf(principal: Principal | undefined, { remoteAddress = '', remotePort }: RemoteEnd): CallSource {
+  return { host: remoteAddress, port: remotePort, name: principal && nameOf(principal) };
 }
 
-/** Does describeCaller() for a gRPC call. It names the forwarding process, because the original caller is unknown. */
-export function describeCall(call: IdentifiedCall): string {
-  const address = call.getPeer();
+/** Does sourceOf() for a gRPC call. */
+export function sourceOfCall(call: IdentifiedCall): CallSource {
+  const { principal } = call.getAuthContext();
+  const source = sourceOf(principal, remoteEndOf(call));
   const header = countedHeaderOf(call);
-  if (header === undefined) return describeCaller(call.getAuthContext().principal, { address });
-  const { name = 'gateway' } = call.getAuthContext().principal ?? {};
-  return `${FORWARDED_BY}${header !== 'yes' && FORWARDER.test(header) ? header : name} at ${address}`;
+  if (header === undefined) return source;
+  return { ...source, forwarder: FORWARDER.test(header) ? header : (principal?.name ?? 'gateway') };
 }
 
-/** Returns the forwarding process that a caller's description names, or '' for a direct call. */
-export function forwarderIn(caller: string): string {
-  return caller.startsWith(FORWARDED_BY) ? caller.slice(FORWARDED_BY.length, caller.lastIndexOf(' at ')) : '';
+function remoteEndOf(call: IdentifiedCall): RemoteEnd {
+  const peer = call.getPeer();
+  const colon = peer.lastIndexOf(':');
+  if (colon < 0) return { remoteAddress: peer };
+  return { remoteAddress: peer.slice(0, colon), remotePort: Number(peer.slice(colon + 1)) };
 }
 
 function countedHeaderOf(call: IdentifiedCall): string | undefined {

@@ -16,9 +16,10 @@ import type { Holder } from '../../base/shares.js';
 import { Tracing } from '../../base/tracing.js';
 import type { Version } from '../../model/version.js';
 import { nameOf } from '../auth/access.js';
-import { type CallerContext, describeCall, holderOfCall, quotaKeyOf } from '../auth/authenticator.js';
+import { type CallerContext, sourceOfCall, holderOfCall, quotaKeyOf } from '../auth/authenticator.js';
 import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.js';
 import { errorToWire } from '../status.js';
+import type { CallSource } from '../../base/caller.js';
 
 export interface Service {
   readonly definition: ServiceDefinition;
@@ -37,8 +38,8 @@ export interface CallContext {
   readonly cluster?: string | undefined;
   /** The caller's authenticated name, if any, and its address. */
   readonly who?: string;
-  /** Like `who`, but it names the process that has forwarded the call, if any. See describeCall(). */
-  readonly caller?: string;
+  /** Like `who`, but it names the process that has forwarded the call, if any. */
+  readonly caller?: CallSource;
   readonly holder?: Holder;
   /** Whether the caller has the role admin, or the node does not authenticate its callers. */
   readonly isAdmin?: boolean;
@@ -212,8 +213,8 @@ class UnaryContext implements CallContext {
     return principal === undefined ? this.#call.getPeer() : `${nameOf(principal)} at ${this.#call.getPeer()}`;
   }
 
-  get caller(): string {
-    return describeCall(this.#call);
+  get caller(): CallSource {
+    return sourceOfCall(this.#call);
   }
 
   /** With TLS, an anonymous call reaches only the handlers of health checks. */

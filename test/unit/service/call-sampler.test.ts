@@ -20,9 +20,9 @@ describe('CallSampler', () => {
 
   it('counts calls, numbers and plain numbers, and joins the connections of a caller', async () => {
     const sample = await sampleOf('alloc', (sampler) => {
-      sampler.note(['inbox'], NEXT, '10.0.0.1:1');
-      sampler.note(['inbox', 7n], { type: 'reserve' }, '10.0.0.1:2');
-      sampler.note(['inbox'], { type: 'settle' }, '10.0.0.2:1');
+      sampler.note(['inbox'], NEXT, { host: '10.0.0.1', port: 1 });
+      sampler.note(['inbox', 7n], { type: 'reserve' }, { host: '10.0.0.1', port: 2 });
+      sampler.note(['inbox'], { type: 'settle' }, { host: '10.0.0.2', port: 1 });
     });
     expect(mergeSamples([sample]).counters).to.deep.equal([
       {
@@ -49,7 +49,8 @@ describe('CallSampler', () => {
 
   it('finds a hot key among 100,000 others, and returns few of them', async () => {
     const { counters } = await sampleOf('alloc', (sampler) => {
-      for (let at = 0; at < 100_000; at++) sampler.note(at % 100 === 0 ? ['hot'] : [`user/${at}`], NEXT, 'host:1');
+      for (let at = 0; at < 100_000; at++)
+        sampler.note(at % 100 === 0 ? ['hot'] : [`user/${at}`], NEXT, { host: 'host', port: 1 });
     });
     expect(counters).to.have.length(100);
     expect([counters[0]?.counter?.value, counters[0]?.callers[0]?.callCount]).to.deep.equal(['hot', 1_000]);
@@ -57,8 +58,9 @@ describe('CallSampler', () => {
 
   it('can be limited to one counter, whose rare caller it then keeps among hundreds', async () => {
     const calls = (sampler: CallSampler) => {
-      for (let at = 0; at < 500; at++) sampler.note(['inbox', 'other'], { type: 'stable' }, `host-${at}:1`);
-      sampler.note(['inbox'], NEXT, 'job:1');
+      for (let at = 0; at < 500; at++)
+        sampler.note(['inbox', 'other'], { type: 'stable' }, { host: `host-${at}`, port: 1 });
+      sampler.note(['inbox'], NEXT, { host: 'job', port: 1 });
     };
     const { counters } = mergeSamples([await sampleOf('alloc', calls, 'inbox')]);
     expect(counters.map(({ key, callers }) => [key, callers[0]?.caller])).to.deep.equal([['inbox', 'job:1']]);
