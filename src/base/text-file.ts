@@ -1,27 +1,33 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { TextDecoder } from 'node:util';
-import { messageOf, SeqError } from './errors.js';
+import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js';
+import { hasCode, invalid, messageOf, SeqError } from './errors.js';
 
-/** How many leading bytes are buffered to detect the encoding. */
-const SNIFFED_BYTES = 4;
+/** The length of the longest byte-order mark, that of UTF-32. */
+const MARK_BYTES_MAX = 4;
 /** Far above any real config or token file. A larger file is the wrong one, and parsing it could exhaust memory. */
 const FILE_BYTES_MAX = 1_048_576;
 /** Far above any real row of a table or line of a history. */
 export const LINE_CHARS_MAX = 1_048_576;
 
+interface DecodeOptions {
+  /** For a format that gives a meaning only to ASCII. Invalid bytes, as in a comment, then become U+FFFD. */
+  readonly isAsciiFormat?: boolean;
+}
+
 /**
- * Reads a text file in UTF-8, UTF-16LE or UTF-16BE, with or without a byte-order mark, and with any line endings.
- * Throws INVALID_ARGUMENT if the file cannot be read or exceeds 1 MiB. `what` describes the file in that error, e.g.
- * 'config file'.
+ * Reads a file with decodeText(). Throws INVALID_ARGUMENT if it cannot be read or decoded, or exceeds 1 MiB. `what`
+ * describes the file in that error, e.g. 'config file'.
  */
-export function readTextFile(path: string, what = 'file'): string {
+export function readTextFile(path: string, what = 'file', options: DecodeOptions = {}): string {
+  const name = `the ${what} '${path}'`;
   let bytes: Uint8Array;
   try {
     bytes = readSmallFile(path);
   } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', `the ${what} '${path}' cannot be read: ${messageOf(cause)}`, { cause });
+    throw new SeqError('INVALID_ARGUMENT', `${name} cannot be read: ${messageOf(cause)}`, { cause });
   }
-  return decodeText(bytes);
+  return decodeText(bytes, name, options);
 }
 
 /** Reads a whole file, pipe or device. Throws the system's error, or a RangeError as soon as it exceeds `bytesMax`. */
@@ -40,20 +46,29 @@ export function readSmallFile(path: string, bytesMax = FILE_BYTES_MAX): Buffer {
   }
 }
 
-/** Decodes a whole file. Line endings become '\n', byte-order marks are removed, and invalid bytes become U+FFFD. */
-export function decodeText(bytes: Uint8Array): string {
-  const decoder = new TextFileDecoder();
-  return (decoder.write(bytes) + decoder.end()).replaceAll('\uFEFF', '');
+/**
+ * Decodes a whole file in UTF-8, or in UTF-16 with a byte-order mark. Line endings become '\n', and byte-order marks
+ * are removed. Throws INVALID_ARGUMENT, naming `name`, for any other encoding.
+ */
+export function decodeText(bytes: Uint8Array, name: string, options: DecodeOptions = {}): string {
+  return new TextFileDecoder(bytes, name, options).decode(bytes, { isLast: true }).replaceAll('\uFEFF', '');
 }
 
 /**
  * Decodes a stream as decodeText() decodes a file, but keeps U+FEFF inside a line, where it may be part of a key.
  * A yielded chunk may end in the middle of a line.
  */
-export async function* decodeChunks(chunks: AsyncIterable<Uint8Array | string>): AsyncGenerator<string> {
-  const decoder = new TextFileDecoder();
-  for await (const chunk of chunks) yield decoder.write(typeof chunk === 'string' ? Buffer.from(chunk) : chunk);
-  yield decoder.end();
+export async function* decodeChunks(chunks: AsyncIterable<Uint8Array>, name: string): AsyncGenerator<string> {
+  let decoder: TextFileDecoder | undefined;
+  let pending = Buffer.alloc(0);
+  for await (const chunk of chunks) {
+    pending = Buffer.concat([pending, chunk]);
+    if (decoder === undefined && pending.length < MARK_BYTES_MAX) continue;
+    decoder ??= new TextFileDecoder(pending, name);
+    yield decoder.decode(pending, { isLast: false });
+    pending = Buffer.alloc(0);
+  }
+  yield (decoder ?? new TextFileDecoder(pending, name)).decode(pending, { isLast: true });
 }
 
 /** Passes text through. Throws INVALID_ARGUMENT, naming `name` and the line, once a line exceeds LINE_CHARS_MAX. */
@@ -75,27 +90,33 @@ export async function* limitLines(text: AsyncIterable<string>, name: string): As
 }
 
 class TextFileDecoder {
-  /** `undefined` until enough bytes have arrived to detect the encoding. */
-  #decoder: TextDecoder | undefined;
-  #first: Uint8Array = new Uint8Array();
+  readonly #decoder: TextDecoder;
+  readonly #name: string;
   /** True if the previous chunk ended with '\r', which may be the first half of '\r\n'. */
   #endsWithReturn = false;
   #isAtLineStart = true;
 
-  write(chunk: Uint8Array): string {
-    if (this.#decoder !== undefined) return this.#normalize(this.#decoder.decode(chunk, { stream: true }));
-    this.#first = this.#first.length === 0 ? chunk : Buffer.concat([this.#first, chunk]);
-    if (this.#first.length < SNIFFED_BYTES) return '';
-    this.#decoder = new TextDecoder(encodingOf(this.#first));
-    return this.#normalize(this.#decoder.decode(this.#first, { stream: true }));
+  constructor(start: Uint8Array, name: string, { isAsciiFormat = false }: DecodeOptions = {}) {
+    this.#decoder = new TextDecoder(getBOMEncoding(start) ?? 'utf-8', { fatal: !isAsciiFormat });
+    this.#name = name;
   }
 
-  end(): string {
-    const last =
-      this.#decoder === undefined
-        ? new TextDecoder(encodingOf(this.#first)).decode(this.#first)
-        : this.#decoder.decode();
-    return this.#normalize(last) + (this.#endsWithReturn ? '\n' : '');
+  decode(chunk: Uint8Array, { isLast }: { readonly isLast: boolean }): string {
+    let text: string;
+    try {
+      text = this.#decoder.decode(chunk, { stream: !isLast });
+    } catch (error) {
+      if (!hasCode(error, 'ERR_ENCODING_INVALID_ENCODED_DATA')) throw error;
+      throw this.#refusal(`bytes that are not valid ${this.#decoder.encoding.toUpperCase()}`);
+    }
+    // Wider encodings of ASCII are also valid UTF-8. Further into a line, a NUL may be part of a key.
+    if (/\n.?\0/.test(this.#isAtLineStart ? `\n${text}` : text))
+      throw this.#refusal('NUL characters, as UTF-32 or UTF-16 without a byte-order mark has');
+    return this.#normalize(text) + (isLast && this.#endsWithReturn ? '\n' : '');
+  }
+
+  #refusal(found: string): SeqError {
+    return invalid(`${this.#name} is in an unsupported encoding: it has ${found}; save it as UTF-8`);
   }
 
   /** Removes byte-order marks at the start of any line, because concatenated files also have them in the middle. */
@@ -110,11 +131,4 @@ class TextFileDecoder {
     if (normalized !== '') this.#isAtLineStart = normalized.endsWith('\n');
     return normalized;
   }
-}
-
-/** Input files start with an ASCII character, so a zero byte reveals UTF-16 even without a byte-order mark. */
-function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16be' {
-  if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return 'utf-16le';
-  if ((first === 0xfe && second === 0xff) || (first === 0 && second !== 0 && second !== undefined)) return 'utf-16be';
-  return 'utf-8';
 }

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import gte from 'semver/functions/gte.js';
 import { hasCode } from '../base/errors.js';
 import { RefusedError } from './exit.js';
 
@@ -54,7 +55,7 @@ export function dependencyFindings(
 ): DependencyFinding[] {
   return MINIMUM_VERSIONS.map((floor) => {
     const version = versionOf(floor);
-    return { floor, version, isHighEnough: version === undefined || isAtLeast(version, floor.least) };
+    return { floor, version, isHighEnough: version === undefined || gte(version, floor.least) };
   });
 }
 
@@ -65,7 +66,7 @@ const NGHTTP2_FIXED = '1.68.1';
 export function http2DefectOf(
   { node, nghttp2 }: Readonly<Record<string, string | undefined>> = process.versions,
 ): { readonly problem: string; readonly advice: string } | undefined {
-  if (nghttp2 === undefined || isAtLeast(nghttp2, NGHTTP2_FIXED)) return undefined;
+  if (nghttp2 === undefined || gte(nghttp2, NGHTTP2_FIXED)) return undefined;
   const found = `Node ${node} with nghttp2 ${nghttp2}`;
   return {
     problem: `on ${found}, any caller of a gRPC port can abort the process (CVE-2026-27135)`,
@@ -84,23 +85,6 @@ export function requireDependencies(findings = dependencyFindings()): void {
     `${lines.join('\n')}\nupdate it where seqsvr is installed: ` +
       `npm ls ${outdated.map(({ floor }) => floor.name).join(' ')} shows what holds it back`,
   );
-}
-
-/** `least` must be a release version. A prerelease such as '1.14.4-rc.1' is lower than its release. */
-export function isAtLeast(version: string, least: string): boolean {
-  const [actual, wanted] = [partsOf(version), partsOf(least)];
-  for (const [index, part] of wanted.entries()) {
-    const own = actual[index] ?? 0;
-    if (own !== part) return own > part;
-  }
-  return !version.includes('-');
-}
-
-function partsOf(version: string): number[] {
-  return version
-    .replace(/[-+].*$/, '')
-    .split('.')
-    .map(Number);
 }
 
 function installedVersion({ path }: MinimumVersion): string | undefined {

@@ -172,7 +172,7 @@ export function readPemFile(file: string): string {
   } catch (cause) {
     throw new SeqError('INVALID_ARGUMENT', `the file '${file}' cannot be read: ${messageOf(cause)}`, { cause });
   }
-  return isDer(bytes) ? pemOf(bytes, file) : decodeText(bytes);
+  return isDer(bytes) ? pemOf(bytes, file) : decodeText(bytes, `the file '${file}'`, { isAsciiFormat: true });
 }
 
 /** Whether the bytes are exactly one ASN.1 SEQUENCE. */

@@ -39,6 +39,11 @@ const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   'csv-parse': /^cli\/import\/tables\.ts$/,
   'modern-tar': /^cli\/(debug\/|init\/host-)bundle\.ts$/,
   ioredis: /^cli\/import\/redis\.ts$/,
+  '@exodus/bytes': /^base\/text-file\.ts$/,
+  'damerau-levenshtein': /^base\/did-you-mean\.ts$/,
+  semver: /^daemon\/dependency-floors\.ts$/,
+  'string-width': /^cli\/print\/table\.ts$/,
+  tinyglobby: /^cli\/doctor\/time-daemon\.ts$/,
   pino: /^telemetry\//,
   'prom-client': /^telemetry\//,
 };

@@ -9,7 +9,8 @@ import { gatewayAlarmsOf, type NodeAnswer } from '../../admin/cluster-health.js'
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connect/connection.js';
 import { withSession } from '../connect/session.js';
-import { type TableColumn, print, renderTable } from '../print/output.js';
+import { print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 

@@ -15,7 +15,8 @@ import {
   WAITING_OPTIONS,
   YES,
 } from '../connect/connection.js';
-import { print, renderTable } from '../print/output.js';
+import { print } from '../print/output.js';
+import { renderTable } from '../print/table.js';
 import { ALLOC_COLUMNS, allocRow } from '../print/placement-rows.js';
 import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';

@@ -18,7 +18,8 @@ import {
   REASON,
   YES,
 } from '../connect/connection.js';
-import { type TableColumn, print, renderTable } from '../print/output.js';
+import { print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../print/placement-rows.js';
 import { fetchArbiter, setPolicy, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';

@@ -14,7 +14,8 @@ import { certificatesOf, DAY_MS, expiryMsOf, NODE_DAYS, requireDays, validityFro
 import type { KeyedCertificate, Validity } from './x509.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { CONNECTION_OPTIONS, parseFormat, parseInteger } from '../connect/connection.js';
-import { type TableColumn, type Format, type Output, print, renderTable } from '../print/output.js';
+import { type Format, type Output, print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 
 const OUT = {
   type: 'string',

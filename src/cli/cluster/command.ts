@@ -34,7 +34,8 @@ import {
 import { exitOfHealth } from '../print/health.js';
 import { inspectHistories } from '../../admin/inspection.js';
 import { withSession, inspect } from '../connect/session.js';
-import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../print/output.js';
+import { type Format, numberText, type Output, print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { ACTIVE_COLUMN } from '../print/placement-rows.js';
 import { findSetProblems, type SetProblem } from '../set/plan.js';
 import { fetchSetReport, setLimitMsOf, surveySets } from '../set/survey.js';

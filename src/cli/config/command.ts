@@ -34,7 +34,8 @@ import {
   writeContexts,
 } from '../connect/contexts.js';
 import { requireCredentials } from '../connect/dial.js';
-import { type TableColumn, type Format, isHumanReadable, type Output, print, renderTable } from '../print/output.js';
+import { type Format, isHumanReadable, type Output, print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 
 const REDACT = {
   type: 'boolean',

@@ -50,7 +50,7 @@ export function readContexts(path: string): Contexts {
   if (path === '') return none;
   let text: string;
   try {
-    text = decodeText(readSmallFile(path));
+    text = decodeText(readSmallFile(path), 'the file');
   } catch (error) {
     // ENOTDIR occurs when HOME is /dev/null.
     if (hasCode(error, 'ENOENT', 'ENOTDIR')) return none;

@@ -16,7 +16,8 @@ import {
   parseConnection,
   parseInteger,
 } from '../connect/connection.js';
-import { type TableColumn, type Output, print, renderTable } from '../print/output.js';
+import { type Output, print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 
 /** The time allowed for a heap snapshot in addition to --timeout. */
 const HEAP_MS = 120_000;

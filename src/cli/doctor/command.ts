@@ -23,7 +23,8 @@ import * as checks from './findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from './probes.js';
 import { checkHandshake, checkTlsSetup, type TlsSetup, tlsSetupsOf } from './tls.js';
 import { inspectCluster } from '../../admin/inspection.js';
-import { type Format, type Output, print, renderTable } from '../print/output.js';
+import { type Format, type Output, print } from '../print/output.js';
+import { renderTable } from '../print/table.js';
 import { infoOf } from '../cluster/command.js';
 import { withSession } from '../connect/session.js';
 

@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { join, posix } from 'node:path';
+import { globSync } from 'tinyglobby';
 import { ignoreSystemErrors } from '../../daemon/supervisor.js';
 
 /** The daemon that synchronizes this machine's clock. Slewing changes the rate of the monotonic clock too. */
@@ -80,20 +81,16 @@ function readWithIncludes(root: string, file: string, depthLeft: number): string
     if (directive === undefined) return [line];
     const patterns = rest
       .split(/\s+/)
-      .map((path) => (directive.toLowerCase() === 'confdir' ? join(path, '*.conf') : path));
+      .map((path) => (directive.toLowerCase() === 'confdir' ? posix.join(path, '*.conf') : path));
     return patterns.flatMap((pattern) =>
       expandGlob(root, pattern).flatMap((path) => readWithIncludes(root, path, depthLeft - 1)),
     );
   });
 }
 
-/** Expands `*` in the last path component. The result is sorted by name. */
+/** Returns the files below `root` that match an absolute pattern, sorted by name. */
 function expandGlob(root: string, pattern: string): string[] {
-  const parts = basename(pattern).split('*');
-  if (parts.length === 1) return [pattern];
-  const name = new RegExp(`^${parts.map((part) => part.replaceAll(/[^\w-]/g, String.raw`\$&`)).join('.*')}$`);
-  const found = listOrEmpty(join(root, dirname(pattern))).filter((one) => name.test(one));
-  return found.sort().map((one) => join(dirname(pattern), one));
+  return globSync(posix.join('.', pattern), { cwd: root, expandDirectories: false }).sort();
 }
 
 function readTimesyncdConfig(root: string): string[] {

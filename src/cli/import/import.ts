@@ -106,7 +106,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
     } catch (error) {
       throw SeqError.is(error) && state.hasAdvanced
         ? error.with({
-            message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)`,
+            message: `${error.message} (${state.progress}; run it again: advanced counters keep their values)`,
           })
         : error;
     } finally {

@@ -102,7 +102,7 @@ function spawnShell(command: string): ChildProcessByStdio<null, Readable, Readab
 
 /** Decodes a file or pipe into text chunks with '\n' line endings. Throws INVALID_ARGUMENT for OTHER_FORMATS. */
 export function decodeInput(chunks: AsyncIterable<Uint8Array | string>, name: string): AsyncGenerator<string> {
-  return limitLines(decodeChunks(rejectOtherFormats(chunks, name)), name);
+  return limitLines(decodeChunks(rejectOtherFormats(chunks, name), name), name);
 }
 
 async function* rejectOtherFormats(

@@ -13,7 +13,8 @@ import {
   REASON,
   YES,
 } from '../connect/connection.js';
-import { type TableColumn, print, renderTable } from '../print/output.js';
+import { print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { fetchSections, fetchSetMap, withSession } from '../connect/session.js';
 import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';

@@ -2,7 +2,8 @@ import { EXIT } from '../../daemon/exit.js';
 import { type StoreFault, storeFaultOf } from '../../model/store-health.js';
 import type { GetStatusResponse, StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { ConnectionArgs } from '../connect/connection.js';
-import { type TableColumn, print, renderTable } from '../print/output.js';
+import { print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import type { ClusterSession } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 

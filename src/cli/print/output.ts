@@ -102,45 +102,6 @@ function textForBigint(_key: string, value: unknown): unknown {
   return typeof value === 'bigint' ? value.toString() : value;
 }
 
-/** Three spaces between columns, as in kubectl, keep values that contain a space readable. */
-const GAP = '   ';
-
-/** A table column. An empty cell is shown as '-'. */
-export interface TableColumn<Row> {
-  readonly title: string;
-  /** Only shown with `-o wide`. */
-  readonly isWide?: boolean;
-  cell(row: Row): string;
-}
-
-/** Renders a borderless table. Every line ends with a newline and has no trailing spaces. */
-export function renderTable<Row>(
-  all: readonly TableColumn<Row>[],
-  rows: readonly Row[],
-  format: Format = 'table',
-): string {
-  const columns = all.filter(({ isWide }) => isWide !== true || format === 'wide');
-  const lines = [
-    columns.map(({ title }) => title),
-    ...rows.map((row) => columns.map((column) => sanitize(column.cell(row)))),
-  ];
-  const widths = columns.map((_, index) => lines.reduce((width, line) => Math.max(width, line[index]?.length ?? 0), 0));
-  return lines.map((line) => `${renderLine(line, widths)}\n`).join('');
-}
-
-function renderLine(cells: readonly string[], widths: readonly number[]): string {
-  return cells
-    .map((cell, index) => cell.padEnd(widths[index] ?? 0))
-    .join(GAP)
-    .trimEnd();
-}
-
-/** Removes control characters, so that a hostile or broken node cannot send them to the terminal. */
-function sanitize(text: string): string {
-  const clean = text.replaceAll(/\p{Cc}+/gu, ' ').trim();
-  return clean === '' ? '-' : clean;
-}
-
 type Item = Readonly<Record<string, unknown>>;
 
 /** An ID is a value that other commands accept as an argument: a name, a range of sections or a file. */

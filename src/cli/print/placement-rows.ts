@@ -5,7 +5,8 @@ import type { LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
 import type { Geometry } from '../../rpc/gen/seqsvr/v1/common.js';
 import type { AllocView, ListSectionsResponse, PlannedMove, SectionView } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { type TableColumn, rangeText } from './output.js';
+import { rangeText } from './output.js';
+import { type TableColumn } from './table.js';
 
 /** One row of `seqctl section list`, which covers adjacent sections with equal values. */
 export interface SectionRow {

@@ -42,7 +42,8 @@ import {
   fetchSections,
   fetchSetMap,
 } from '../connect/session.js';
-import { type TableColumn, type Output, print, rangeText, renderTable } from '../print/output.js';
+import { type Output, print, rangeText } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import {
   allocRow,
   type AllocRow,

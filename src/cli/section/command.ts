@@ -20,7 +20,8 @@ import {
   WAITING_OPTIONS,
   YES,
 } from '../connect/connection.js';
-import { print, rangeText, renderTable } from '../print/output.js';
+import { print, rangeText } from '../print/output.js';
+import { renderTable } from '../print/table.js';
 import {
   allSectionsOf,
   MOVE_COLUMNS,

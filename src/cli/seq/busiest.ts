@@ -15,7 +15,8 @@ import { setOf } from '../connect/client-core.js';
 import { withSession } from '../connect/session.js';
 import { counterToWire } from './explanation.js';
 import type { Transport } from '../../rpc/transport.js';
-import { type Output, print, renderTable, type TableColumn } from '../print/output.js';
+import { type Output, print } from '../print/output.js';
+import { renderTable, type TableColumn } from '../print/table.js';
 
 /** Without `-o wide`, a list of all counters shows this many callers of each. */
 const CALLERS_SHOWN_MAX = 3;

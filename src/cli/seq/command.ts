@@ -6,7 +6,6 @@ import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
 import { SAMPLE_MAX_MS } from '../../service/call-sampler.js';
-import { seqBusiest } from './busiest.js';
 import { defineCommand, defineNoun } from '../command.js';
 import {
   CONNECTION_OPTIONS,
@@ -181,7 +180,7 @@ export const seqCommand = defineNoun({
         '$0 seq busiest': 'Find a hot key, and who calls it',
         '$0 seq busiest --key inbox/ada --for 15s': 'List all callers of one key, and who takes plain numbers',
       },
-      run(args, { output }) {
+      async run(args, { output }) {
         const flags: ConnectionFlags & { readonly uid?: string | undefined; readonly 'tls-key'?: string | undefined } =
           args;
         const forMs = parseDurationMs(args.for);
@@ -191,6 +190,7 @@ export const seqCommand = defineNoun({
           flags.uid === undefined && flags.key === undefined
             ? { ...parseConnection({ ...flags, key: flags['tls-key'] }), counter: undefined }
             : parseCounterArgs(flags);
+        const { seqBusiest } = await import('./busiest.js');
         return seqBusiest({ ...connection, forMs, count: parseLineCount(args.count) }, output);
       },
     }),

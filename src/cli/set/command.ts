@@ -15,7 +15,8 @@ import {
   REASON,
   YES,
 } from '../connect/connection.js';
-import { type TableColumn, print, renderTable } from '../print/output.js';
+import { print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../connect/session.js';
 import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from './plan.js';
 import { fetchSetReport, forEachSet, setLimitMsOf, surveySets } from './survey.js';

@@ -16,7 +16,8 @@ import {
   verifyBackup,
 } from '../../store/snapshot/retention.js';
 import type { ConnectionArgs } from '../connect/connection.js';
-import { type TableColumn, type Format, type Output, print, renderTable } from '../print/output.js';
+import { type Format, type Output, print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { withSession } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 import { requireFolder, save } from './save.js';

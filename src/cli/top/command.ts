@@ -21,7 +21,8 @@ import { CONNECTION_OPTIONS, parseConnection } from '../connect/connection.js';
 import { exitOfHealth } from '../print/health.js';
 import { inspectHistories, membersOf } from '../../admin/inspection.js';
 import { probe } from '../connect/probe.js';
-import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../print/output.js';
+import { isHumanReadable, numberText, print } from '../print/output.js';
+import { type TableColumn, renderTable } from '../print/table.js';
 import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 import { withSession } from '../connect/session.js';
 

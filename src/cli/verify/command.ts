@@ -102,7 +102,7 @@ function tableOf(body: VerificationBody, violations: readonly Violation[]): stri
 async function readHistory(path: string): Promise<RecordedHistory> {
   const parser = new HistoryParser(path);
   try {
-    for await (const text of limitLines(decodeChunks(createReadStream(path)), path)) parser.write(text);
+    for await (const text of limitLines(decodeChunks(createReadStream(path), path), path)) parser.write(text);
   } catch (error) {
     if (SeqError.is(error)) throw error;
     throw new SeqError(

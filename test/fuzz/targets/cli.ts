@@ -71,8 +71,7 @@ const VALUES = [
 /** A command line: its words, each ended by a zero byte. Parsed, and never run. */
 export const cli: Target = {
   name: 'cli',
-  about:
-    'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connect/connection.ts)',
+  about: 'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connect)',
   shape: {
     parts: 'one',
     payload: 'text',

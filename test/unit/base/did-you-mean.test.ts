@@ -22,6 +22,10 @@ describe('did you mean', () => {
     it(`closest() suggests ${meant ?? 'no command'} for the unknown command '${word}'`, () =>
       expect(closest(word, COMMANDS)).to.equal(meant));
 
+  it('suggests nothing for a word of a million letters', () => {
+    expect(closest('x'.repeat(1_000_000), COMMANDS)).to.equal(undefined);
+  });
+
   it('suggests a close match in unknownCommand(), and otherwise lists all commands', () => {
     expect(unknownCommand('sqe', COMMANDS)).to.equal("unknown command 'sqe'; did you mean seq?");
     expect(unknownCommand('foo', ['next', 'current'])).to.equal("unknown command 'foo'; there are next, current");

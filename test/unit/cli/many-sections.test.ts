@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { renderTable } from '../../../src/cli/print/output.js';
+import { renderTable } from '../../../src/cli/print/table.js';
 import { progressOf } from '../../../src/cli/print/placement-rows.js';
 import { fetchSections } from '../../../src/cli/connect/session.js';
 import type { StoreFinder } from '../../../src/admin/store-finder.js';

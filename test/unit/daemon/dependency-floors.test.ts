@@ -1,27 +1,24 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
+import gte from 'semver/functions/gte.js';
 import {
   MINIMUM_VERSIONS,
   dependencyFindings,
   http2DefectOf,
-  isAtLeast,
   requireDependencies,
 } from '../../../src/daemon/dependency-floors.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 
 describe('minimum dependency versions', () => {
-  for (const [version, least, is] of [
-    ['1.14.4', '1.14.4', true],
-    ['1.14.10', '1.14.4', true],
-    ['1.14.3', '1.14.4', false],
-    ['1.9.15', '1.14.4', false],
-    ['2.0.0', '1.14.4', true],
-    ['1.14.4-rc.1', '1.14.4', false],
-    ['1.14.5-rc.1', '1.14.4', true],
-    ['8.0.0', '7.6.3', true],
+  for (const [version, isHighEnough] of [
+    ['1.14.10', true],
+    ['1.9.15', false],
+    ['1.14.4-rc.1', false],
   ] as const) {
-    it(`isAtLeast finds that ${version} is ${is ? '' : 'not '}at least ${least}`, () =>
-      expect(isAtLeast(version, least)).to.equal(is));
+    it(`${isHighEnough ? 'accept' : 'reject'} grpc-js ${version}`, () => {
+      const findings = dependencyFindings(({ name }) => (name === '@grpc/grpc-js' ? version : undefined));
+      expect(findings.every((finding) => finding.isHighEnough)).to.equal(isHighEnough);
+    });
   }
 
   it("name the defect of Node 20's HTTP/2 library, and none in a corrected one", () => {
@@ -43,7 +40,7 @@ describe('minimum dependency versions', () => {
     const asked: Readonly<Record<string, string>> = { ...dependencies, node: engines.node };
     for (const { name, least } of MINIMUM_VERSIONS) {
       for (const range of asked[name]?.split(' || ') ?? [])
-        expect(isAtLeast(range.replace(/^(\^|>=)/, ''), least), `${name}: ${range}`).to.equal(true);
+        expect(gte(range.replace(/^(\^|>=)/, ''), least), `${name}: ${range}`).to.equal(true);
     }
   });
 

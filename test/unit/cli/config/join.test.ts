@@ -34,7 +34,7 @@ describe('config join', () => {
     'the output of init': STORE,
     'a file with join: false and a 64-bit uid': `${STORE}join: false\ngeometry:
       { firstUid: '18446744073709551001', lastUid: '18446744073709551615' }\n`,
-    'UTF-16 with CRLF': Buffer.from(STORE.replaceAll('\n', '\r\n'), 'utf16le'),
+    'UTF-16 with CRLF': Buffer.from(`\uFEFF${STORE.replaceAll('\n', '\r\n')}`, 'utf16le'),
     JSON: JSON.stringify(parse(STORE)),
   }))
     it(`changes only join and nodeId in ${spelling}, and can be repeated`, async () => {

@@ -26,7 +26,7 @@ const TABLES: readonly (readonly [text: string | Buffer, expected: readonly stri
     ['"a\r\nb",5\n', 'has a line break'],
     ['NULL\t5\n', 'is how databases print NULL', 'database'],
     [',5\n', 'list:1: a key must have 1 to 512 bytes'],
-    [Buffer.from('caf\xe9,5\n', 'latin1'), 'is it in another encoding?'],
+    [Buffer.from('caf\xe9,5\n', 'latin1'), 'is in an unsupported encoding'],
     ['a,b\nx,5\n', 'name them key and seq'],
 
     ['id,name,current_value\n1,order,5\n', ['order']],

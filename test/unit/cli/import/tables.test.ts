@@ -170,7 +170,6 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['a byte-order mark', '\ufeffuid,seq\n42,5000\n43,7000\n', TWO],
   ['UTF-16', Buffer.from('\ufeffuid\tseq\r\n42\t5000\r\n43\t7000\r\n', 'utf16le'), TWO],
   ['big-endian UTF-16', Buffer.from('\ufeffuid,seq\n42,5000\n43,7000\n', 'utf16le').swap16(), TWO],
-  ['UTF-16 without a byte-order mark', Buffer.from('42,5000\n43,7000\n', 'utf16le'), TWO],
   [
     'an unterminated quote',
     'uid,seq,note\n42,5000,"a\n43,7000,b\n',

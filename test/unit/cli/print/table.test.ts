@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { renderTable } from '../../../../src/cli/print/output.js';
+import { renderTable } from '../../../../src/cli/print/table.js';
 
 const COLUMNS = [
   { title: 'NAME', cell: (row: readonly string[]) => row[0] ?? '' },
@@ -9,6 +9,10 @@ const COLUMNS = [
 describe('renderTable', () => {
   it('lines columns up without borders and without trailing spaces', () => {
     expect(renderTable(COLUMNS, [['store-1', '5'], ['a']])).to.equal('NAME      N\nstore-1   5\na         -\n');
+  });
+
+  it('aligns characters that take two columns of a terminal', () => {
+    expect(renderTable(COLUMNS, [['订单号', '5']])).to.equal('NAME     N\n订单号   5\n');
   });
 
   it('prints the header even without rows', () => {
