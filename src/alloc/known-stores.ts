@@ -9,7 +9,7 @@ const FILE = 'stores.json';
 const STORES_MAX = 64;
 
 interface Known extends KnownStores {
-  /** The IP addresses of the AllocSvr that wrote the file. They are only a hint, which older releases ignore. */
+  /** The IP addresses of the AllocSvr that wrote the file. They are only a hint. */
   readonly hostAddresses?: readonly string[] | undefined;
   /** The `host:port` of the AllocSvrs that its probes have reached. They are such a hint too. */
   readonly reached?: readonly string[] | undefined;

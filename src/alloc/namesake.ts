@@ -55,13 +55,10 @@ async function askStores(
 ): Promise<FindNamesakeResponse[]> {
   const replies = table.stores.map((store) => {
     const channel = wire.channel({ address: store.address, clock, target: () => ({ cluster: table.clusterId }) });
-    return (
-      channel
-        .call(StoreServiceService.findNamesake, { allocId: id, address }, call)
-        // A store up to release 0.7.0 lacks the method, but its refusal shows that the network works.
-        .catch((error: unknown) => (refusalOf(error).retryable ? [] : { isLeader: false }))
-        .finally(() => channel.close())
-    );
+    return channel
+      .call(StoreServiceService.findNamesake, { allocId: id, address }, call)
+      .catch(refusalOf)
+      .finally(() => channel.close());
   });
-  return (await Promise.all(replies)).flat();
+  return (await Promise.all(replies)).flatMap((reply) => (reply instanceof SeqError ? [] : [reply]));
 }

@@ -4,11 +4,10 @@ import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
-import { CEILINGS_LEVEL } from '../model/ceilings.js';
 import { type Geometry, isSameGeometry, sectionCountOf, showGeometry } from '../model/geometry.js';
 import { type AllocId, type Incarnation, parseIncarnation, type SectionId } from '../model/ids.js';
 import { counterCountOf, isSameKeySlots, type KeySlots, type SectionLayout } from '../model/keys.js';
-import { checkRenewal, leaseMsForValidation } from '../model/lease.js';
+import { checkRenewal } from '../model/lease.js';
 import { forEachChange } from '../model/routing-delta.js';
 import { RoutingIndex, type RoutingTable } from '../model/routing.js';
 import { isNewer, showVersion, type Version } from '../model/version.js';
@@ -16,7 +15,6 @@ import type { WindowRange } from '../model/window.js';
 import type { Assignment, Caller, Registration } from '../store/client/client.js';
 import type { CounterPages } from './counters/counters.js';
 import { OwnedSections, rangeAt, type OwnedSectionRange } from './counters/owned-sections.js';
-import { SPARSE_PAGES_LEVEL } from './counters/page.js';
 import { Raiser } from './counters/raiser.js';
 import { SectionAllocator } from './counters/section-allocator.js';
 import { Drain } from './drain.js';
@@ -92,9 +90,6 @@ export class Ownership {
   #registration: Registration | undefined;
   #onFirstLease: () => void = () => {};
   #refreshedAtMs = Number.NEGATIVE_INFINITY;
-  #clusterLevel = 0;
-  readonly #mayBeSparse = (): boolean => this.#clusterLevel >= SPARSE_PAGES_LEVEL;
-  readonly #mayHaveCeilings = (): boolean => this.#clusterLevel >= CEILINGS_LEVEL;
   /** Set when a drain has sealed all sections and begun to release them. */
   #isReleasingAll = false;
   /** The sections that were opened after the final step of a drain had begun. */
@@ -139,7 +134,7 @@ export class Ownership {
     const { signal } = this.#stopped;
     const registration = await register({ ...this.#options, caller: this.#caller, address, signal });
     checkRenewal({
-      leaseMs: leaseMsForValidation(registration.lease.leaseMs),
+      leaseMs: registration.lease.leaseMs,
       renewEveryMs: this.#options.renewEveryMs,
     });
     this.#registration = registration;
@@ -191,7 +186,6 @@ export class Ownership {
     const previous = this.routing.table;
     const own = { id: this.#options.id, geometry: this.#registration?.geometry, keySlots: previous?.keySlots };
     checkAssignment({ index, windows: this.sections.check(windows) }, own);
-    this.#clusterLevel = assignment.level ?? 0;
     this.routing.update(index, assignment.sets);
     const { lostCount, refused } = this.sections.adopt(windows);
     this.stability.timeline.adopt(table, windows, this.#clock.now());
@@ -259,25 +253,20 @@ export class Ownership {
     const { raiseAheadMs } = this.#options;
     const uidCount = counterCountOf(this.#layout, section);
     const isKeySection = this.#isKeySection(section);
-    // Spreading shared options here would double the cost of opening a section.
-    const [clock, raiser, mayBeSparse] = [this.#clock, this.#raiser, this.#mayBeSparse];
-    const options = {
-      clock,
-      raiser,
-      mayBeSparse,
+    const allocator = new SectionAllocator({
+      clock: this.#clock,
+      raiser: this.#raiser,
       section,
       epoch,
       uidCount,
       isKeySection,
       base,
       maxSeq,
+      ceilings: isKeySection ? ceilings : undefined,
       raiseBy,
       raiseAheadMs,
       installed,
-    };
-    const allocator = new SectionAllocator(
-      isKeySection ? { ...options, ceilings, mayHaveCeilings: this.#mayHaveCeilings } : options,
-    );
+    });
     if (this.guard.isDraining) this.#openedLate.push(allocator);
     return allocator;
   }

@@ -325,9 +325,9 @@ function createNode(
   return { node, peers };
 }
 
-/** Returns `undefined` before the first table. A table from stores of release 0.1.0 lacks the cluster id. */
-function clusterOf({ table, registration }: AllocNode): ClusterIdentity | undefined {
-  return table && (identityOf(table) ?? registration);
+/** Returns `undefined` before the first table. */
+function clusterOf({ table }: AllocNode): ClusterIdentity | undefined {
+  return table && identityOf(table);
 }
 
 /** Names the AllocSvr that the table lists at `address`. */

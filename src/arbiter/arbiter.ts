@@ -52,11 +52,11 @@ export class Arbiter {
     this.#term?.recordRenewal(incarnation, loads, unusedCount);
   }
 
-  recordReplyCount(incarnation: Incarnation, replyCount: bigint | undefined): void {
+  recordReplyCount(incarnation: Incarnation, replyCount: bigint): void {
     this.#term?.replies.record(incarnation, replyCount, this.#options.clock.nowMs());
   }
 
-  exchangeProbes(incarnation: Incarnation, report: ProbeReport | undefined): RenewalOrders | undefined {
+  exchangeProbes(incarnation: Incarnation, report: ProbeReport): RenewalOrders | undefined {
     return this.#term?.probes.exchange(incarnation, report, this.#options.clock.nowMs());
   }
 

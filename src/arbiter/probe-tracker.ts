@@ -21,8 +21,7 @@ interface ProbedAlloc {
  * Whatever is unknown moves nothing. The class reads no clock; the caller passes the time.
  */
 export class ProbeTracker {
-  /** An entry of `undefined` marks an AllocSvr before release 0.6.0. */
-  readonly #reports = new Map<Incarnation, (ProbeReport & { readonly calledAtMs: number }) | undefined>();
+  readonly #reports = new Map<Incarnation, ProbeReport & { readonly calledAtMs: number }>();
   readonly #avoidedUntilMs = new Map<Incarnation, number>();
   #probed = new Map<Incarnation, ProbedAlloc>();
   /** The membership from which `#probed` was computed. */
@@ -32,10 +31,10 @@ export class ProbeTracker {
   #releasing: ReadonlySet<Incarnation> = new Set();
 
   /** Records the report of a renewal, and returns the orders for its reply. */
-  exchange(incarnation: Incarnation, report: ProbeReport | undefined, nowMs: number): RenewalOrders {
+  exchange(incarnation: Incarnation, report: ProbeReport, nowMs: number): RenewalOrders {
     const last = this.#reports.get(incarnation);
-    const calledAtMs = last !== undefined && last.callCount === report?.callCount ? last.calledAtMs : nowMs;
-    this.#reports.set(incarnation, report && { ...report, calledAtMs });
+    const calledAtMs = last?.callCount === report.callCount ? last.calledAtMs : nowMs;
+    this.#reports.set(incarnation, { ...report, calledAtMs });
     const targets = [...this.#probed.values()].filter(({ probers }) => probers.includes(incarnation));
     return { probeAddresses: targets.map(({ address }) => address), mustRelease: this.#releasing.has(incarnation) };
   }
@@ -49,10 +48,9 @@ export class ProbeTracker {
   /** Evaluates the reports, and returns the input in which the AllocSvrs that must own nothing are draining. */
   apply(input: PlannerInput, nowMs: number): PlannerInput {
     this.#assignProbers(input);
-    for (const [incarnation, report] of this.#reports) {
+    for (const incarnation of this.#reports.keys()) {
       if (!this.#probed.has(incarnation)) this.#reports.delete(incarnation);
-      else if (report !== undefined && this.isUnreachable(incarnation))
-        this.#avoidedUntilMs.set(incarnation, nowMs + AVOIDED_FOR_MS);
+      else if (this.isUnreachable(incarnation)) this.#avoidedUntilMs.set(incarnation, nowMs + AVOIDED_FOR_MS);
     }
     for (const [incarnation, untilMs] of this.#avoidedUntilMs)
       if (nowMs >= untilMs) this.#avoidedUntilMs.delete(incarnation);
@@ -99,12 +97,11 @@ export class ProbeTracker {
   /** AllocSvrs that a new leader has not heard yet count too, so that an election changes no prober. */
   #assignProbers({ view, live, silent }: PlannerInput): void {
     const members = [...(view.addresses ?? [])].filter(([member]) => live.has(member) || !silent.has(member));
-    const able = members.filter(([member]) => !this.#reports.has(member) || this.#reports.get(member) !== undefined);
-    const key = `${members.join()} ${able.length}`;
+    const key = members.join();
     if (key === this.#members) return;
     this.#members = key;
     this.#probed = new Map();
-    const hosts = new Map(able.map(([member, address]) => [member, bareHostOf(address)]));
+    const hosts = new Map(members.map(([member, address]) => [member, bareHostOf(address)]));
     for (const [index, [member, address]] of members.entries()) {
       const host = bareHostOf(address);
       const others = [...hosts.keys()].filter((other) => other !== member);

@@ -3,10 +3,7 @@ import type { AllocId } from '../model/ids.js';
 /** Why sections move. Programs read the cause; the reason is a sentence for people. */
 export type Cause = keyof typeof REASONS;
 
-/**
- * The words that open a decision's reason, by cause. They are written to the Raft log, and release 0.1.0 derives its
- * metric labels from them, so they must not change.
- */
+/** The words that open a decision's reason, by cause. */
 export const REASONS = {
   reportedDead: 'reported dead',
   leaseOver: 'lease over',

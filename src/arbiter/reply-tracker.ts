@@ -22,9 +22,8 @@ export class ReplyTracker {
   readonly #unconfirmed = new Map<Incarnation, Unconfirmed>();
   #refused: ReadonlySet<Incarnation> = new Set();
 
-  /** Records a grant. `replyCount` is `undefined` for an AllocSvr before release 0.9.0. */
-  record(incarnation: Incarnation, replyCount: bigint | undefined, nowMs: number): void {
-    if (replyCount === undefined) return;
+  /** Records a grant. */
+  record(incarnation: Incarnation, replyCount: bigint, nowMs: number): void {
     const known = this.#unconfirmed.get(incarnation);
     if (known?.replyCount === replyCount) Object.assign(known, { lastAtMs: nowMs, grantCount: known.grantCount + 1 });
     else this.#unconfirmed.set(incarnation, { replyCount, firstAtMs: nowMs, lastAtMs: nowMs, grantCount: 1 });

@@ -328,7 +328,9 @@ export const gatewaySchema = z.strictObject({
   ...portFields('gateway'),
   redisIgnoreExpire,
   advertise: fields.dialField
-    .describe('The address that Node clients before 0.3.0 dial to reach `listen`. Defaults to `listen`.')
+    .describe(
+      'The address under which callers know `listen`, and for which its certificate is valid. Defaults to `listen`.',
+    )
     .optional(),
   limits: quotasSchema.prefault({}).describe('Quotas for each caller of this gateway, across all protocols.'),
   insecure,

@@ -103,7 +103,7 @@ export async function allocSample(
   return { ...judgeHistories(sightings, [{ table, answers }]), decisions: [], storeLinks };
 }
 
-/** Returns nothing if the store does not respond, has no admin port, or is older than 0.3.0. */
+/** Returns nothing if the store does not respond or has no admin port. */
 async function askForConsole(
   address: string,
   { pool, timeoutMs }: QueryOptions,

@@ -132,7 +132,7 @@ function checkInRegularly({ clock, pool, table, status, onBug }: CheckInOptions)
     const request = { gateway: status(), hasStopped };
     const send = (address: string) =>
       pool.to(address).call(ConsoleServiceService.checkIn, request, { timeoutMs: CHECK_IN_LIMIT_MS });
-    // A store may be down, be older than 0.3.0, or have no console. The gateway serves regardless.
+    // A store may be down or have no console. The gateway serves regardless.
     await Promise.all(
       [...addresses].map((address) => send(address).catch((error: unknown) => SeqError.is(error) || onBug(error))),
     );

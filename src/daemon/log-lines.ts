@@ -59,16 +59,6 @@ export const LINE_DOCS = {
       when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
       fields: ['at', 'key', 'rule'],
     },
-    combinedImplied: {
-      level: 'warn',
-      when: 'Two `--config` files run a store and an AllocSvr in one process, although `--combined` was not given.',
-      fields: ['files', 'advice'],
-    },
-    configIgnored: {
-      level: 'warn',
-      when: 'Only the last `--config` is used: this earlier file is unreadable or forms no store and AllocSvr pair.',
-      fields: ['file'],
-    },
     nodeJsVulnerable: {
       level: 'warn',
       when: 'Other machines can reach a gRPC port, and a defect of this version of Node.js lets them end the process.',
@@ -98,16 +88,6 @@ export const LINE_DOCS = {
       fields: ['perSecond', 'jumpRate', 'advice'],
     },
     timeNotSaved: { level: 'warn', when: '`serve` could not save its time.', fields: ['error'] },
-    portFromVariable: {
-      level: 'info',
-      when: '`serve` took its gRPC port from `SEQSVR_PORT`.',
-      fields: ['grpc', 'redis', 'advice'],
-    },
-    portVariableDoubted: {
-      level: 'warn',
-      when: '`SEQSVR_PORT` has put gRPC on 7078, where applications expect the Redis port.',
-      fields: ['grpc', 'redis', 'advice'],
-    },
     clusterCreated: {
       level: 'warn',
       when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',

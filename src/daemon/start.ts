@@ -8,7 +8,6 @@ import { onTracingFailure } from '../base/tracing.js';
 import {
   configError,
   examineConfig,
-  intendedRoleOf,
   isSupervisor,
   type AllocConfig,
   type NodeConfig,
@@ -25,7 +24,6 @@ import { dependencyFindings, http2DefectOf, requireDependencies } from './depend
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo, localRoutesOf } from './own-address.js';
-import { explainPortVariable } from './port-variable.js';
 import { type ProcessContext, type Running, runProcess, systemProcess } from './process.js';
 import { SAME_PRESS_MS } from './signals.js';
 import type { SingleNodeConfig } from './single-node.js';
@@ -42,7 +40,7 @@ interface RunOptions {
 
 interface StartFlags extends RunOptions {
   readonly files: readonly string[];
-  /** Fail instead of running a single role. */
+  /** Run a store and an AllocSvr, from two files. */
   readonly isCombined: boolean;
   readonly worker: number | undefined;
 }
@@ -57,19 +55,16 @@ interface LoadedConfig<Config extends NodeConfig = NodeConfig> {
 /** Runs `seqsvr start`: one production process. Never resolves, because a signal ends the process. */
 export async function start(options: StartFlags): Promise<never> {
   requireDependencies();
-  const [file, earlier] = [options.files.at(-1), options.files.slice(0, -1)];
+  const { files, isCombined, worker } = options;
+  const [file] = files;
   assert(file !== undefined, '--config is required');
-  const last = await loadStartConfig(file, readTextFile(file, 'config file'), options.worker);
-  const partner = await loadPartner(last.config, options);
-  const [store, alloc] = last.config.role === 'store' ? [last, partner] : [partner, last];
-  if (store?.config.role === 'store' && alloc?.config.role === 'alloc')
-    return startCombined({ ...store, config: store.config }, { ...alloc, config: alloc.config }, options);
-  if (options.isCombined) throw invalid('with --combined, --config must name one store file and one AllocSvr file');
-  // Any other repeated --config overrides the earlier ones, as all flags do.
-  const { config } = last;
+  if (isCombined) return startCombined(options);
+  if (files.length > 1)
+    throw invalid(`--config was given ${files.length} times; add --combined to run a store and an AllocSvr`);
+  const loaded = await loadStartConfig(file, worker);
+  const { config } = loaded;
   // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
-  return run([last], options, async (context) => {
-    for (const ignored of earlier) context.log.write('warn', 'configIgnored', { file: ignored });
+  return run([loaded], options, async (context) => {
     if (isSupervisor(config))
       return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
     if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
@@ -83,22 +78,21 @@ export function serve(config: SingleNodeConfig, options: RunOptions): Promise<ne
   requireDependencies();
   return run([{ config: config.store }, { config: config.alloc }], options, async (context) => {
     warnOfHttp2Defect(context.log, [config.gateway]);
-    explainPortVariable(context.log, config.gateway);
     return (await import('./single-node.js')).serveSingleNode(config, context);
   });
 }
 
-function startCombined(
-  store: LoadedConfig<StoreConfig>,
-  alloc: LoadedConfig<AllocConfig>,
-  options: StartFlags,
-): Promise<never> {
+async function startCombined(options: StartFlags): Promise<never> {
+  const loaded: LoadedConfig[] = [];
+  for (const file of options.files) loaded.push(await loadStartConfig(file, options.worker));
+  const store = loaded.find((one): one is LoadedConfig<StoreConfig> => one.config.role === 'store');
+  const alloc = loaded.find((one): one is LoadedConfig<AllocConfig> => one.config.role === 'alloc');
+  if (store === undefined || alloc === undefined || loaded.length !== 2)
+    throw invalid('with --combined, --config must name one store file and one AllocSvr file');
   const [storeConfig, allocConfig] = [store.config, alloc.config];
   if (allocConfig.workers !== undefined)
     throw invalid(`${alloc.file}: workers cannot share a process with a store; remove the key, or start each alone`);
   return run([store, alloc], options, async (context, logOf) => {
-    const advice = 'both --config files run in this process; add --combined if you mean that, or else remove one';
-    if (!options.isCombined) context.log.write('warn', 'combinedImplied', { files: options.files, advice });
     const [{ serveCombined }, { serveStore }, { serveAlloc }] = await Promise.all([
       import('./combined.js'),
       import('./store.js'),
@@ -162,34 +156,16 @@ function run(
   });
 }
 
-/**
- * Loads the first of two files if it is meant for the other role of a combined process, so that a mistake in it fails
- * the start. An overridden file may be missing or invalid, as in release 0.4.0.
- */
-async function loadPartner(last: NodeConfig, options: StartFlags): Promise<LoadedConfig | undefined> {
-  const [file] = options.files;
-  if (file === undefined || options.files.length !== 2 || last.role === 'gateway') return undefined;
-  let text: string;
-  try {
-    text = readTextFile(file, 'config file');
-  } catch (error) {
-    if (options.isCombined) throw error;
-    return undefined;
-  }
-  const isPartner = intendedRoleOf(text) === (last.role === 'store' ? 'alloc' : 'store');
-  return isPartner || options.isCombined ? loadStartConfig(file, text, options.worker) : undefined;
-}
-
 /** Loads the config. A store without data rejects unusable addresses, because it would commit them to a new cluster. */
-async function loadStartConfig(file: string, text: string, worker: number | undefined): Promise<LoadedConfig> {
-  const { config, problems, warnings } = examineConfig(text, file);
+async function loadStartConfig(file: string, worker: number | undefined): Promise<LoadedConfig> {
+  const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
   if (config === undefined) throw configError(problems);
+  requireTls(config.tls);
   if (config.role === 'store') {
     const { wasUsed } = await import('../store/storage/data-dir.js');
     if (!(await wasUsed(config.dataDir))) {
       const unusable = await dropForwardedAddresses(unusableAddresses(warnings));
       if (unusable.length > 0) throw configError(unusable);
-      requireTls(config.tls);
     }
   }
   if (worker === undefined) return { config, file, warnings };

@@ -72,7 +72,7 @@ interface FileWatchOptions {
  */
 export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: FileWatchOptions): WatchedFiles {
   let loaded = readTls(files);
-  const identity = new TlsIdentity(loaded, { allowsNoRoots: true });
+  const identity = new TlsIdentity(loaded);
   for (const reason of identity.problems)
     log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
   let lifetimes = lifetimesOf(identity.material, files);

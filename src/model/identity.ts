@@ -52,7 +52,7 @@ export function isSameCluster(known: string, { clusterId, formerClusterIds = [] 
 /** Explains the cause and the cure if `found` claims the cluster id of `known` without continuing its history. */
 export function foundingMismatch(known: Founding, found: ClusterIdentity): string | undefined {
   if (known.foundingId === found.foundingId || !isSameCluster(known.clusterId, found)) return undefined;
-  // An older seqctl drops the founding id when it restores a snapshot.
+  // A snapshot in a format below cluster level 3 has no founding id.
   if (found.foundingId === undefined && found.clusterId !== known.clusterId) return undefined;
   return (
     `cluster ${known.clusterId} was bootstrapped again on empty data directories, so its numbers would repeat. ` +

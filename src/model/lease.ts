@@ -24,8 +24,6 @@ const ELECTION_SLACK_MS = 600;
  * within 3.5 s: 2600 x 1.085 / 0.915 + 100 = 3184 ms. The drift exceeds chrony's default maximum slew rate of 8.33 %.
  */
 export const DEFAULT_LEASE_TERMS: LeaseTerms = { leaseMs: 2600, driftPpm: 85_000, marginMs: 100 };
-/** The default lease of release 0.1.0. Config files written for that release rely on it implicitly. */
-export const FORMER_DEFAULT_LEASE_MS = 3000;
 export const LEASE_MIN_MS = 50;
 export const LEASE_MAX_MS = 600_000;
 export const DRIFT_MAX_PPM = 200_000;
@@ -39,15 +37,6 @@ const RETRY_AFTER_MS = 50;
 /** Returns the lease for a new cluster whose config sets none. It outlasts two of the configured election rounds. */
 export function defaultLeaseMsOf({ electionMaxMs }: { readonly electionMaxMs: number }): number {
   return Math.min(LEASE_MAX_MS, Math.max(DEFAULT_LEASE_TERMS.leaseMs, electionMaxMs * 2 + ELECTION_SLACK_MS));
-}
-
-/**
- * Returns the lease length against which a config's `election` and `renewEvery` are validated. A config that was valid
- * with the default lease of 0.1.0 must still bootstrap and start with the current, shorter default. With such a config
- * a lease may occasionally expire during an election, and renewals are sent more often than configured.
- */
-export function leaseMsForValidation(leaseMs: number): number {
-  return leaseMs < DEFAULT_LEASE_TERMS.leaseMs ? leaseMs : Math.max(leaseMs, FORMER_DEFAULT_LEASE_MS);
 }
 
 /**

@@ -10,8 +10,6 @@ export const STABLE_WAIT_MAX_MS = 60_000;
 /** The most counters of one write, and of one batch of reserves, settles or stables. */
 export const BATCH_ITEMS_MAX = 1_000;
 
-/** Releases before 0.5.0 recognise a refused floor only by these first words, so they must not change. */
-export const FLOOR_REFUSAL = 'the caller has seen';
 /** Retry hint for a floor above the counter: about one renewal. */
 const FLOOR_RETRY_AFTER_MS = 100;
 
@@ -154,7 +152,7 @@ export function parseAfter(after: bigint): bigint {
 
 /** The error for a floor above its counter. `standing` says where the counter stands. */
 export function floorRefusal(floor: bigint, standing: string): SeqError {
-  const message = `${FLOOR_REFUSAL} ${floor}, but ${standing}`;
+  const message = `the caller has seen ${floor}, but ${standing}`;
   return new SeqError('UNAVAILABLE', message, {
     definite: true,
     retryAfterMs: FLOOR_RETRY_AFTER_MS,

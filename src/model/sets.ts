@@ -41,7 +41,7 @@ export interface SetMap {
 export const NO_SETS: SetMap = { version: 0, home: '', sets: [] };
 /** The cluster level from which entries are confirmed and can pass to a successor. */
 export const LINK_LEVEL = 3;
-/** Records in an entry that its set has no founding id. An older seqctl records nothing. */
+/** Records in an entry that its set has no founding id. An entry from below cluster level 3 records nothing. */
 export const NO_FOUNDING_ID = '0'.repeat(32);
 const SETS_MAX = 1_000;
 export const SEEDS_MAX = 16;

@@ -1,7 +1,7 @@
 import { SeqError } from '../base/errors.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from './lease.js';
 
-/** The write timeout of a set that has committed none, which includes every set of release 0.1.0. */
+/** The write timeout of a set that has committed none. */
 export const DEFAULT_WRITE_TIMEOUT_MS = 10_000;
 export const WRITE_TIMEOUT_MIN_MS = 100;
 export const WRITE_TIMEOUT_MAX_MS = 3_600_000;

@@ -14,7 +14,7 @@ export interface StoreFault {
   readonly text: string;
 }
 
-/** What is known about one store. Facts that a caller lacks, or that an older node does not report, are not checked. */
+/** What is known about one store. Facts that a caller lacks are not checked. */
 export interface StoreFacts {
   /** Why the store did not answer a request for its status. */
   readonly error?: string | undefined;

@@ -5,7 +5,7 @@ export const UIDS_PER_REQUEST_MAX = 10_000;
 /** Maximum operations in one OpsFrame. */
 export const OPS_PER_FRAME_MAX = 1_024;
 /**
- * Maximum bytes of the keys and reservation ids in one OpsFrame. Such a frame still fits the limit of release 0.1.0.
+ * Maximum bytes of the keys and reservation ids in one OpsFrame.
  */
 export const TEXT_BYTES_PER_FRAME_MAX = 30_000;
 /** Maximum size of an encoded NextManyKeys request or Watch message. */

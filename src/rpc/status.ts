@@ -1,6 +1,5 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 import { type ErrorCode, ERRORS, type Misdirection, optional, SeqError } from '../base/errors.js';
-import { FLOOR_REFUSAL } from '../model/operation.js';
 import type { Version } from '../model/version.js';
 import { versionFromWire, versionToWire } from './codec/model.js';
 import { classifyConnectionError } from './connection-fault.js';
@@ -146,10 +145,8 @@ export function errorFromDetail(detail: ErrorDetail): SeqError {
     known ? detail.message : `unknown error code '${detail.code}': ${detail.message}`,
     {
       definite: detail.definite,
-      // A 0.1.0 StoreSvr lacks this field and uses a message prefix instead.
-      superseded: detail.superseded ?? (detail.code === 'NOT_OWNER' && detail.message.startsWith('superseded: ')),
-      // Nodes before 0.5.0 do the same for a refused floor.
-      floorRefused: detail.floorRefused ?? (detail.code === 'UNAVAILABLE' && detail.message.startsWith(FLOOR_REFUSAL)),
+      superseded: detail.superseded === true,
+      floorRefused: detail.floorRefused === true,
       ...optional('leaseSuspended', detail.leaseSuspended),
       ...optional('retryAfterMs', detail.retryAfterMs === 0 ? undefined : detail.retryAfterMs),
       ...optional(

@@ -50,10 +50,10 @@ export interface LeaseAuthority {
    * many numbers would be skipped if it failed now (`unusedCount`).
    */
   recordRenewal(incarnation: Incarnation, loads: readonly RenewalLoad[], unusedCount: bigint): void;
-  /** Call after recordRenewal(), with the replies that the AllocSvr has received, or `undefined` for an older one. */
-  recordReplyCount?(incarnation: Incarnation, replyCount: bigint | undefined): void;
-  /** Call after recordRenewal(). `report` is `undefined` for an older AllocSvr. */
-  exchangeProbes?(incarnation: Incarnation, report: ProbeReport | undefined): RenewalOrders | undefined;
+  /** Call after recordRenewal(), with the replies that the AllocSvr has received. */
+  recordReplyCount?(incarnation: Incarnation, replyCount: bigint): void;
+  /** Call after recordRenewal(). */
+  exchangeProbes?(incarnation: Incarnation, report: ProbeReport): RenewalOrders | undefined;
   /** Whether other AllocSvrs can no longer connect to the incarnation. */
   isUnreachable?(incarnation: Incarnation): boolean;
   /** Time since the last renewal that this leader granted, or `undefined` if there was none. */

@@ -1,10 +1,9 @@
 import type { Clock } from '../base/clock.js';
 import { invalid, optional, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
-import { KEYS_LEVEL } from '../model/cluster-level.js';
 import { type Geometry, isSameGeometry, showGeometry } from '../model/geometry.js';
 import type { KeySlots } from '../model/keys.js';
-import { checkElection, leaseMsForValidation, type LeaseTerms } from '../model/lease.js';
+import { checkElection, type LeaseTerms } from '../model/lease.js';
 import { DEFAULT_POLICY, parsePolicy } from '../model/policy.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
 import type { ConfState } from '../raft/types.js';
@@ -138,9 +137,7 @@ export class Bootstrapper {
     const generation = Math.floor(clock.now().wallMs / 1000);
     const level = Math.min(...members.map(({ id }) => this.#options.knownLevelOf(id)));
     const { keySlots, writeTimeoutMs, ...settings } = bootstrap;
-    // An older member would skip these fields, and its state would differ.
-    const added =
-      level < KEYS_LEVEL ? {} : { ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) };
+    const added = { ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) };
     return { type: 'init', clusterId: identity.clusterId, generation, ...settings, ...added, members, level };
   }
 
@@ -165,7 +162,7 @@ export class Bootstrapper {
           `this one is ${identity.nodeUuid}: a wiped or replaced directory is not the old node`,
       );
     }
-    checkElection({ leaseMs: leaseMsForValidation(cluster.lease.leaseMs), electionMaxMs });
+    checkElection({ leaseMs: cluster.lease.leaseMs, electionMaxMs });
     this.#reportIgnored('lease', showLease(cluster.lease), showLease({ ...cluster.lease, ...leaseInFile }));
     this.#reportIgnored('raiseBy', cluster.raiseBy.toString(), bootstrap.raiseBy.toString());
     if (bootstrap.writeTimeoutMs !== undefined)

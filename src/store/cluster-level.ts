@@ -4,6 +4,7 @@ import type { Clock } from '../base/clock.js';
 import { writeFileDurably } from '../base/durable-file.js';
 import { hasCode, messageOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
+import { OLDEST_LEVEL, outdatedNodeError } from '../model/cluster-level.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import type { StoreEvent } from './events.js';
 import type { Command } from './state/command.js';
@@ -71,9 +72,8 @@ export interface LevelPort {
 }
 
 /**
- * Raises the cluster level once every node supports it. Until then the log must stay readable for 0.1.0. A hold and the
- * time without older nodes are therefore kept in a file on each store and sent only to peers that support cluster
- * levels.
+ * Raises the cluster level once every node supports it. Until then the log must stay readable for the previous release,
+ * so a hold and the time without older nodes are kept in a file on each store.
  */
 export class LevelKeeper {
   readonly #port: LevelPort;
@@ -128,15 +128,22 @@ export class LevelKeeper {
 
   /**
    * Checks a registration or renewal. Throws PERMISSION_DENIED if the AllocSvr does not support the cluster level,
-   * because it could not understand the replies. `knownLevel` is 0 if the AllocSvr reports none.
+   * because it could not understand the replies.
    */
   admitAlloc(
     { allocId, incarnation }: { readonly allocId: AllocId; readonly incarnation: Incarnation },
     knownLevel: number,
   ): void {
-    const level = this.#port.level();
-    if (knownLevel < level) throw new SeqError('PERMISSION_DENIED', tooOld(allocId, knownLevel, level));
+    const error = outdatedNodeError(allocId, { knownLevel, level: this.#port.level() });
+    if (error !== undefined) throw error;
     this.#allocLevels.set(incarnation, { knownLevel, atMs: this.#clock.nowMs() });
+  }
+
+  /** The entry that a new leader must commit before it serves data below OLDEST_LEVEL. A hold does not prevent it. */
+  migration(): Command | undefined {
+    if (this.#port.level() >= OLDEST_LEVEL) return undefined;
+    const reason = `this release serves only from level ${OLDEST_LEVEL} on`;
+    return { type: 'raiseLevel', level: OLDEST_LEVEL, reason, atMs: this.#clock.wallMs() };
   }
 
   /** Counts quiet time and raises the cluster level when due. Every store calls this once a second. */
@@ -183,7 +190,7 @@ export class LevelKeeper {
     if (hold !== undefined)
       throw refusal(`the level is held (${hold.reason}): 'seqctl cluster level release' ends that`);
     this.#requireAllocsSeen();
-    const behind = this.behind(this.#knownLevel);
+    const behind = this.#behind(this.#knownLevel);
     if (behind.length > 0)
       throw refusal(`the level stays at ${this.#port.level()}: ${behind.join(', ')}. Upgrade or remove them first`);
     const { result } = await this.#port.propose(this.#raiseCommand(reason));
@@ -192,39 +199,23 @@ export class LevelKeeper {
   }
 
   /** Describes each store and running AllocSvr that does not support `level`, and each store that has sent no hello. */
-  behind(level: number): readonly string[] {
+  #behind(level: number): readonly string[] {
     const stores = this.#port.peers().flatMap(({ name, knownLevel }) => {
       if (knownLevel === undefined) return [`${name} was not heard since this store started`];
-      return knownLevel < level ? [`${name} ${programOf(knownLevel)}`] : [];
+      return knownLevel < level ? [`${name} knows levels up to ${knownLevel}`] : [];
     });
     const nowMs = this.#clock.nowMs();
     const allocs = this.#port.allocs().flatMap(({ id, incarnation }) => {
       const reported = this.#allocLevels.get(incarnation);
       const isBehind = reported !== undefined && reported.knownLevel < level && nowMs - reported.atMs < ALLOC_SEEN_MS;
-      return isBehind ? [`${id} ${programOf(reported.knownLevel)}`] : [];
+      return isBehind ? [`${id} knows levels up to ${reported.knownLevel}`] : [];
     });
     return [...stores, ...allocs];
-  }
-
-  /** Throws INVALID_ARGUMENT, naming the nodes that are behind, unless the cluster has the level that `what` needs. */
-  requireLevel(level: number, what: string): void {
-    if (this.#port.level() >= level) return;
-    throw refusal(
-      `${what} needs level ${level} of the cluster, and it is at ${this.#port.level()}. ${this.#adviceFor(level)}`,
-    );
   }
 
   /** Resolves when pending writes have finished. */
   async stop(): Promise<void> {
     await this.#saving;
-  }
-
-  #adviceFor(level: number): string {
-    const behind = this.behind(level);
-    if (behind.length > 0) return `${behind.join(', ')}: upgrade them first`;
-    if (this.#allocsUnknownForMs(level) > 0)
-      return "not every AllocSvr has reported its version yet: once all are upgraded, run 'seqctl cluster level raise'";
-    return "every node knows it: 'seqctl cluster level raise' raises it";
   }
 
   #raiseCommand(reason: string): Command {
@@ -256,17 +247,13 @@ export class LevelKeeper {
     );
   }
 
-  /** How much longer a new leader may be unaware of a running AllocSvr that does not support `level`. */
-  #allocsUnknownForMs(level: number): number {
-    // An incarnation never changes its program, so there is nothing to wait for once all have reported the level.
-    if (this.#port.allocs().every(({ incarnation }) => (this.#allocLevels.get(incarnation)?.knownLevel ?? 0) >= level))
-      return 0;
-    const nowMs = this.#clock.nowMs();
-    return Math.max(0, (this.#leadsSinceMs ?? nowMs) + ALLOC_SEEN_MS - nowMs);
-  }
-
+  /** Throws UNAVAILABLE while a new leader may be unaware of a running AllocSvr that does not support the new level. */
   #requireAllocsSeen(): void {
-    const leftMs = this.#allocsUnknownForMs(this.#knownLevel);
+    const levels = this.#port.allocs().map(({ incarnation }) => this.#allocLevels.get(incarnation)?.knownLevel ?? 0);
+    // An incarnation never changes its program, so there is nothing to wait for once all have reported the level.
+    if (levels.every((level) => level >= this.#knownLevel)) return;
+    const nowMs = this.#clock.nowMs();
+    const leftMs = Math.max(0, (this.#leadsSinceMs ?? nowMs) + ALLOC_SEEN_MS - nowMs);
     if (leftMs === 0) return;
     throw new SeqError(
       'UNAVAILABLE',
@@ -311,18 +298,6 @@ export class LevelKeeper {
       );
     return this.#saving;
   }
-}
-
-function programOf(knownLevel: number): string {
-  return knownLevel === 0 ? 'runs 0.1.0' : `runs a program that knows levels up to ${knownLevel}`;
-}
-
-/** The error message for a node that does not support the cluster level. */
-export function tooOld(name: string, knownLevel: number, level: number): string {
-  return (
-    `the cluster has risen to level ${level}, and ${name} ${programOf(knownLevel)}: ` +
-    `start it with the program of the others ('seqctl cluster version')`
-  );
 }
 
 function refusal(message: string): SeqError {

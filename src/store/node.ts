@@ -4,7 +4,7 @@ import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { inSlices, type Steps } from '../base/slices.js';
 import type { UnderWay } from '../base/under-way.js';
-import { NEWEST_LEVEL } from '../model/cluster-level.js';
+import { NEWEST_LEVEL, OLDEST_LEVEL } from '../model/cluster-level.js';
 import { sectionCountOf } from '../model/geometry.js';
 import type { LeaseTerms } from '../model/lease.js';
 import { isSame, showVersion, type Version } from '../model/version.js';
@@ -63,7 +63,7 @@ export interface StoreNodeOptions {
   readonly members: readonly ConfiguredMember[];
   /** Applied entries that stay in the log. */
   readonly keepLogEntries: number;
-  /** The highest supported cluster level, NEWEST_LEVEL by default. Tests lower it to imitate older programs. */
+  /** The highest supported cluster level, NEWEST_LEVEL by default. Tests lower it to imitate the previous release. */
   readonly knownLevel?: number | undefined;
   /** This store's saved notes on the cluster level, and their file. */
   readonly levelNotes: { readonly file: LevelNotesFile; readonly notes: LevelNotes };
@@ -239,9 +239,9 @@ export class StoreNode {
     return this.#isRemoved;
   }
 
-  /** Whether this node is the leader and has applied an entry of its own term, so that it may reply and plan. */
+  /** Whether this node is the leader, has applied an entry of its own term and needs no migration. */
   get isLeading(): boolean {
-    return this.#driver.isReadyLeader && this.state.cluster !== undefined;
+    return this.#driver.isReadyLeader && this.state.level >= OLDEST_LEVEL;
   }
 
   /** Throws NOT_LEADER, with a redirect if the leader is known, unless this node is the leader. */
@@ -253,7 +253,7 @@ export class StoreNode {
    * Resolves once the command is committed and applied here. Rejects as RaftDriver.propose does.
    *
    * The `cause` of an arbiter's decision is added to this node's event for the entry. It is NOT written to the log:
-   * only the proposer counts a decision, and the entry stays byte for byte what release 0.1.0 writes.
+   * only the proposer counts a decision.
    */
   async propose(command: Command, cause?: string): Promise<Applied<ApplyResult>> {
     if (isDecision(command)) this.#lastDecision = { arbiterTerm: command.arbiterTerm, basedOn: command.basedOn, cause };
@@ -271,6 +271,7 @@ export class StoreNode {
     } catch (error) {
       throw this.#withRedirect(error);
     }
+    this.requireLeading();
   }
 
   /** Whether a quorum confirms a leader, and this store applies in time all that was committed before the call. */
@@ -477,7 +478,8 @@ export class StoreNode {
       this.#bootstrapper.check();
       this.#membersChanged();
     }
-    if (command.type === 'init' && result.type === 'done' && this.isLeading) this.#lead();
+    const isFirstLevel = command.type === 'init' || (command.type === 'raiseLevel' && command.level === OLDEST_LEVEL);
+    if (isFirstLevel && result.type === 'done' && this.isLeading) this.#lead();
     if (command.type !== 'raise' && result.type !== 'refused') this.#versionChanged();
   }
 
@@ -508,7 +510,10 @@ export class StoreNode {
   #reconcileMembers(): void {
     if (!this.#driver.isReadyLeader) return;
     this.#bootstrapper.reconcile();
-    if (this.state.cluster !== undefined) this.#group.reconcile();
+    if (this.state.cluster === undefined) return;
+    const migration = this.level.migration();
+    if (migration === undefined) this.#group.reconcile();
+    else this.propose(migration).catch(refusalOf);
   }
 
   /** Sends the notes to peers only if the cluster level can still rise or has ever been held. */

@@ -68,7 +68,6 @@ export class AllocMetrics {
   readonly #clockJumps: Counts<ClockJumpKind>;
   readonly #lags: Meter;
   readonly #raises: Meter;
-  readonly #deprecatedRaises: Meter;
   readonly #raiseSeconds: Distribution;
   readonly #raiseWaits: Meter;
   readonly #floorAlarms: Meter;
@@ -104,10 +103,6 @@ export class AllocMetrics {
     this.#raises = metrics.counter(
       'seqsvr_alloc_raises_total',
       'Committed raises of max_seq, counted once per section.',
-    );
-    this.#deprecatedRaises = metrics.counter(
-      'seqsvr_alloc_advances_total',
-      'Deprecated: use seqsvr_alloc_raises_total, which has the same value.',
     );
     this.#raiseSeconds = metrics.histogram(
       'seqsvr_alloc_advance_duration_seconds',
@@ -205,7 +200,6 @@ export class AllocMetrics {
 
   maxSeqRaised({ tookMs }: { readonly tookMs: number }): void {
     this.#raises.add(1);
-    this.#deprecatedRaises.add(1);
     this.#raiseSeconds.observe(tookMs / 1000);
   }
 

@@ -144,9 +144,8 @@ describe('three processes that each run a store and an AllocSvr', function () {
   it('keep a joining store reachable while the AllocSvr finds no leader, and stop cleanly', async () => {
     await cluster.startJoiner('store-4');
     await cluster.killAll();
-    const node = new ServedNode(['start', ...flagsOf('alloc-3', 'store-4')]);
+    const node = new ServedNode(['start', '--combined', ...flagsOf('alloc-3', 'store-4')]);
     try {
-      await node.logged('combinedImplied');
       await node.logged('gatewayListening');
       expect((await cluster.storeStatus('store-4')).members).to.deep.equal([]);
       expect(await node.stop()).to.equal(0);
@@ -158,20 +157,9 @@ describe('three processes that each run a store and an AllocSvr', function () {
 
   it('exit with 2 if the AllocSvr config sets workers', async () => {
     cluster.editConfig('alloc-3', (config) => ({ ...config, workers: 1 }));
-    const { code, stderr } = await cluster.run('start', ...flagsOf('store-3', 'alloc-3'));
+    const { code, stderr } = await cluster.run('start', '--combined', ...flagsOf('store-3', 'alloc-3'));
     expect(stderr).to.include('workers cannot share a process');
     expect(code).to.equal(2);
-  });
-
-  it('use only the last of two files with the same role, and warn of the other', async () => {
-    const node = new ServedNode(['start', ...flagsOf('store-1', 'store-4')]);
-    try {
-      await node.logged('configIgnored');
-      await node.logged('processReady');
-      expect((await cluster.storeStatus('store-4')).members).to.deep.equal([]);
-    } finally {
-      await node.stop('SIGKILL');
-    }
   });
 
   /**
@@ -183,26 +171,11 @@ describe('three processes that each run a store and an AllocSvr', function () {
     return new ServedNode(['start', '--config', file, ...flagsOf('store-4'), ...flags]);
   }
 
-  for (const [what, text] of [
-    ['missing', undefined],
-    ['not YAML', '# role: alloc\n{ ['],
-    ['an invalid file of the same role', 'role: store\nlisen: x\n'],
-  ] as const) {
-    it(`start the last --config with a warning if the earlier one is ${what}`, async () => {
-      const node = startAfter(text);
-      try {
-        await node.logged('configIgnored');
-        await node.logged('processReady');
-      } finally {
-        await node.stop('SIGKILL');
-      }
-    });
-  }
-
   for (const [what, text, flags, message] of [
-    ['has the other role and an unknown key', 'role: alloc\nlisen: x\n', [], "unknown key 'lisen'"],
-    ['has the other role and a syntax error', 'role: alloc\nstores: [a\nname: a\n', [], 'is not YAML'],
-    ['misspells the other role', 'role: aloc\nstores: [a:1]\n', [], "got 'aloc'"],
+    ['has the other role and an unknown key', 'role: alloc\nlisen: x\n', ['--combined'], "unknown key 'lisen'"],
+    ['has the other role and a syntax error', 'role: alloc\nstores: [a\nname: a\n', ['--combined'], 'is not YAML'],
+    ['misspells the other role', 'role: aloc\nstores: [a:1]\n', ['--combined'], "got 'aloc'"],
+    ['is given without --combined', 'role: alloc\n', [], 'add --combined'],
     ['is missing under --combined', undefined, ['--combined'], "missing.yaml' cannot be read"],
     ['is empty under --combined', '', ['--combined'], 'earlier.yaml'],
   ] as const) {

@@ -1,5 +1,6 @@
 import { systemClock } from '../../src/base/clock.js';
 import { refusalOf, SeqError } from '../../src/base/errors.js';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { callerVersionFromWire } from '../../src/rpc/codec/model.js';
 import type { Version } from '../../src/rpc/gen/seqsvr/v1/common.js';
@@ -55,7 +56,11 @@ export class SectionCalls {
   /** Returns the caller's sections, or undefined if the call failed. */
   async load(address: string, caller: Caller): Promise<Ownership[] | undefined> {
     const invokedAt = this.nowNs();
-    const reply = await this.#pool.to(address).call(Store.load, caller, ATTEMPT).catch(refusalOf);
+    const windowQuery = { since: undefined, firstBlock: 0, knownLevel: NEWEST_LEVEL };
+    const reply = await this.#pool
+      .to(address)
+      .call(Store.load, { ...caller, windowQuery }, ATTEMPT)
+      .catch(refusalOf);
     if (reply instanceof SeqError) return undefined;
     const { routing, windows } = reply.assignment!;
     this.#recordVersion(routing?.version, { method: 'Load', isConfirmed: true, invokedAt });

@@ -38,7 +38,6 @@ export const CEILING_MUTANTS = {
   'fold-drops-ceiling': 'a fold does not lift maxSeq',
   'open-at-base': 'a takeover starts a key with an own ceiling at base',
   'ceiling-before-commit': 'the owner uses an own ceiling before it is committed',
-  'window-to-old-alloc': 'an AllocSvr of 0.2.0 receives a window with own ceilings',
   'bump-shared-only': 'a restore bumps only the shared ceiling',
   'unused-by-base': 'readers skip the wait for a section whose base is 0',
 } as const;
@@ -166,7 +165,7 @@ class CeilingModel {
   *#openSteps(state: State): Generator<Step> {
     const { stored, handoff, last } = state;
     const opened = (owner: Owner): State => ({ ...state, owner, handoff: null });
-    const window = this.#windowOf(stored, CEILINGS_LEVEL);
+    const window = this.#windowOf(stored);
     if (window === undefined) throw new Violation('the owner receives no window');
     const { ceilings: _, ...withoutCeilings } = window;
     if (last.some((seq) => seq > 0) && !waitsForWriters(this.#mutant === 'unused-by-base' ? withoutCeilings : window))
@@ -176,9 +175,6 @@ class CeilingModel {
       opened(this.#open(this.#mutant === 'open-at-base' ? withoutCeilings : window, null)),
     ];
     if (handoff !== null) yield ['the owner installs the counters', opened(this.#open(window, handoff))];
-    // Release 0.2.0 states no cluster level, and skips the fields that it does not know.
-    if (this.#windowOf(stored, this.#mutant === 'window-to-old-alloc' ? CEILINGS_LEVEL : undefined) !== undefined)
-      yield ['an AllocSvr of 0.2.0 opens', opened(this.#open(withoutCeilings, null))];
   }
 
   *#ownerSteps(state: State, owner: Owner): Generator<Step> {
@@ -308,10 +304,10 @@ class CeilingModel {
     };
   }
 
-  #windowOf(stored: Stored, knownLevel: number | undefined): WindowRange | undefined {
-    return this.#once(['window', stored, knownLevel], () => {
+  #windowOf(stored: Stored): WindowRange | undefined {
+    return this.#once(['window', stored], () => {
       const state = this.#storeOf(stored);
-      const [window] = assignmentOf({ state }, CALLER, { since: undefined, firstBlock: 0, knownLevel })?.windows ?? [];
+      const [window] = assignmentOf({ state }, CALLER, { since: undefined, firstBlock: 0 })?.windows ?? [];
       return window && state.cluster && windowFromWire(window, state.cluster);
     });
   }

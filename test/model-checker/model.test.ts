@@ -61,7 +61,7 @@ describe('own ceilings of keys, in every order within small bounds', function ()
   // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
-  it('never repeat a number through folds, lost replies, handoffs, crashes, restores and an AllocSvr of 0.2.0', () => {
+  it('never repeat a number through folds, lost replies, handoffs, crashes and restores', () => {
     const found = exploreCeilings({ slots: 2, epochs: 2, seqMax: 2, restores: true });
     expect(found.violation, violation('the model breaks an invariant')).to.equal(undefined);
     expect(found.stateCount).to.be.greaterThan(1_000);

@@ -63,9 +63,9 @@ export const CEILING_MUTANTS: readonly Mutant[] = [
   mutant('own-ceilings-to-older-alloc', {
     rule: 'rule 41: a window with own ceilings goes only to a caller that states cluster level 3',
     file: 'store/api/store-service.ts',
-    from: '(query?.knownLevel ?? 0) >= CEILINGS_LEVEL',
-    to: 'true',
-    test: [STORE_TEST, 'are withheld with their window'],
+    from: ' || (windowQuery.knownLevel ?? 0) < OLDEST_LEVEL',
+    to: ' ',
+    test: ['store/api/store-service.test.ts', 'sends no windows to an AllocSvr that would ignore own ceilings'],
     isForSim: true,
   }),
   mutant('own-ceiling-below-level', {
@@ -88,13 +88,6 @@ export const CEILING_MUTANTS: readonly Mutant[] = [
     from: 'of slotsOf(section)',
     to: 'of [undefined]',
     test: [STORE_TEST, 'let GrowthMeter measure a busy key despite a larger, imported key in its section'],
-  }),
-  mutant('downgrade-drops-own-ceilings', {
-    rule: 'rule 42: a snapshot for an older seqctl bounds every counter',
-    file: 'store/snapshot/source-downgrade.ts',
-    from: 'highestOf(maxSeq, ceilings)',
-    to: 'maxSeq',
-    test: [STORE_TEST, 'in a snapshot for an older seqctl'],
   }),
   mutant('unused-section-ignores-own-ceilings', {
     rule: 'rule 42: a section with own ceilings has been used, whatever its base',

@@ -49,13 +49,6 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     to: 'state.takeTouched(); state.blocksChangedSince = () => []; return state;',
     test: [CACHE_TEST, 'receives changes from before the store restored a snapshot'],
   }),
-  mutant('sparse-pages-below-their-level', {
-    rule: 'a new format is written only at its cluster level',
-    file: 'alloc/ownership.ts',
-    from: 'this.#clusterLevel >= SPARSE_PAGES_LEVEL',
-    to: 'true',
-    test: [BATCH_TEST, 'sends only pages that 0.2.0 reads'],
-  }),
   mutant('counters-dropped-while-fetched', {
     rule: 'a planned move makes no uid jump: the holder keeps its counters while a successor is fetching them',
     file: 'alloc/handoff/sender.ts',

@@ -4,7 +4,7 @@ import { STORE_MUTANTS } from './store-mutants.js';
 
 const SCENARIOS = '../sim/mistakes.test.ts';
 
-/** The faults of release 0.2.0, put back one at a time. The simulator's runs of mistakes must find each of them. */
+/** Faults that an operator's mistake would expose. The simulator's runs of mistakes must find each of them. */
 export const MISTAKE_MUTANTS: readonly Mutant[] = [
   simulated('foreign-table-keeps-its-numbers', 'accepts no number from a starting node of another cluster'),
   simulated('set-map-ids-are-not-enforced', 'accepts no number from another cluster at the seeds of a set'),

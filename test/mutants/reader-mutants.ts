@@ -160,14 +160,4 @@ export const READER_MUTANTS: readonly Mutant[] = [
       'raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress',
     ],
   }),
-  mutant('lowering-below-level', {
-    rule: 'no command reaches a member that cannot read it',
-    file: 'store/api/placement-service.ts',
-    from: "node.level.requireLevel(LOWERING_LEVEL, 'lowering the write timeout');",
-    to: ';',
-    test: [
-      'store/api/placement-service.test.ts',
-      'raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress',
-    ],
-  }),
 ];

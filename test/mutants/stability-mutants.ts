@@ -227,11 +227,4 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['alloc/handoff/releaser.test.ts', 'does not merge quiet and non-quiet sections in toRanges()'],
   }),
-  mutant('quiet-below-its-level', {
-    rule: 'a quiet release needs cluster level 3',
-    file: 'store/api/store-service.ts',
-    from: '&& node.state.level >= QUIET_LEVEL',
-    to: '',
-    test: ['store/api/store-service.test.ts', 'marks sections as quiet only from cluster level 3'],
-  }),
 ];

@@ -415,7 +415,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: ['store/storage/raft-storage.test.ts', 'DiskStorage refuses to open when a state record was changed'],
   }),
   mutant('level-data-without-a-guard', {
-    rule: 'levels: 0.1.0 must refuse the data of a cluster that has risen, and not call it damaged',
+    rule: 'levels: a release without levels must refuse the data of a cluster that has risen, and not call it damaged',
     file: 'store/storage/raft-storage.ts',
     from: "return [put('identity', encodeGuard(identity)),",
     to: "return [put('identity', encodeIdentity(identity)),",

@@ -49,7 +49,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('level-older-alloc-renews', {
     rule: 'levels: an AllocSvr that does not know the level gets no lease',
     file: 'store/cluster-level.ts',
-    from: 'if (knownLevel < level)',
+    from: 'if (error !== undefined)',
     to: 'if (false)',
     test: ['store/cluster-level.test.ts', 'rejects an AllocSvr that does not support it, with upgrade advice'],
   }),
@@ -121,7 +121,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('level-older-store-is-believed', {
     rule: 'levels: a store that does not know the level is refused',
     file: 'store/peer/handshake.ts',
-    from: 'if (knownLevel < level())',
+    from: 'if (error !== undefined)',
     to: 'if (false)',
     test: ['store/peer/handshake.test.ts', 'rejects a peer that is too old for the cluster level with oldProgram'],
   }),
@@ -131,13 +131,6 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     from: 'if (!partial.hash.digest().equals(offer.sha256))',
     to: 'if (false)',
     test: ['store/peer/snapshot-receiver.test.ts', 'throws PROTOCOL and discards the snapshot on a sha256 mismatch'],
-  }),
-  mutant('level-notes-for-everybody', {
-    rule: 'levels: 0.1.0 ends a stream that brings a frame it does not know',
-    file: 'store/peer/transport.ts',
-    from: 'if (this.#knowsLevels(id))',
-    to: 'if (true)',
-    test: ['store/peer/transport.test.ts', 'sends level notes to current peers, but not to release 0.1.0'],
   }),
   mutant('failed-snapshot-kept', {
     rule: 'a snapshot transfer that has failed frees its memory',
@@ -194,13 +187,6 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     to: 'return isReplaced &&',
     test: ['store/state/keys.test.ts', 'is true after a restore or recovery, even once the audit trail has wrapped'],
   }),
-  mutant('slots-beside-old-member', {
-    rule: 'key slots are committed only when every member knows them',
-    file: 'store/bootstrap.ts',
-    from: 'level < KEYS_LEVEL',
-    to: 'false',
-    test: ['store/bootstrap.test.ts', 'commits key slots and the write timeout only'],
-  }),
   mutant('slots-served-by-two-sets', {
     rule: 'a set that joins a map stops serving keys',
     file: 'store/state/state-machine.ts',
@@ -221,13 +207,6 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     from: 'writeTimeoutMs < committedMs',
     to: 'false',
     test: ['store/state/keys.test.ts', 'can only be raised'],
-  }),
-  mutant('write-timeout-below-level', {
-    rule: 'no command reaches a member that cannot read it',
-    file: 'store/api/placement-service.ts',
-    from: "node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');",
-    to: '',
-    test: ['store/api/placement-service.test.ts', 'append nothing to the log if the cluster level is too low'],
   }),
   mutant('rehearsal-with-a-set-map', {
     rule: 'rule 38: a rehearsal never leads its callers to another set',

@@ -29,10 +29,7 @@ export class AllocHost implements SavedCounters {
   incarnation: Incarnation | undefined;
   isUpgraded = false;
   isDraining = false;
-  lacksReservations = false;
-  /** Imitates release 0.5.0, which takes no part in probing. */
-  lacksProbes = false;
-  /** Imitates release 0.2.0, which accepts calls for any cluster until it has registered. */
+  /** Imitates a faulty node, which accepts calls for any cluster until it has registered. */
   acceptsAnyClusterAtStart = false;
   /** Change it only while the process is down. */
   port = 1;
@@ -116,7 +113,7 @@ export class AllocHost implements SavedCounters {
         standbyRenewEveryMs: 2 * renewEveryMs,
         raiseAheadMs,
         clock: process.clock,
-        wire: { ...simWire(process, net, listeners, this), ...(this.lacksProbes && { probe: undefined }) },
+        wire: simWire(process, net, listeners, this),
         random: process.random,
         observe: (event) => witness.onAllocEvent(this, event),
         onFatal,

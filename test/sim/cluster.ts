@@ -86,7 +86,6 @@ export class SimCluster implements Witness {
     this.net = new SimNet(this.world);
     this.recorder = new Recorder(this.world, (operation) => listener.onOperation(operation));
     this.net.onUnheard = (sentMs, path, request) => this.recorder.unheard(sentMs, path, request);
-    this.net.onIgnoredColumns = () => this.reached('wire.reservationAtOlderServer');
     this.reading = new ReadingCheck({
       nowMs: () => this.world.nowMs,
       report: (why) => listener.onMissed(why),
@@ -185,8 +184,7 @@ export class SimCluster implements Witness {
 
   /** The write timeout at bootstrap. */
   get firstWriteTimeoutMs(): number {
-    const { isFoundedByOlder, sync } = this.options;
-    return isFoundedByOlder === true || sync === undefined ? DEFAULT_WRITE_TIMEOUT_MS : sync.writeTimeoutMs;
+    return this.options.sync?.writeTimeoutMs ?? DEFAULT_WRITE_TIMEOUT_MS;
   }
 
   /** No AllocSvr will hand out a number with a shorter write timeout. */
@@ -371,9 +369,8 @@ export class SimCluster implements Witness {
       const cursors = counters.map((counter) => this.reading.addCursor(`${name} (${style})`, counter));
       this.apps.push(new AppHost(name, this, (app) => runReader(app, style, cursors)));
     }
-    // With large sections no client calls uid 1, so only takeovers move it. Polling an older server would be too
-    // costly.
-    if (sync.hasCrowd !== true || this.options.uidsPerSection < 100 || this.options.isFoundedByOlder === true) return;
+    // With large sections no client calls uid 1, so only takeovers move it.
+    if (sync.hasCrowd !== true || this.options.uidsPerSection < 100) return;
     const crowd = Array.from({ length: UNSPREAD_WATCHES_MAX + 10 }, () => this.reading.addCursor('crowd', 1n));
     this.apps.push(new AppHost('crowd', this, (app) => runReader(app, 'follow', crowd)));
   }
@@ -413,7 +410,7 @@ export class SimCluster implements Witness {
       electionMinMs,
       keepLogEntries,
       keySlots: options.keys?.enableAtMs === undefined ? keySlotsOf(options) : undefined,
-      writeTimeoutMs: options.isFoundedByOlder === true ? undefined : options.sync?.writeTimeoutMs,
+      writeTimeoutMs: options.sync?.writeTimeoutMs,
       clusterId: CLUSTER_ID,
       isFoundedByOlder: options.isFoundedByOlder === true,
     };
@@ -502,10 +499,7 @@ export class SimCluster implements Witness {
         listeners: this.#listeners,
         witness: this,
       };
-      const host = new AllocHost(`a${place + 1}`, this.newMachine(), parts);
-      host.lacksReservations =
-        this.options.isFoundedByOlder === true && this.options.sync !== undefined && place % 2 === 1;
-      return host;
+      return new AllocHost(`a${place + 1}`, this.newMachine(), parts);
     });
   }
 

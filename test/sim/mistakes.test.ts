@@ -23,7 +23,7 @@ const TWO_SETS: Partial<SimOptions> = {
   mistakes: { setCount: 2, count: 0, membersHaveKeySlots: true },
 };
 
-/** Release 0.2.0 fails every row. The mutants in test/mutants/mistake-mutants.ts show that each can still fail. */
+/** The mutants in test/mutants/mistake-mutants.ts show that each row can fail. */
 const SCENARIOS: readonly (readonly [title: string, kind: MistakeKind, seeds: readonly number[]])[] = [
   ['accepts no number from a starting node of another cluster', 'strangerAtAddresses', [14, 19]],
   ['accepts no number from another cluster at the seeds of a set', 'strangerAtAddresses', [2, 4, 8]],

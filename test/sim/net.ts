@@ -29,8 +29,6 @@ export class SimNet {
    * was sent, its method path and its request.
    */
   onUnheard: (sentMs: number, path: string, request: unknown) => void = () => undefined;
-  /** Called when a server of release 0.1.0 ignores the reservation columns of a frame. */
-  onIgnoredColumns: () => void = () => undefined;
   /** Only `admitted` can reach `host`. This is not a fault, so healAll() leaves it in place. */
   firewall: { readonly host: string; readonly admitted: string } | undefined;
   readonly #random: SeededRandom;

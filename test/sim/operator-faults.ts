@@ -1,5 +1,5 @@
 import { SeqError } from '../../src/base/errors.js';
-import { LOWERING_LEVEL } from '../../src/model/cluster-level.js';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { parseAllocId, toSectionId } from '../../src/model/ids.js';
 import { keySectionCountOf } from '../../src/model/keys.js';
 import type { SeededRandom } from '../harness/seeded-random.js';
@@ -87,11 +87,7 @@ export class OperatorFaults {
    */
   raiseLevel(): boolean {
     const { stores, leader, world } = this.#cluster;
-    if (leader === undefined || leader.state.level > 0) return false;
-    for (const host of this.#cluster.allocs.filter(({ lacksReservations }) => lacksReservations)) {
-      host.lacksReservations = false;
-      this.#cluster.down(host, 100, () => host.drain());
-    }
+    if (leader === undefined || leader.state.level === NEWEST_LEVEL) return false;
     const older = stores.filter(({ isUp, isFirstRun }) => isUp && isFirstRun);
     for (const [at, host] of older.entries())
       world.after(
@@ -148,12 +144,7 @@ export class OperatorFaults {
   lowerWriteTimeout(random: SeededRandom, network: NetworkFaults): boolean {
     const cluster = this.#cluster;
     const { leader, world, firstWriteTimeoutMs } = cluster;
-    if (
-      leader === undefined ||
-      leader.state.level < LOWERING_LEVEL ||
-      firstWriteTimeoutMs >= RAISED_WRITE_TIMEOUT_MAX_MS
-    )
-      return false;
+    if (leader === undefined || firstWriteTimeoutMs >= RAISED_WRITE_TIMEOUT_MAX_MS) return false;
     const change = (type: 'raiseWriteTimeout' | 'lowerWriteTimeout', writeTimeoutMs: number): void =>
       cluster.ask(type, (at) => at.propose({ type, writeTimeoutMs, reason: 'operator', atMs: 0 }));
     const isLowering = leader.state.cluster?.grantMs !== undefined;

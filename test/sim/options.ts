@@ -66,8 +66,8 @@ export interface SimOptions {
   /** The length of the phase in which faults are injected. */
   readonly safetyMs: number;
   /**
-   * If true, each founder first runs an older release without cluster levels, so the cluster starts at level 0. Older
-   * saved runs lack this field, which means false.
+   * If true, each founder first runs the previous release, so the cluster starts at that release's level. Older saved
+   * runs lack this field, which means false.
    */
   readonly isFoundedByOlder?: boolean;
   /**
@@ -128,7 +128,7 @@ export type ReaderStyle = (typeof READER_STYLES)[number];
 
 /** The writers and readers of a run. */
 export interface SyncOptions {
-  /** Set at bootstrap. A cluster that an older program founded has the default instead. */
+  /** Set at bootstrap. */
   readonly writeTimeoutMs: number;
   /** The mean rate of each writer. */
   readonly writesPerSecond: number;

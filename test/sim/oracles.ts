@@ -1,7 +1,6 @@
 import { ceilingOf, type Ceilings, highestOf, slotsOf } from '../../src/model/ceilings.js';
 import type { SectionId, Seq } from '../../src/model/ids.js';
 import { isNewer, type Version } from '../../src/model/version.js';
-import { assignmentOf } from '../../src/store/api/store-service.js';
 import type { StoreNode } from '../../src/store/node.js';
 import { checkInvariants, type RaftView, viewOf } from '../harness/fixtures/raft-invariants.js';
 import type { AllocHost } from './alloc-host.js';
@@ -232,7 +231,6 @@ export class Oracles {
       return { epoch, base, maxSeq, ceilings, highest };
     });
     if (hasEqualCeilings(state.sections)) this.#reached?.('sections.equalCeilings');
-    this.#checkOlderAlloc(state);
   }
 
   /** Checks that an own ceiling never decreases. It may disappear only if maxSeq covers it. */
@@ -242,23 +240,6 @@ export class Oracles {
       if (!slotsOf(after).includes(slot)) this.#reached?.('ceilings.folded');
       if (ceilingOf(after, slot) < ceiling)
         this.#report('wentBack', `section ${section}: the own ceiling ${ceiling} of slot ${slot} is lost`);
-    }
-  }
-
-  /**
-   * Asks for windows as a returning AllocSvr of 0.2.0 would, which states no cluster level and starts every key at
-   * `base`.
-   */
-  #checkOlderAlloc(state: StoreNode['state']): void {
-    for (const [section, { owner, ceilings }] of state.sections.entries()) {
-      if (owner === undefined || ceilings === undefined) continue;
-      const windows = assignmentOf({ state }, owner)?.windows ?? [];
-      if (
-        windows.some(
-          ({ firstSection, sectionCount }) => firstSection <= section && section < firstSection + sectionCount,
-        )
-      )
-        this.#report('ceiling', `an AllocSvr of 0.2.0 would serve section ${section} without its own ceilings`);
     }
   }
 }

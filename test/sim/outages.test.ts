@@ -136,12 +136,6 @@ describe('outages of a simulated cluster', function () {
       await expectNoMove(outage);
     });
 
-    it('an owner of release 0.5.0', async () => {
-      const outage = await started({}, ({ allocs }) => (allocs[0]!.lacksProbes = true));
-      outage.block(outage.owner);
-      await expectNoMove(outage);
-    });
-
     it('a paused arbiter', async () => {
       const outage = await started();
       outage.cluster.mayPauseArbiter = true;

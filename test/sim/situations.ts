@@ -73,7 +73,6 @@ export const SITUATIONS: readonly string[] = [
   'timeout.raisedWhileLowering',
   'watch.heartbeat',
   'watch.spread',
-  'wire.reservationAtOlderServer',
   'writer.advanced',
   'writer.committedBehindReader',
   'writer.died',

@@ -1,6 +1,6 @@
 import { optional, SeqError } from '../../src/base/errors.js';
 import { arbiterRole } from '../../src/daemon/arbiter.js';
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
+import { NEWEST_LEVEL, OLDEST_LEVEL } from '../../src/model/cluster-level.js';
 import type { Geometry } from '../../src/model/geometry.js';
 import type { KeySlots } from '../../src/model/keys.js';
 import type { LeaseTerms } from '../../src/model/lease.js';
@@ -181,7 +181,7 @@ export class StoreHost {
         heartbeatMs,
         electionMinMs,
         keepLogEntries,
-        knownLevel: isFoundedByOlder && this.isFirstRun ? 0 : NEWEST_LEVEL,
+        knownLevel: isFoundedByOlder && this.isFirstRun ? OLDEST_LEVEL : NEWEST_LEVEL,
         levelNotes: { file: this.#levelNotes, notes: await this.#levelNotes.read() },
         build: BUILD,
         makeArbiter: (node) => arbiterRole(node, { clock: process.clock, onFatal }),

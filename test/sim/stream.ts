@@ -1,6 +1,5 @@
 import { EventEmitter } from 'node:events';
 import { type Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
-import type { OpsFrame } from '../../src/rpc/codec/exchange.js';
 import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { UnheardFrames } from './unheard-frames.js';
 import { encode, type Ends, hostOf, type SimChannel, type SimServer, statusError, type StreamHandler } from './wire.js';
@@ -316,12 +315,6 @@ export function openStream(
   return client;
 }
 
-function frameAsReadBy({ dialect, net }: Ends, frame: OpsFrame): OpsFrame {
-  if (dialect.lacksReservations !== true || frame.kinds === undefined) return frame;
-  net.onIgnoredColumns();
-  return { ...frame, kinds: undefined, reservationIds: undefined };
-}
-
 function serverOf({ stream }: { readonly stream: ServerStream & { ends?: Ends } }): Ends {
   return stream.ends as Ends;
 }
@@ -407,7 +400,7 @@ function accept(parts: {
         if (stream.destroyed) return;
         unheard?.taken(bytes);
         const message = definition.requestDeserialize(bytes);
-        stream.emit('data', unheard === undefined ? message : frameAsReadBy(server.ends, message as OpsFrame));
+        stream.emit('data', message);
       }),
     onBroken: broken,
   });

@@ -19,15 +19,11 @@ const FIELD_OF_LATER = Buffer.from([0xfa, 0x7d, 0x03, 0x6e, 0x65, 0x77]);
 export interface Dialect {
   /** The process runs a later version of the program, whose messages have an extra field. */
   readonly isUpgraded: boolean;
-  /** The process imitates release 0.1.0: it lacks the methods for readers, and ignores their columns in a frame. */
-  readonly lacksReservations?: boolean;
   /** The process ignores the headers that name the target of a call. */
   readonly ignoresTarget?: boolean;
   /** Sees each response that the process sends on a Watch stream. */
   onWatchResponse?(response: WatchCountersResponse): void;
 }
-
-const RESERVATION_METHODS = /SeqService\/(Reserve|Settle|Stable|Watch)$/;
 
 /** All listening servers, by `host:port`. */
 export type Listeners = Map<string, SimServer>;
@@ -92,9 +88,7 @@ export class SimServer implements RpcServer {
   methodAt(
     path: string,
   ): { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown } | undefined {
-    return this.ends.dialect.lacksReservations === true && RESERVATION_METHODS.test(path)
-      ? undefined
-      : this.#methods.get(path);
+    return this.#methods.get(path);
   }
 
   /** The headers of a call as this server reads them. */

@@ -83,7 +83,6 @@ export class SectionCounters {
   readonly #defaultSeq: Seq;
   /** `undefined` until the first page is encoded. The format then stays, because hashes and sent pages depend on it. */
   #chosenFormat: PageFormat | undefined;
-  readonly #mayBeSparse: (() => boolean) | undefined;
   /** The high 32 bits of the distances that have any. */
   #high: SlotWords | undefined;
   /** Installed pages that are decoded on first use, so that unused pages add no time to a handoff. */
@@ -98,8 +97,7 @@ export class SectionCounters {
   /**
    * `maxSeq` must be committed. The slots are [0, uidCount). `installed` holds the previous owner's counters, all at or
    * below `base`; without it every counter starts at `base`. For the slots in `ceilings`, the larger of `base` and the
-   * own ceiling takes the place of `base`. `epoch` is only passed on to `hot`. `mayBeSparse` says whether
-   * every node of the cluster can read SPARSE_UID_PAGES.
+   * own ceiling takes the place of `base`. `epoch` is only passed on to `hot`.
    */
   constructor(options: {
     readonly uidCount: number;
@@ -109,7 +107,6 @@ export class SectionCounters {
     readonly epoch?: Epoch;
     readonly isKeySection?: boolean | undefined;
     readonly installed?: CounterPages | undefined;
-    readonly mayBeSparse?: (() => boolean) | undefined;
   }) {
     const { uidCount, epoch = 0, ceilings, installed, isKeySection = false } = options;
     assert(
@@ -117,7 +114,6 @@ export class SectionCounters {
       'installed pages have the format of their section',
     );
     this.#chosenFormat = isKeySection ? KEY_PAGES : undefined;
-    this.#mayBeSparse = options.mayBeSparse;
     assert(options.base <= options.maxSeq, 'base <= maxSeq');
     this.#maxSeq = options.maxSeq;
     this.#sharedMax = options.base;
@@ -176,9 +172,7 @@ export class SectionCounters {
 
   get #format(): PageFormat {
     this.#chosenFormat ??=
-      this.hot.residentCount * UIDS_PER_SPARSE_COUNTER <= this.uidCount && this.#mayBeSparse?.()
-        ? SPARSE_UID_PAGES
-        : UID_PAGES;
+      this.hot.residentCount * UIDS_PER_SPARSE_COUNTER <= this.uidCount ? SPARSE_UID_PAGES : UID_PAGES;
     return this.#chosenFormat;
   }
 

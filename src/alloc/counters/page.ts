@@ -47,8 +47,8 @@ export const KEY_PAGES: PageFormat = {
 };
 
 /**
- * The format of a uid section with few counters, from cluster level SPARSE_PAGES_LEVEL. Random uids touch most pages of
- * UID_PAGES with one or two counters each, which then cost a hash and hundreds of zeros.
+ * The format of a uid section with few counters. Random uids touch most pages of UID_PAGES with one or two counters
+ * each, which then cost a hash and hundreds of zeros.
  */
 export const SPARSE_UID_PAGES: PageFormat = {
   domain: 'seqsvr sparse counters 1',
@@ -56,7 +56,6 @@ export const SPARSE_UID_PAGES: PageFormat = {
   skip: 'count',
   sparseCountMax: Number.POSITIVE_INFINITY,
 };
-export const SPARSE_PAGES_LEVEL = 3;
 
 export function formatOf({
   isKeySection,

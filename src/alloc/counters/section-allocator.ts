@@ -44,10 +44,6 @@ export interface AllocatorOptions {
   readonly raiseAheadMs?: number | undefined;
   /** The previous owner's counters. Without them, every counter starts at `base`. */
   readonly installed?: CounterPages | undefined;
-  /** Whether the cluster level allows SPARSE_UID_PAGES. By default it does not. */
-  readonly mayBeSparse?: (() => boolean) | undefined;
-  /** Whether the cluster level allows own ceilings. By default it does not. */
-  readonly mayHaveCeilings?: (() => boolean) | undefined;
   readonly clock: Clock;
   readonly raiser: RaiseScheduler;
 }
@@ -70,8 +66,7 @@ export class SectionAllocator {
   readonly #counters: SectionCounters;
   readonly #prealloc: Preallocator;
   /** `undefined` for uids, and for keys until the cluster level allows own ceilings. */
-  #own: OwnCeilings | undefined;
-  readonly #openOwn: (() => OwnCeilings | undefined) | undefined;
+  readonly #own: OwnCeilings | undefined;
   readonly #clock: Clock;
   readonly #raiser: RaiseScheduler;
   #state: 'open' | 'sealed' | 'lost' = 'open';
@@ -103,7 +98,6 @@ export class SectionAllocator {
       raiseAheadMs = DEFAULT_RAISE_AHEAD_MS,
       installed,
       isKeySection,
-      mayBeSparse,
       clock,
     } = options;
     this.section = options.section;
@@ -116,14 +110,14 @@ export class SectionAllocator {
       epoch: this.epoch,
       installed,
       isKeySection,
-      mayBeSparse,
     });
     this.#prealloc = new Preallocator({ raiseBy, aheadMs: raiseAheadMs, trueMax: base, nowMs: clock.nowMs() });
     this.#callRate = new CallRate(clock.nowMs());
     this.#clock = clock;
     this.#raiser = options.raiser;
-    this.#openOwn = isKeySection ? ownCeilingsOpener(options, this.#counters) : undefined;
-    this.#own = this.#openOwn?.();
+    this.#own = isKeySection
+      ? new OwnCeilings({ counters: this.#counters, ceilings, raiseBy, aheadMs: raiseAheadMs, clock })
+      : undefined;
     this.#setLimits();
   }
 
@@ -412,7 +406,6 @@ export class SectionAllocator {
   #measure(): void {
     const nowMs = this.#clock.nowMs();
     this.#prealloc.sample({ trueMax: this.sharedMax, nowMs });
-    this.#own ??= this.#openOwn?.();
     this.#own?.sample(nowMs);
     this.#setLimits();
   }
@@ -466,13 +459,4 @@ export class SectionAllocator {
     this.#waiters = NO_WAITERS;
     for (const waiter of waiters) waiter.wake();
   }
-}
-
-/** The returned function gives `undefined` while the cluster level allows no own ceilings. */
-function ownCeilingsOpener(options: AllocatorOptions, counters: SectionCounters): () => OwnCeilings | undefined {
-  const { ceilings, raiseBy, raiseAheadMs: aheadMs = DEFAULT_RAISE_AHEAD_MS, mayHaveCeilings, clock } = options;
-  return () =>
-    ceilings !== undefined || mayHaveCeilings?.()
-      ? new OwnCeilings({ counters, ceilings, raiseBy, aheadMs, clock })
-      : undefined;
 }

@@ -17,7 +17,7 @@ import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS } fr
 export const INSTALL_LIMIT_MS = 1_000;
 /** That wait is counted in timer ticks, so that a pause of this process does not count against the holder. */
 const TICK_MS = 100;
-/** The size that a pull aims at. An owner before release 0.3.0 seals all sections of a pull at once. */
+/** The size that a pull aims at. */
 const PULL_BYTES = 8 * BATCH_BYTES;
 /** The most by which a pull may be larger than the previous one, whose sections may not have been typical. */
 const PULL_GROWTH_MAX = 4;

@@ -293,8 +293,8 @@ function checkFile(file: string, isStrict: boolean): CheckedFile {
 /** Loads the TLS and token files as a starting node does. It skips those that only the node's machine or user has. */
 function tlsProblems(file: string, tls: NodeConfig['tls']): ConfigProblem[] {
   const loaders = {
-    tls: () => tls && new TlsIdentity(readTls(tls), { allowsNoRoots: true }),
-    'tls.peer': () => tls?.peer && new TlsIdentity(readTls(tls.peer), { allowsNoRoots: true }),
+    tls: () => tls && new TlsIdentity(readTls(tls)),
+    'tls.peer': () => tls?.peer && new TlsIdentity(readTls(tls.peer)),
     'tls.tokens': () => tls?.tokens && parseTokens(readTextFile(tls.tokens), tls.tokens),
   };
   return Object.entries(loaders).flatMap(([key, load]) => {

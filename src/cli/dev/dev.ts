@@ -8,7 +8,6 @@ import { messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { requireDependencies } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
-import { isMistakenPortVariable, PORT_VARIABLE_ADVICE } from '../../daemon/port-variable.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
@@ -85,7 +84,6 @@ export async function dev(args: DevOptions, output: Output): Promise<number> {
   quietGrpc();
   requireDependencies();
   checkPort(args.port);
-  if (isMistakenPortVariable(args.port)) output.talk(`warning: ${PORT_VARIABLE_ADVICE}`);
   const options = { ...args, data: checkDataDir(args.data) };
   const pidPath = join(options.data, 'pid');
   // Check for a second instance first. Otherwise the error would only report that the port is in use.

@@ -4,13 +4,7 @@ import type { NodeConfig } from '../../config/config.js';
 import type { Finding, DoctorResult } from '../../daemon/alarms.js';
 import type { DependencyFinding, http2DefectOf } from '../../daemon/dependency-floors.js';
 import { sectionCountOf } from '../../model/geometry.js';
-import {
-  DEFAULT_LEASE_TERMS,
-  DRIFT_MAX_PPM,
-  FORMER_DEFAULT_LEASE_MS,
-  type LeaseTerms,
-  waitMsOf,
-} from '../../model/lease.js';
+import { DEFAULT_LEASE_TERMS, DRIFT_MAX_PPM, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { CHRONY_SLEW_PPM, type TimeDaemon } from './time-daemon.js';
 
 /** A disk that honours fsync cannot write and sync a block faster than this, unless its cache is battery-backed. */
@@ -141,10 +135,7 @@ export function checkDrift(lease: LeaseTerms, daemon: TimeDaemon | undefined, is
       what,
       todo: `let it correct more slowly: the drift of a lease is at most ${percent(DRIFT_MAX_PPM)}`,
     };
-  // A higher drift lengthens failover, so also suggest replacing the old default lease with the shorter new one.
-  const isFormerDefault = lease.leaseMs === FORMER_DEFAULT_LEASE_MS && neededPpm === DEFAULT_LEASE_TERMS.driftPpm;
-  const shorter = isFormerDefault ? `--lease ${formatDuration(DEFAULT_LEASE_TERMS.leaseMs)} ` : '';
-  const command = `'seqctl lease set ${shorter}--drift ${percent(neededPpm)}'`;
+  const command = `'seqctl lease set --drift ${percent(neededPpm)}'`;
   const todo = isCommitted
     ? `${command} covers it`
     : `set drift to ${percent(neededPpm)} before the cluster is founded; for an existing cluster, run ${command}`;

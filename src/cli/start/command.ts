@@ -28,7 +28,7 @@ export const startCommand = defineNoun({
       requiresArg: true,
       hasVariable: true,
     },
-    combined: { type: 'boolean', describe: 'Fail unless --config names both a store and an AllocSvr' },
+    combined: { type: 'boolean', describe: 'Run a store and an AllocSvr in one process' },
     ...PROCESS_OPTIONS,
     worker: {
       type: 'string',

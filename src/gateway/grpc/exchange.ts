@@ -10,8 +10,6 @@ import type { ReplyBuilder } from '../../service/reply-builder.js';
 export const OPEN_FRAMES_MAX = 256;
 /** The longest that a result waits for the other results of its frame, whose owners may be slow or dead. */
 export const GATHER_MS = 10;
-/** A stream ends this long after its last reply. Clients before 0.4.0 drop replies that arrive with its end. */
-export const LAST_REPLY_MS = 100;
 
 interface ExchangeRelayOptions {
   readonly clock: Clock;
@@ -44,7 +42,6 @@ export class ExchangeRelay {
   #isEnding = false;
   /** The error with which the stream ends once its frames are answered. */
   #farewell: SeqError | undefined;
-  #cancelFarewell: (() => void) | undefined;
   #isClosed = false;
 
   constructor(call: OpsServerStream, options: ExchangeRelayOptions) {
@@ -133,15 +130,13 @@ export class ExchangeRelay {
       this.#call.end();
     } else if (this.#farewell !== undefined) {
       this.#stream.pause();
-      if (this.#frames.size === 0)
-        this.#cancelFarewell ??= this.#options.clock.after(LAST_REPLY_MS, () => this.refuse(this.#farewell));
+      if (this.#frames.size === 0) this.refuse(this.#farewell);
     } else if (this.#isFull || this.#frames.size >= OPEN_FRAMES_MAX) this.#stream.pause();
     else this.#stream.resume();
   }
 
   #close(): void {
     this.#isClosed = true;
-    this.#cancelFarewell?.();
     for (const { cancelTimer } of this.#frames.values()) cancelTimer?.();
     this.#options.onClosed();
   }

@@ -15,7 +15,7 @@ export class GatewayRoutes {
   readonly #sets: SetConnections;
   readonly #address: string;
 
-  /** Only clients before release 0.3.0 dial `address`. Later ones keep to their endpoints. */
+  /** `address` names the gateway in its tables. The Node client keeps to its own endpoints instead. */
   constructor(sets: SetConnections, address: string) {
     this.#sets = sets;
     this.#address = address;

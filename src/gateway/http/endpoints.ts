@@ -143,7 +143,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
         description:
           'Changes whenever a writer settles, and with the owner. ' +
           'After a change, records in (cursor, latest] may be shown early, ' +
-          'but only `stable` may be saved as the cursor. Absent if the owner is older than release 0.3.0.',
+          'but only `stable` may be saved as the cursor.',
       },
     },
     optionalInResponse: ['stable', 'token'],

@@ -12,7 +12,7 @@ export const REDIS_VERSION = '7.2.0';
 export function info(_words: Words, { host: { backend, drain } }: Session): Reply {
   const table = backend?.table();
   const identity = backend && table && nodeIdentityOf(table, backend.setMap());
-  // The libraries take a ready node without an identity for an older release, and would use it unchecked.
+  // The libraries cannot check a node without an identity, so it is not ready for them.
   const isReady = table !== undefined && unreadinessOf(backend, drain) === undefined;
   const isPrimary = isReady && backend?.isActive() === true;
   const cluster = identity === undefined ? [] : identityLines(identity);

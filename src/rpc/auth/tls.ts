@@ -31,14 +31,10 @@ export class TlsIdentity {
   /** The defects of the initial material. Its readable parts are in use. */
   readonly problems: readonly string[];
 
-  /**
-   * Throws INVALID_ARGUMENT if OpenSSL rejects the certificate and key, or if no root can be read. `allowsNoRoots` lets
-   * a node start with unusable roots and trust no peer, as it did in earlier releases.
-   */
-  constructor(material: TlsMaterial, { allowsNoRoots = false }: { readonly allowsNoRoots?: boolean } = {}) {
+  /** Throws INVALID_ARGUMENT if OpenSSL rejects the certificate and key, or if no root can be read. */
+  constructor(material: TlsMaterial) {
     const usable = usableMaterial(material);
-    const isAccepted = usable.hasRoot || (allowsNoRoots && material.ca.includes('-----BEGIN CERTIFICATE-----'));
-    if (!isAccepted) throw invalidMaterial(usable.problems.join('; '));
+    if (!usable.hasRoot) throw invalidMaterial(usable.problems.join('; '));
     this.problems = usable.problems;
     this.#material = usable.material;
     this.#context = contextOf(usable);

@@ -70,7 +70,7 @@ export interface OpsFrame extends FrameHeader {
 
 /** A frame of operations as a client builds it. */
 export interface OutgoingFrame extends FrameHeader {
-  /** Not sent if the frame has keys, so that a server of release 0.1.0 cannot count a key for a uid. */
+  /** Not sent if the frame has keys, so that no receiver can count a key for a uid. */
   readonly uids: ColumnBuffer;
   readonly keys?: TextColumnBuffer | undefined;
   /** Values of OP_KIND, 4 bytes wide. */

@@ -206,7 +206,7 @@ export function tableToWire(table: RoutingTable): common.RoutingTable {
   return wire;
 }
 
-/** Key sections have a field of their own, because release 0.1.0 rejects `runs` that exceed the geometry. */
+/** Key sections have a field of their own, because `runs` describe only the uids of the geometry. */
 function convertTable(table: RoutingTable): common.RoutingTable {
   const { uids, keys } = splitRanges(table);
   return {

@@ -4,7 +4,7 @@ import type { Observer } from '../../base/observer.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import type { ActiveAlarms } from '../../model/alarms.js';
 import { isReasonFor } from '../../model/audit-reason.js';
-import { NEWEST_LEVEL } from '../../model/cluster-level.js';
+import { NEWEST_LEVEL, outdatedNodeError } from '../../model/cluster-level.js';
 import { type Incarnation, parseName } from '../../model/ids.js';
 import { keySectionCountOf } from '../../model/keys.js';
 import { alarmsToWire, disarm, leaseTermsToWire, versionToWire } from '../../rpc/codec/model.js';
@@ -130,7 +130,9 @@ export function storeAdminService(parts: AdminParts): Service {
       saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(
         ({ clusterId, knownLevel }, stream) => {
           requireCluster(clusterId, node.identity.clusterId);
-          source.send(stream, (error) => handlers.refuse(stream, error), knownLevel);
+          const outdated = outdatedNodeError('this seqctl', { knownLevel, level: node.state.level });
+          if (outdated !== undefined) throw outdated;
+          source.send(stream, (error) => handlers.refuse(stream, error));
         },
       ),
     },

@@ -2,7 +2,6 @@ import type { Clock } from '../../base/clock.js';
 import { invalid, optional, SeqError, show } from '../../base/errors.js';
 import { activeAllocsOf } from '../../model/active.js';
 import { highestOf } from '../../model/ceilings.js';
-import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { sectionCountOf } from '../../model/geometry.js';
 import { parseAllocId, toSectionId } from '../../model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots, KEY_BUMP_MAX, servedKeySlotsOf } from '../../model/keys.js';
@@ -24,7 +23,7 @@ import type { LeaseAuthority, PlacementPort, PlannedMove } from '../arbiter-port
 import type { StoreNode } from '../node.js';
 import { mayHaveLostEntries } from '../snapshot/restart-state.js';
 import type { AuditInfo, Command } from '../state/command.js';
-import { IMPORTS_LEVEL, SPANS_MAX } from '../state/imports.js';
+import { SPANS_MAX } from '../state/imports.js';
 import { refusalError, type ApplyResult } from '../state/result.js';
 import { refuseKeySlots } from '../state/state-machine.js';
 import type { Cluster, Section } from '../state/state.js';
@@ -184,7 +183,7 @@ class PlacementHandlers {
     const { version, geometry, keySlots, raiseBy } = this.#cluster;
     if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined)
       throw invalid(`there is no AllocSvr ${show(allocId)}`);
-    // Key sections are listed apart, because the seqctl of release 0.1.0 would show them as uids.
+    // Key sections are listed apart, because they have no uids.
     const firstKeySection = sectionCountOf(geometry);
     const limit = firstSection === undefined ? Number.POSITIVE_INFINITY : RANGES_PER_PAGE;
     const { views: sections, end } = viewsOf(state.sections, {
@@ -221,14 +220,11 @@ class PlacementHandlers {
     return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
 
-  async rebalance({ isDryRun, reason, listsKeys = false }: wire.RebalanceRequest): Promise<wire.RebalanceResponse> {
+  async rebalance({ isDryRun, reason }: wire.RebalanceRequest): Promise<wire.RebalanceResponse> {
     const { node, placement } = this.#parts;
     node.requireLeading();
-    const firstKeySection = sectionCountOf(this.#cluster.geometry);
     const moves = await placement.rebalance({ isDryRun, reason: this.#auditInfo(reason).reason });
-    // The seqctl of release 0.1.0 would wait for key sections in the list of uid sections.
-    const listed = moves.filter(({ firstSection }) => listsKeys || firstSection < firstKeySection);
-    return { moves: listed.map((move) => this.#moveToWire(move)) };
+    return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
 
   async pin({
@@ -325,7 +321,6 @@ class PlacementHandlers {
     return { sets: setMapToWire(this.#cluster.sets) };
   }
 
-  /** The level is checked BEFORE proposing, because an older member halts at a command that it does not know. */
   async enableKeys({
     slotCount,
     bump,
@@ -337,7 +332,6 @@ class PlacementHandlers {
     if (bump > KEY_BUMP_MAX) throw invalid(`a bump must be at most ${KEY_BUMP_MAX}, got ${bump}`);
     await node.confirmLeadership();
     const cluster = this.#cluster;
-    node.level.requireLevel(KEYS_LEVEL, 'enabling keys');
     const served = servedKeySlotsOf(cluster);
     if (served !== undefined && bump === 0n && (slotCount === 0 || slotCount === served.slotCount))
       return { isNew: false };
@@ -350,7 +344,6 @@ class PlacementHandlers {
 
   async retireKeys({ reason }: wire.RetireKeysRequest): Promise<wire.RetireKeysResponse> {
     await this.#parts.node.confirmLeadership();
-    // A set without slots may have members that do not know the command.
     if (this.#cluster.keySlots !== undefined) await this.#propose({ type: 'retireKeys', ...this.#auditInfo(reason) });
     return {};
   }
@@ -364,8 +357,6 @@ class PlacementHandlers {
     node.requireLeading();
     checkWriteTimeout(writeTimeoutMs);
     const isLowering = allowLower && writeTimeoutMs < grantMsOf(this.#cluster);
-    node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');
-    if (isLowering) node.level.requireLevel(LOWERING_LEVEL, 'lowering the write timeout');
     await this.#propose({
       type: isLowering ? 'lowerWriteTimeout' : 'raiseWriteTimeout',
       writeTimeoutMs,
@@ -378,7 +369,6 @@ class PlacementHandlers {
     const { node } = this.#parts;
     node.requireLeading();
     if (spans.length > SPANS_MAX) throw invalid(`a request must have at most ${SPANS_MAX} spans, got ${spans.length}`);
-    node.level.requireLevel(IMPORTS_LEVEL, 'recording imports');
     await this.#propose({ type: 'recordImport', spans });
     return {};
   }
@@ -449,7 +439,7 @@ function isAlike(one: Section | undefined, other: Section | undefined): boolean 
   );
 }
 
-/** Released tools take `base` and `maxSeq` as bounds of all counters, so both include the own ceilings. */
+/** Callers take `base` and `maxSeq` as bounds of all counters, so both include the own ceilings. */
 function viewOf(
   { owner, epoch, base, maxSeq, ceilings, next, isPinned }: Section,
   firstSection: number,

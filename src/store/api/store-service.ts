@@ -3,8 +3,7 @@ import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { wantsOneActive } from '../../model/active.js';
 import { splitAddress } from '../../model/address.js';
-import { CEILINGS_LEVEL } from '../../model/ceilings.js';
-import { QUIET_LEVEL } from '../../model/cluster-level.js';
+import { OLDEST_LEVEL, tooOldError } from '../../model/cluster-level.js';
 import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
 import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
@@ -118,10 +117,11 @@ export function storeService(parts: {
       watch: handlers.serverStream<WatchRequest, WatchResponse>((request, stream) => {
         const caller = callerFromWire(request);
         const seen = callerVersionFromWire(request.routingVersion);
+        const query = windowQueryOf(request);
         // Reject an invalid version here, because a later push has no caller to report it to.
-        callerVersionFromWire(request.windowQuery?.since);
+        callerVersionFromWire(query.since);
         confirmCurrent(node, caller).then(
-          () => watchers.add(stream, caller, seen, request.windowQuery),
+          () => watchers.add(stream, caller, seen, query),
           (error: unknown) => handlers.refuse(stream, error),
         );
       }),
@@ -166,29 +166,29 @@ async function isConfirmedLeader(node: StoreNode): Promise<boolean> {
   }
 }
 
-/** What an incarnation may serve according to the applied state. With a `query`, only one page of its windows. */
+/** One page of what an incarnation may serve according to the applied state. */
 export function assignmentOf(
   { state }: Pick<StoreNode, 'state'>,
   caller: Caller,
-  query?: WindowQuery,
+  query: WindowQuery,
 ): Assignment | undefined {
   const [table, sets] = [state.table(), state.cluster?.sets];
   if (table === undefined || sets === undefined) return undefined;
-  const { windows, page } =
-    query === undefined
-      ? { windows: state.windowsOf(caller), page: undefined }
-      : changedWindowsOf(state, caller, query);
-  // An older AllocSvr would ignore own ceilings and start those keys at `base` (allocation rule 41).
-  const understood =
-    (query?.knownLevel ?? 0) >= CEILINGS_LEVEL ? windows : windows.filter(({ ceilings }) => ceilings === undefined);
+  const { windows, page } = changedWindowsOf(state, caller, query);
   return {
     routing: tableToWire(table),
-    windows: understood.map(windowToWire),
+    windows: windows.map(windowToWire),
     page,
     incoming: state.incomingOf(caller).map(incomingToWire),
     sets: sets.version === 0 ? undefined : setMapToWire(sets),
     clusterLevel: state.level,
   };
+}
+
+/** An AllocSvr below OLDEST_LEVEL would ignore own ceilings, and start those keys at `base` (allocation rule 41). */
+function windowQueryOf({ allocId, windowQuery }: LoadRequest): WindowQuery {
+  if (windowQuery === undefined || (windowQuery.knownLevel ?? 0) < OLDEST_LEVEL) throw tooOldError(allocId);
+  return windowQuery;
 }
 
 /**
@@ -208,7 +208,7 @@ function changedWindowsOf(
     if (block < query.firstBlock) continue;
     if (windows.length >= WINDOWS_PER_PAGE) return { windows, page: { since, blocks, leaving, nextBlock: block } };
     // A drain changes every window, and the owner gets no new lease until it has read all changes.
-    const nextAllocId = since && query.acceptsLeaving ? state.plannedSuccessorOf(caller, block, value) : undefined;
+    const nextAllocId = since && state.plannedSuccessorOf(caller, block, value);
     if (nextAllocId !== undefined) {
       leaving.push({ block, nextAllocId });
       continue;
@@ -277,6 +277,9 @@ function mayBeAlive(node: StoreNode, authority: LeaseAuthority, incarnation: Inc
  */
 async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewRequest): Promise<RenewResponse> {
   const caller = callerFromWire(request);
+  const query = windowQueryOf(request);
+  const { replyCount } = request;
+  if (replyCount === undefined) throw tooOldError(caller.allocId);
   node.requireLeading();
   requireRenewable(authority, caller);
   await node.confirmLeadership();
@@ -285,7 +288,7 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   requireRenewable(authority, caller);
   node.level.admitAlloc(caller, request.knownLevel ?? 0);
   authority.recordRenewal(caller.incarnation, loadsOf(request), request.unusedCount);
-  authority.recordReplyCount?.(caller.incarnation, request.replyCount);
+  authority.recordReplyCount?.(caller.incarnation, replyCount);
   const orders = authority.exchangeProbes?.(caller.incarnation, probeReportOf(request));
   const isStale = isNewer(node.state.version, callerVersionFromWire(request.routingVersion));
   const { lease, waitMs } = clusterOf(node);
@@ -294,7 +297,7 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
     keepsTogether: keepsTogether(node.state) || undefined,
     probeAddresses: [...(orders?.probeAddresses ?? [])],
     mustRelease: orders?.mustRelease || undefined,
-    assignment: isStale ? assignmentOf(node, caller, request.windowQuery) : undefined,
+    assignment: isStale ? assignmentOf(node, caller, query) : undefined,
   };
 }
 
@@ -312,8 +315,6 @@ async function raise(node: StoreNode, request: RaiseRequest): Promise<RaiseRespo
   atMost(RAISES_PER_REQUEST_MAX, ceilingCount, 'own ceilings');
   const raises = request.raises.map(raiseFromWire);
   await confirmCurrent(node, caller);
-  // An older store would apply the entry without them.
-  if (ceilingCount > 0) node.level.requireLevel(CEILINGS_LEVEL, 'an own ceiling');
   const { result } = await node.propose({ type: 'raise', ...caller, raises });
   throwRefusal(result);
   return { outcomes: result.type === 'raises' ? result.outcomes.map(outcomeToWire) : [] };
@@ -330,7 +331,7 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
     ...sectionRangeFromWire(range, cluster),
     trueMax: seqFromWire(range.trueMax),
     ...optional('digest', digestFromWire(range.digest)),
-    ...optional('isQuiet', (range.isQuiet === true && node.state.level >= QUIET_LEVEL) || undefined),
+    ...optional('isQuiet', range.isQuiet || undefined),
   }));
   const { result } = await node.propose({
     type: 'release',
@@ -351,6 +352,7 @@ async function drain(
   request: DrainRequest,
 ): Promise<DrainResponse> {
   const caller = callerFromWire(request);
+  const query = windowQueryOf(request);
   node.requireLeading();
   const isDraining = (): boolean =>
     node.state.isCurrent(caller) && node.state.alloc(caller.allocId)?.state === 'draining';
@@ -369,7 +371,7 @@ async function drain(
     ({ state, incarnation }) => state === 'joined' && mayBeAlive(node, authority, incarnation),
   );
   // The drain is applied, so this state contains every earlier grant, and no more will follow.
-  return { assignment: assignmentOf(node, caller, request.windowQuery), successorCount: successors.length };
+  return { assignment: assignmentOf(node, caller, query), successorCount: successors.length };
 }
 
 /**
@@ -413,17 +415,18 @@ function loadsOf({ loads }: RenewRequest): RenewalLoad[] {
   return loads.map(({ section, callsPerSecond }) => ({ section: toSectionId(section), callsPerSecond }));
 }
 
-function probeReportOf({ callCount, probeResults: results }: RenewRequest): ProbeReport | undefined {
+function probeReportOf({ callCount = 0n, probeResults: results }: RenewRequest): ProbeReport {
   atMost(PROBED_MAX, results.length, 'probe results');
-  return callCount === undefined ? undefined : { callCount, results };
+  return { callCount, results };
 }
 
 async function load(node: StoreNode, request: LoadRequest): Promise<LoadResponse> {
   const caller = callerFromWire(request);
+  const query = windowQueryOf(request);
   node.requireLeading();
   await node.confirmLeadership();
   requireCurrent(node, caller);
-  return { assignment: assignmentOf(node, caller, request.windowQuery) };
+  return { assignment: assignmentOf(node, caller, query) };
 }
 
 function requireRenewable(authority: LeaseAuthority, caller: Caller): void {

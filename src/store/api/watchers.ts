@@ -20,11 +20,10 @@ export interface TableStream {
 interface TableWatcher {
   readonly caller: Caller;
   seen: Version;
-  /** `undefined` if the watcher wants all its windows with every table. */
-  query: WindowQuery | undefined;
+  query: WindowQuery;
 }
 
-type AssignmentOf = (caller: Caller, query: WindowQuery | undefined) => Assignment | undefined;
+type AssignmentOf = (caller: Caller, query: WindowQuery) => Assignment | undefined;
 
 /** Pushes each new routing table to the watching AllocSvrs immediately. A push never extends a lease. */
 export class TableWatchers {
@@ -38,7 +37,7 @@ export class TableWatchers {
   }
 
   /** Throws RESOURCE_EXHAUSTED if there are too many watchers. */
-  add(stream: TableStream, caller: Caller, seen: Version, query?: WindowQuery): void {
+  add(stream: TableStream, caller: Caller, seen: Version, query: WindowQuery): void {
     if (this.#watchers.size >= WATCHERS_MAX)
       throw new SeqError('RESOURCE_EXHAUSTED', `${WATCHERS_MAX} AllocSvrs are already watching`);
     const forget = (): void => void this.#watchers.delete(stream);
@@ -70,6 +69,6 @@ export class TableWatchers {
     }
     watcher.seen = version;
     stream.write({ assignment: this.#assignmentOf(watcher.caller, watcher.query) });
-    watcher.query &&= { ...watcher.query, since: versionToWire(version), firstBlock: 0 };
+    watcher.query = { ...watcher.query, since: versionToWire(version), firstBlock: 0 };
   }
 }

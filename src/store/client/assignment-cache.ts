@@ -45,8 +45,7 @@ export class AssignmentCache {
    * Throws PROTOCOL for an invalid reply, and rejects with the SeqError of a failed Load.
    */
   complete(reply: wire.Assignment | undefined): Assignment | Promise<Assignment> {
-    // A store before release 0.3.0 sends all windows.
-    if (reply?.page === undefined) return assignmentFromWire(reply);
+    if (reply?.page === undefined) return rejectUnpaged(reply);
     const { page } = reply;
     const version = versionOf(reply);
     const known = this.#known;
@@ -89,7 +88,7 @@ export class AssignmentCache {
       do {
         const reply = await this.#load(queryOf(since, firstBlock));
         part = assignmentFromWire(reply);
-        if (reply?.page === undefined) return part;
+        if (reply?.page === undefined) return rejectUnpaged(reply);
         const { nextBlock } = reply.page;
         if (nextBlock !== 0 && nextBlock <= firstBlock)
           throw new SeqError('PROTOCOL', `the page from block ${firstBlock} continues at ${nextBlock}`);
@@ -113,6 +112,12 @@ export class AssignmentCache {
     this.#known = { assignment, blocks };
     return assignment;
   }
+}
+
+function rejectUnpaged(reply: wire.Assignment | undefined): never {
+  // Parsing names the more specific causes.
+  assignmentFromWire(reply);
+  throw new SeqError('PROTOCOL', 'an assignment without a page');
 }
 
 function versionOf({ routing }: wire.Assignment): Version {

@@ -21,7 +21,6 @@ import {
   type WindowQuery,
 } from '../../rpc/gen/seqsvr/v1/store.js';
 import { RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import { misdirected } from '../../rpc/misdirected.js';
 import type { Transport } from '../../rpc/transport.js';
 import type { Caller, RaiseItem, ReleasedRange } from '../state/command.js';
 import { AssignmentCache } from './assignment-cache.js';
@@ -175,13 +174,8 @@ export class StoreClient {
     const { allocId, incarnation, address, zone } = args;
     const clusterId = args.clusterId === '' ? (this.#clusterId ?? '') : args.clusterId;
     const request = { allocId, incarnation, address, zone, clusterId, knownLevel: NEWEST_LEVEL };
-    const send: Send<RegisterResponse> = async (channel, options) => {
-      try {
-        return await channel.call(StoreServiceService.register, request, options);
-      } catch (error) {
-        throw asMisdirected(error) ?? error;
-      }
-    };
+    const send: Send<RegisterResponse> = (channel, options) =>
+      channel.call(StoreServiceService.register, request, options);
     const registration = registrationFromWire(await this.#retry('register', send, call));
     this.#clusterId = registration.clusterId;
     return registration;
@@ -453,16 +447,6 @@ export class StoreClient {
       this.#leader.fail(address);
     }
   }
-}
-
-/** Recognises how 0.1.0 rejects a caller from another cluster. That release has no error field for it. */
-function asMisdirected(error: unknown): SeqError | undefined {
-  if (
-    !SeqError.is(error, 'PERMISSION_DENIED') ||
-    !/^this is cluster [0-9a-f]{32}, the caller is of/.test(error.message)
-  )
-    return undefined;
-  return misdirected('cluster', error.message, error.endpoint);
 }
 
 function wireVersion(version: Version | undefined) {

@@ -1,4 +1,5 @@
-import { optional, SeqError } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
+import { OLDEST_LEVEL } from '../../model/cluster-level.js';
 import type { Geometry } from '../../model/geometry.js';
 import type { Epoch, SectionId, Seq } from '../../model/ids.js';
 import type { LeaseTerms } from '../../model/lease.js';
@@ -38,8 +39,6 @@ export interface Assignment {
   /** Sections with a planned move to the incarnation, in section order. */
   readonly incoming: readonly IncomingRange[];
   readonly sets: SetMap;
-  /** The cluster level. Absent if the store does not report it. */
-  readonly level?: number;
 }
 
 export interface Renewal extends Partial<RenewalOrders> {
@@ -91,13 +90,19 @@ export function registrationFromWire(response: wire.RegisterResponse): Registrat
 
 export function assignmentFromWire(assignment: wire.Assignment | undefined): Assignment {
   if (assignment?.routing === undefined) throw new SeqError('PROTOCOL', 'an assignment without a routing table');
+  const { clusterLevel = 0 } = assignment;
+  // Such stores would acknowledge own ceilings without storing them.
+  if (clusterLevel < OLDEST_LEVEL)
+    throw new SeqError(
+      'PERMISSION_DENIED',
+      `the cluster is at level ${clusterLevel}, which is too old for this AllocSvr: upgrade the stores first`,
+    );
   const table = tableFromWire(assignment.routing);
   return {
     table,
     windows: assignment.windows.map((range) => windowFromWire(range, table)),
     incoming: assignment.incoming.map((range) => incomingFromWire(range, table)),
     sets: assignment.sets === undefined ? NO_SETS : setMapFromWire(assignment.sets),
-    ...optional('level', assignment.clusterLevel),
   };
 }
 

@@ -1,10 +1,10 @@
 import { SeqError } from '../../base/errors.js';
 import { isDialable } from '../../model/address.js';
+import { outdatedNodeError } from '../../model/cluster-level.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import type { NodeId } from '../../raft/types.js';
 import type { PeerInfo } from '../../rpc/auth/authenticator.js';
 import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import { tooOld } from '../cluster-level.js';
 import type { RefusalReason } from '../events.js';
 import type { Identity } from '../storage/data-dir.js';
 
@@ -57,10 +57,8 @@ export interface HandshakeOptions {
 
 /** What a peer reports about itself in its hello. */
 export type PeerIdentity = Pick<Hello, 'nodeUuid' | 'name' | 'peerAddress' | 'address'> & {
-  /** The highest cluster level that the peer supports. It is 0 for release 0.1.0. */
+  /** The highest cluster level that the peer supports. */
   readonly knownLevel: number;
-  /** Whether the peer replies to a query for its member table. */
-  readonly sharesMembers: boolean;
 };
 
 export type PeerDecision =
@@ -117,17 +115,8 @@ export class Handshake {
   ): PeerDecision {
     const { identity, isRemoved, level } = this.#options;
     if (!isWellFormed(hello)) return refused('badFrame', 'PROTOCOL', 'the hello has invalid fields');
-    const {
-      wireVersion,
-      oldestWireVersion,
-      clusterId,
-      nodeId,
-      nodeUuid,
-      toNodeId,
-      toNodeUuid,
-      name,
-      knownLevel = 0,
-    } = hello;
+    const { wireVersion, oldestWireVersion, clusterId, nodeId, nodeUuid, toNodeId, toNodeUuid, name, knownLevel } =
+      hello;
     if (wireVersion < OLDEST_WIRE_VERSION || oldestWireVersion > WIRE_VERSION) {
       const [theirs, ours] = [`${oldestWireVersion} to ${wireVersion}`, `${OLDEST_WIRE_VERSION} to ${WIRE_VERSION}`];
       return refused(
@@ -145,13 +134,14 @@ export class Handshake {
     const impostor = peerInfo && this.#validateName(hello, peerInfo);
     if (impostor !== undefined) return impostor;
     if (isRemoved(nodeUuid)) return { type: 'removed' };
-    if (knownLevel < level()) return denied('oldProgram', tooOld(name, knownLevel, level()));
+    const error = outdatedNodeError(name, { knownLevel, level: level() });
+    if (error !== undefined) return { type: 'refused', reason: 'oldProgram', error };
     return this.#validateMember(nodeId, nodeUuid, { expected, namesThisDirectory: toNodeUuid === identity.nodeUuid });
   }
 
   /** Records an accepted peer, which binds its node id to its data directory. */
-  accept({ nodeId, nodeUuid, name, peerAddress, address, knownLevel = 0, sharesMembers = false }: Hello): void {
-    this.#identities.set(nodeId, { nodeUuid, name, peerAddress, address, knownLevel, sharesMembers });
+  accept({ nodeId, nodeUuid, name, peerAddress, address, knownLevel = 0 }: Hello): void {
+    this.#identities.set(nodeId, { nodeUuid, name, peerAddress, address, knownLevel });
   }
 
   /**

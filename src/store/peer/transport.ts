@@ -122,11 +122,10 @@ export class PeerTransport implements RaftTransport {
     for (const { streams } of this.#peers.values()) streams.control.sendFrame({ $case: 'checkpoint', value });
   }
 
-  /** Sends the notes, best effort, to peers that support cluster levels. Release 0.1.0 would close the stream. */
+  /** Sends the notes to all connected peers, best effort. */
   sendLevelNotes(notes: LevelNotes): void {
     const value = levelNotesToWire(notes);
-    for (const [id, { streams }] of this.#peers)
-      if (this.#knowsLevels(id)) streams.control.sendFrame({ $case: 'levelNote', value });
+    for (const { streams } of this.#peers.values()) streams.control.sendFrame({ $case: 'levelNote', value });
   }
 
   /**
@@ -137,8 +136,7 @@ export class PeerTransport implements RaftTransport {
     const unknownCount = this.counts.refused.unknownMember;
     if (unknownCount === this.#unknownCountAtQuery) return;
     this.#unknownCountAtQuery = unknownCount;
-    for (const [id, { streams }] of this.#peers)
-      if (this.identityOf(id)?.sharesMembers === true) streams.control.sendFrame({ $case: 'memberQuery', value: {} });
+    for (const { streams } of this.#peers.values()) streams.control.sendFrame({ $case: 'memberQuery', value: {} });
   }
 
   /** Whether the control stream to the peer is up. */
@@ -181,10 +179,6 @@ export class PeerTransport implements RaftTransport {
     this.#disconnect();
     this.#inbound.close();
     this.#receiver.close();
-  }
-
-  #knowsLevels(id: NodeId): boolean {
-    return (this.identityOf(id)?.knownLevel ?? 0) > 0;
   }
 
   #onMemberQuery(from: NodeId): void {

@@ -20,7 +20,7 @@ import { decodeHeader, encodeHeader, SHA256_BYTES, type SnapshotHeader, type Sna
  *   8 B 'SEQSNAP' and a zero | u32 format | u32 bytes of the header | header, JSON | the state, a StateSnapshot
  *   | 32 B SHA-256 of everything above
  *
- * Numbers are big-endian. Cluster level 0 uses format 1, which 0.1.0 reads and writes. Higher cluster levels use
+ * Numbers are big-endian. Cluster level 0 uses format 1. Higher cluster levels use
  * format 2, whose header includes the level. All future formats keep the magic, the format field and the final SHA-256,
  * so that a file from another version can be distinguished from a corrupt one.
  */

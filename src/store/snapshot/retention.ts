@@ -141,7 +141,7 @@ export function historyOf({ cluster, lineage }: StoreState): History {
 
 /** Whether `earlier` is the same cluster or one that `current` was restored from. Another set or a rehearsal is not. */
 function continues(current: History, earlier: History): boolean {
-  // A backup by an older seqctl has no founding id.
+  // A snapshot in a format below cluster level 3 has no founding id.
   const isSameFounding =
     foundingMismatch(earlier, current) === undefined ||
     (earlier.foundingId === undefined && earlier.generation === current.generation);

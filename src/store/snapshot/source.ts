@@ -6,10 +6,9 @@ import { inSlices, type Steps } from '../../base/slices.js';
 import type { SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../events.js';
 import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.js';
-import type { Cluster, Section, StoreState } from '../state/state.js';
+import type { Cluster, StoreState } from '../state/state.js';
 import type { Growth } from './growth.js';
 import { metadataToWire } from './metadata.js';
-import { downgradeSnapshot } from './source-downgrade.js';
 
 /** A reader that accepts no data for this long is dropped, because its snapshot occupies memory. */
 export const STALL_MAX_MS = 10_000;
@@ -51,7 +50,6 @@ export interface SnapshotStream {
 interface SnapshotReader {
   readonly stream: SnapshotStream;
   readonly refuse: (error: unknown) => void;
-  readonly knownLevel: number | undefined;
   isClosed: boolean;
   cancelCopy: () => void;
   cancelStall: () => void;
@@ -78,17 +76,13 @@ export class SnapshotSource {
     this.#clock = clock;
   }
 
-  /**
-   * Throws RESOURCE_EXHAUSTED while another snapshot is being read. `refuse` ends the stream with an error.
-   * `knownLevel` is the highest cluster level that the reader supports; 0.1.0 and 0.2.0 report none.
-   */
-  send(stream: SnapshotStream, refuse: (error: unknown) => void, knownLevel: number | undefined): void {
+  /** Throws RESOURCE_EXHAUSTED while another snapshot is being read. `refuse` ends the stream with an error. */
+  send(stream: SnapshotStream, refuse: (error: unknown) => void): void {
     if (this.#reader !== undefined)
       throw new SeqError('RESOURCE_EXHAUSTED', 'another snapshot is being read', { retryAfterMs: BUSY_RETRY_AFTER_MS });
     const reader: SnapshotReader = {
       stream,
       refuse,
-      knownLevel,
       isClosed: false,
       cancelCopy: () => undefined,
       cancelStall: () => undefined,
@@ -115,15 +109,8 @@ export class SnapshotSource {
 
   /** The node changes between steps, so everything about the copy is read in the FIRST. */
   *#copyAndSend(reader: SnapshotReader, cluster: Cluster): Steps<void> {
-    const { state } = this.#node;
-    const { level, lineage } = state;
-    const [takenAtMs, blocks] = [this.#clock.wallMs(), state.freezeSections()];
-    const whole = { ...(yield* this.#node.copyState()), level };
-    const block = (number: number): readonly Section[] => blocks[number]?.sections ?? [];
-    const copy =
-      reader.knownLevel === undefined
-        ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage, block }) }
-        : whole;
+    const [{ level }, takenAtMs] = [this.#node.state, this.#clock.wallMs()];
+    const copy = { ...(yield* this.#node.copyState()), level };
     const [totalBytes, sha256] = [copy.data.length, yield* sha256Of(copy.data)];
     reader.onSent = () => this.#observe({ type: 'backupSent', index: copy.index, totalBytes, takenAtMs });
     const metadata = { ...copy, clusterId: cluster.clusterId, version: cluster.version, takenAtMs, totalBytes, sha256 };

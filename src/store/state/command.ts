@@ -38,7 +38,7 @@ export interface ReleasedRange {
   readonly trueMax: Seq;
   /** The SHA-256 of the counters as 64 hex digits, valid only for a single section. Absent without a handoff. */
   readonly digest?: string;
-  /** The epoch had no counters, and every number of earlier epochs is stable. Needs QUIET_LEVEL. */
+  /** The epoch had no counters, and every number of earlier epochs is stable. */
   readonly isQuiet?: boolean;
 }
 

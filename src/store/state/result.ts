@@ -43,7 +43,7 @@ export function refuse(code: ErrorCode, why: string): Refusal {
   return { type: 'refused', code, why };
 }
 
-/** Refuses a superseded incarnation. AllocSvrs of 0.1.0 recognise this refusal only by the first word of its text. */
+/** Refuses a superseded incarnation. */
 export function refuseSuperseded(why: string): Refusal {
   return { ...refuse('NOT_OWNER', `superseded: ${why}`), superseded: true };
 }
@@ -65,8 +65,8 @@ export function bumpVersion(state: StoreState): void {
 
 /**
  * Adds a decision to the audit trail. Call this after all other changes of the entry. From cluster level 1 on, the
- * parts of a move plan are merged into one audit entry. At cluster level 0 they stay separate, because 0.1.0 does not
- * merge them and all replicas must agree.
+ * parts of a move plan are merged into one audit entry. At cluster level 0 they stay separate, so that an old log
+ * replays to the same state.
  */
 export function recordAudit(
   state: StoreState,

@@ -347,7 +347,6 @@ function applySetLease(state: StoreState, command: CommandOf<'setLease'>, entryT
     waitMs: Math.max(cluster.waitMs, waitMsOf(lease)),
   });
   // Readers take the drift and the margin from the routing table.
-  // Older releases keep the version, and replicas must agree.
   if (
     state.level >= KEYS_LEVEL &&
     (lease.driftPpm !== cluster.lease.driftPpm || lease.marginMs !== cluster.lease.marginMs)
@@ -486,13 +485,13 @@ function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTer
   state.setCluster({ ...cluster, sets });
   bumpVersion(state);
   recordAudit(state, { ...command, kind: 'setSets', term: entryTerm });
-  // The seqctl of release 0.1.0 adds a set without retiring its keys first.
+  // Only the home set serves keys, even if the log has no earlier entry that retires them.
   return own.name === sets.home ? { type: 'done' } : applyRetireKeys(state, command, entryTerm);
 }
 
 /**
- * Below LINK_LEVEL this drops the fields that an older member would drop. From that level on it restores what an older
- * seqctl has dropped, and confirms a set that the home set adds.
+ * Below LINK_LEVEL this drops the fields of that level. From that level on it keeps the stored fields that the command
+ * omits, and confirms a set that the home set adds.
  */
 function mapToStore(state: StoreState, { sets: map, basedOn, isCopy }: CommandOf<'setSets'>): SetMap {
   const before = new Map(clusterOf(state).sets.sets.map((set) => [set.name, set]));

@@ -137,7 +137,7 @@ export class StoreState {
     return this.#isRehearsal;
   }
 
-  /** Requires cluster level 1, because 0.1.0 cannot read this record. A rehearsal requires cluster level 3. */
+  /** Requires cluster level 1. A rehearsal requires cluster level 3. */
   setLineage(clusterIds: readonly string[], { isRehearsal = false } = {}): void {
     assert(this.#level > 0 || clusterIds.length === 0, 'a lineage is kept from level 1 on');
     this.#lineage = clusterIds.slice(0, LINEAGE_MAX);

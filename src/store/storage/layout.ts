@@ -14,7 +14,7 @@ import { CorruptionError } from './errors.js';
 
 /**
  * The keys of the database:
- * - `identity`: the node, as in identity.json. From cluster level 1 on, a guard that makes 0.1.0 refuse the database.
+ * - `identity`: the node, as in identity.json. From cluster level 1 on, a guard against programs without levels.
  * - `owner`: the node and the cluster level, from cluster level 1 on.
  * - `start`: where the log begins.
  * - `hard`: the term, vote and commit index.
@@ -61,7 +61,7 @@ export function encodeIdentity({ clusterId, nodeId, nodeUuid }: Identity): Uint8
 }
 
 /**
- * The guard is the bare uuid, which 0.1.0 rejects as an unsupported format. It must not look corrupt to 0.1.0, because
+ * The guard is the bare uuid, which a program without levels rejects as unsupported. It must not look corrupt, because
  * the quarantine would lock out newer programs too.
  */
 export function encodeGuard({ nodeUuid }: Identity): Uint8Array {

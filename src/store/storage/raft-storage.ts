@@ -88,7 +88,7 @@ export class DiskStorage implements RaftStorage {
   readonly #marker: Marker;
   readonly #log: ChunkedLog;
   #identity: Identity;
-  /** The cluster level. From 1 on, release 0.1.0 must not open this database. */
+  /** The cluster level. From 1 on, a program without levels must not open this database. */
   #level: number;
   #digest: StateDigest;
   #hardState: HardState;
@@ -282,7 +282,7 @@ export class DiskStorage implements RaftStorage {
     await this.#markerWrite;
   }
 
-  /** Returns the identity writes for a new cluster level. They lock out older releases in the same atomic batch. */
+  /** Returns the identity writes for a new cluster level. They lock out programs below it in the same atomic batch. */
   #setClusterLevel(record: Uint8Array | undefined): readonly DatabaseOperation[] {
     if (record === undefined) return [];
     this.#level = levelFrom(record);

@@ -1,10 +1,11 @@
 import { AllocNode } from '../../../src/alloc/node.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Slot, toSectionId } from '../../../src/model/ids.js';
-import { leaseTermsFromWire, tableToWire, windowToWire } from '../../../src/rpc/codec/model.js';
+import { leaseTermsFromWire } from '../../../src/rpc/codec/model.js';
 import * as wire from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { AssignmentCache } from '../../../src/store/client/assignment-cache.js';
 import { type Assignment, outcomesFromWire, registrationFromWire } from '../../../src/store/client/types.js';
+import { assignmentToWire } from '../../harness/fixtures/assignment.js';
 import { FakeStore } from '../../harness/fixtures/fake-store.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
@@ -136,13 +137,7 @@ function serve(node: AllocNode, clock: VirtualClock, last: Map<number, bigint>):
 }
 
 function assignmentOf(store: FakeStore): Uint8Array {
-  const { table, windows } = store.assignment();
-  return wire.Assignment.encode({
-    routing: tableToWire(table),
-    windows: windows.map(windowToWire),
-    incoming: [],
-    sets: undefined,
-  }).finish();
+  return wire.Assignment.encode(assignmentToWire(store.assignment())).finish();
 }
 
 function replyOf(random: SeededRandom): Frame {

@@ -73,7 +73,7 @@ class Stage {
       onHello: () => undefined,
       onCheckpoint: () => undefined,
       onLevelNotes: () => undefined,
-      knownLevel: 1,
+      knownLevel: 3,
       level: () => 0,
       onUnreachable: () => undefined,
       onSnapshotSent: () => undefined,

@@ -30,7 +30,7 @@ export const storeServiceTarget: Target = {
     feedCalls(input, METHODS, ({ node, clock, handlers }) => {
       const storeNode = node as unknown as StoreNode;
       const watchers = new TableWatchers({
-        assignmentOf: (caller) => assignmentOf(storeNode, caller),
+        assignmentOf: (caller, query) => assignmentOf(storeNode, caller, query),
         version: () => node.state.version,
       });
       node.afterProposal = () => watchers.push();

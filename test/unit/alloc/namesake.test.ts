@@ -93,7 +93,7 @@ describe('registering a name that may be in use', () => {
     expect(await outcomeOf({ 'own:1': {}, 'other:1': { isServing: true } })).to.include('already serves');
     expect(await outcomeOf({ 'own:1': {} })).to.include('only one store answers');
     expect(await outcomeOf({ 'own:1': { isLeader: true } })).to.equal('free');
-    expect(await outcomeOf({ 'own:1': {}, 'other:1': new SeqError('PROTOCOL', 'unknown method') })).to.equal('free');
+    expect(await outcomeOf({ 'own:1': {}, 'other:1': {} })).to.equal('free');
   });
 
   it('finds a namesake after starting without a network', async () => {

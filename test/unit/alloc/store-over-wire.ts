@@ -2,13 +2,7 @@ import type { Clock } from '../../../src/base/clock.js';
 import type { SeqError } from '../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq } from '../../../src/model/ids.js';
 import { type LeaseTerms, MARGIN_MAX_MS } from '../../../src/model/lease.js';
-import {
-  incomingToWire,
-  leaseTermsToWire,
-  tableToWire,
-  versionFromWire,
-  windowToWire,
-} from '../../../src/rpc/codec/model.js';
+import { leaseTermsToWire, versionFromWire } from '../../../src/rpc/codec/model.js';
 import {
   type ConfirmRequest,
   type ConfirmResponse,
@@ -31,7 +25,8 @@ import {
 import { GrpcServer } from '../../../src/rpc/server/server.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
-import type { Assignment, Caller } from '../../../src/store/client/client.js';
+import type { Caller } from '../../../src/store/client/client.js';
+import { assignmentToWire } from '../../harness/fixtures/assignment.js';
 import type { FakeStore } from '../../harness/fixtures/fake-store.js';
 
 /**
@@ -70,7 +65,7 @@ export function serveStore(options: {
       return {
         probeAddresses: [],
         lease: leaseTermsToWire({ ...lease, ...terms }),
-        assignment: assignment === undefined ? undefined : toWire(assignment),
+        assignment: assignment === undefined ? undefined : assignmentToWire(assignment),
       };
     }),
     raise: unary<RaiseRequest, RaiseResponse>('raise', async ({ raises }) => {
@@ -100,7 +95,7 @@ export function serveStore(options: {
     ),
     drain: unary<DrainRequest, DrainResponse>('drain', async () => {
       const { assignment, successorCount } = await store.drain();
-      return { assignment: toWire(assignment), successorCount };
+      return { assignment: assignmentToWire(assignment), successorCount };
     }),
     confirm: unary<ConfirmRequest, ConfirmResponse>('confirm', async ({ sections }) => {
       const owned = await store.confirm({
@@ -111,12 +106,12 @@ export function serveStore(options: {
       });
       return { owned: [...owned] };
     }),
-    load: unary<LoadRequest, LoadResponse>('load', async () => ({ assignment: toWire(await store.load()) })),
+    load: unary<LoadRequest, LoadResponse>('load', async () => ({ assignment: assignmentToWire(await store.load()) })),
     watch: handlers.serverStream<WatchRequest, WatchResponse>((_request, stream) => {
       const refusal = options.refuse?.('watch');
       if (refusal !== undefined) throw refusal;
       const end = store.watch(undefined, {
-        onAssignment: (assignment) => stream.write({ assignment: toWire(assignment) }),
+        onAssignment: (assignment) => stream.write({ assignment: assignmentToWire(assignment) }),
         onEnd: () => stream.end(),
       });
       stream.on('cancelled', end).on('error', end);
@@ -130,7 +125,3 @@ export function serveStore(options: {
 }
 
 const CALLER = { allocId: 'a', incarnation: '0'.repeat(32) } as Caller;
-
-function toWire({ table, windows, incoming }: Assignment) {
-  return { routing: tableToWire(table), windows: windows.map(windowToWire), incoming: incoming.map(incomingToWire) };
-}

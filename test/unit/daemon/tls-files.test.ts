@@ -135,18 +135,17 @@ describe('the certificate files of a node', () => {
     });
   }
 
-  it('log certificatePassedOver at startup for a malformed root, but do not prevent the start', async () => {
+  it('log certificatePassedOver at startup for a malformed root, and fail the start without any root', async () => {
     const next = await made(100);
     writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
     const { identity, close } = watchTlsFiles(files, { clock, log });
     expect([said, identity.material.ca]).to.deep.equal([['error certificatePassedOver'], next.ca.cert]);
     close();
     writeFileSync(files.ca, `"${next.ca.cert}"`);
-    watchTlsFiles(files, { clock, log }).close();
-    expect(said).to.deep.equal(['error certificatePassedOver', 'error certificatePassedOver']);
+    expect(() => watchTlsFiles(files, { clock, log })).to.throw('must come in pairs');
   });
 
-  it('must hold a usable root for a new store', async () => {
+  it('must hold a usable root', async () => {
     const next = await made(100);
     const tls = { ...files, peer: undefined, tokens: undefined };
     expect(() => requireTls(tls)).not.to.throw();

@@ -9,7 +9,6 @@ import {
   DEFAULT_RENEW_EVERY_MS,
   defaultLeaseMsOf,
   Lease,
-  leaseMsForValidation,
   LeaseWait,
   longestMs,
   renewalTimingOf,
@@ -154,14 +153,6 @@ describe('lease terms', () => {
       checkElection({ leaseMs, electionMaxMs });
       expect(leaseMs).to.equal(Math.max(2_600, electionMaxMs * 2 + 600));
     }
-  });
-
-  it('leaseMsForValidation keeps configs for the former 3 s default valid under the 2.6 s default', () => {
-    for (const leaseMs of [2_600, 3_000]) {
-      checkElection({ leaseMs: leaseMsForValidation(leaseMs), electionMaxMs: 1_499 });
-      checkRenewal({ leaseMs: leaseMsForValidation(leaseMs), renewEveryMs: 750 });
-    }
-    expect([leaseMsForValidation(2_599), leaseMsForValidation(5_000)]).to.deep.equal([2_599, 5_000]);
   });
 
   it('have defaults that pass checkLeaseTerms, checkRenewal and checkElection', () => {

@@ -24,7 +24,7 @@ const SELF: OwnName = {
 
 describe('a call that names its target', () => {
   const rows: readonly (readonly [string, CallTarget, Partial<OwnName>, string | undefined])[] = [
-    ['has no target, as from 0.1.0 or curl', {}, {}, undefined],
+    ['has no target, as from curl', {}, {}, undefined],
     ['names this cluster and this node', { cluster: OWN, node: 'alloc-1' }, {}, undefined],
     ['names a cluster that this one was restored from', { cluster: FORMER }, {}, undefined],
     ['has no target and the node has no cluster id yet', {}, { cluster: undefined }, undefined],

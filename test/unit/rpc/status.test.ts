@@ -10,12 +10,11 @@ import { errorFromDetail, errorFromWire, errorToDetail, errorToWire, type WireEr
 describe('gRPC error conversion', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];
 
-  it('carries superseded as a field, and derives it from the message of a 0.1.0 store', () => {
+  it('carries superseded as a field, regardless of the message', () => {
     const received = (message: string, options = {}) =>
       errorFromDetail(errorToDetail(new SeqError('NOT_OWNER', message, options))).with({}).superseded;
     expect(received('any text', { superseded: true })).to.equal(true);
-    expect(received('superseded: incarnation x of a is a former one')).to.equal(true);
-    expect(received("section 0 does not belong to 'superseded: x'")).to.equal(undefined);
+    expect(received('superseded: incarnation x of a is a former one')).to.equal(undefined);
   });
 
   it('carries floorRefused as a field through a client and a gateway, regardless of the message', () => {
@@ -23,14 +22,6 @@ describe('gRPC error conversion', () => {
     const atGateway = atAddress(errorFromWire(received(errorToWire(sent)), 'h:1'), 'h:1');
     expect(isFloorRefusal(atGateway)).to.equal(true);
     expect(errorToDetail(forCaller(new FinalRefusal(atGateway))).floorRefused).to.equal(true);
-  });
-
-  it('reads a refused floor from the message only if the field is absent, and keeps that text for older nodes', () => {
-    const detail = { ...errorToDetail(floorRefusal(9n, 'the counter is 1')), floorRefused: undefined };
-    expect(detail.message).to.equal('the caller has seen 9, but the counter is 1');
-    expect(isFloorRefusal(errorFromDetail(detail))).to.equal(true);
-    for (const change of [{ floorRefused: false }, { message: 'no lease' }, { code: 'TIMEOUT' }])
-      expect(errorFromDetail({ ...detail, ...change }).floorRefused, JSON.stringify(change)).to.equal(undefined);
   });
 
   for (const [details, fault] of [

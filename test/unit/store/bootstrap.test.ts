@@ -40,7 +40,7 @@ describe('bootstrapper', () => {
       state: () => store.state,
       identityOf: (id) => (id === 1 || heard.has(id) ? { ...memberOf(id), nodeUuid: uuidOf(id) } : undefined),
       isActive: () => true,
-      knownLevelOf: () => 1,
+      knownLevelOf: () => 3,
       confState: () => ({ ...EMPTY_CONF_STATE, voters: [1, 2, 3] }),
       propose: async (command) => {
         proposed.push(command);
@@ -54,18 +54,17 @@ describe('bootstrapper', () => {
 
   it('initialises the cluster at the highest level that all founding members support', async () => {
     heard.add(2).add(3);
-    bootstrapper({ knownLevelOf: (id) => (id === 3 ? 0 : 1) }).reconcile();
+    bootstrapper({ knownLevelOf: (id) => (id === 3 ? 3 : 4) }).reconcile();
     await Promise.resolve();
-    expect(store.state.level).to.equal(0);
+    expect(store.state.level).to.equal(3);
   });
 
-  it('commits key slots and the write timeout only in a new cluster whose members all support them', () => {
+  it('commits key slots and the write timeout only in a new cluster', () => {
     heard.add(2).add(3);
     const added = { keySlots: makeKeySlots(64, Buffer.alloc(16, 1)), writeTimeoutMs: 1_000 };
     const bootstrap = { geometry: GEOMETRY, lease: INIT.lease, raiseBy: INIT.raiseBy, ...added };
-    bootstrapper({ bootstrap, knownLevelOf: (id) => (id === 3 ? 0 : 2) }).reconcile();
-    store.state.setLevel(2);
-    const upgraded = bootstrapper({ bootstrap, keySlotsInFile: 64, knownLevelOf: () => 2 });
+    bootstrapper().reconcile();
+    const upgraded = bootstrapper({ bootstrap, keySlotsInFile: 64 });
     upgraded.reconcile();
     upgraded.check();
     expect(store.state.cluster).not.to.have.any.keys('keySlots', 'writeTimeoutMs');
@@ -74,7 +73,7 @@ describe('bootstrapper', () => {
       'keySlots',
     ]);
     store = new TestReplica();
-    bootstrapper({ bootstrap, knownLevelOf: () => 2 }).reconcile();
+    bootstrapper({ bootstrap }).reconcile();
     expect(store.state.table()).to.deep.include(added);
   });
 

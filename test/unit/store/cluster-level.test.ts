@@ -28,9 +28,9 @@ describe('the level of a cluster', () => {
 
   beforeEach(() => {
     clock = new VirtualClock();
-    level = 0;
+    level = 3;
     isLeading = true;
-    peers = [peer('store-2', 1), peer('store-3', 1)];
+    peers = [peer('store-2', 4), peer('store-3', 4)];
     proposed = [];
     told = [];
     file = levelNotesInMemory();
@@ -53,7 +53,7 @@ describe('the level of a cluster', () => {
           return { result: { type: 'done' } };
         },
       },
-      knownLevel: 1,
+      knownLevel: 4,
       notes,
       file,
       clock,
@@ -78,19 +78,19 @@ describe('the level of a cluster', () => {
     expect(proposed).to.deep.equal([]);
     expect(keeper.risesInMs).to.equal(1_000);
     pass(1_000);
-    expect(proposed.map((command) => command.type === 'raiseLevel' && command.level)).to.deep.equal([1]);
+    expect(proposed.map((command) => command.type === 'raiseLevel' && command.level)).to.deep.equal([4]);
     pass(5_000);
     expect(proposed).to.have.length(1);
   });
 
   it('restarts the 24 h countdown when an older store is connected or an older AllocSvr renews', () => {
     pass(23 * HOUR_MS);
-    peers = [peer('store-2', 1), peer('store-3', 0)];
+    peers = [peer('store-2', 4), peer('store-3', 3)];
     pass(2_000);
-    peers = [peer('store-2', 1), peer('store-3', 1)];
+    peers = [peer('store-2', 4), peer('store-3', 4)];
     pass(23 * HOUR_MS);
     expect(proposed).to.deep.equal([]);
-    keeper.admitAlloc(A, 0);
+    keeper.admitAlloc(A, 3);
     pass(23 * HOUR_MS);
     expect(proposed).to.deep.equal([]);
     pass(HOUR_MS + 10_000);
@@ -98,7 +98,7 @@ describe('the level of a cluster', () => {
   });
 
   it('rises despite an older store that is disconnected', () => {
-    peers = [peer('store-2', 1), { ...peer('store-3', 0), isConnected: false }];
+    peers = [peer('store-2', 4), { ...peer('store-3', 3), isConnected: false }];
     pass(RISES_AFTER_MS);
     expect(proposed).to.have.length(1);
   });
@@ -152,55 +152,46 @@ describe('the level of a cluster', () => {
 
   it('rises immediately on raise(), which is refused with the names of any outdated nodes', async () => {
     pass(11_000);
-    peers = [peer('store-2', 0), { ...peer('store-3', 1), knownLevel: undefined }];
-    keeper.admitAlloc(A, 0);
+    peers = [peer('store-2', 3), { ...peer('store-3', 4), knownLevel: undefined }];
+    keeper.admitAlloc(A, 3);
     const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
     expect(error.code).to.equal('INVALID_ARGUMENT');
-    for (const name of ['store-2 runs 0.1.0', 'store-3 was not heard', 'a1 runs 0.1.0'])
+    for (const name of ['store-2 knows levels up to 3', 'store-3 was not heard', 'a1 knows levels up to 3'])
       expect(error.message).to.include(name);
-    expect(() => keeper.requireLevel(1, 'a pin')).to.throw(
-      SeqError,
-      'a pin needs level 1 of the cluster, and it is at 0. store-2 runs 0.1.0',
-    );
 
-    peers = [peer('store-2', 1), peer('store-3', 1)];
-    keeper.admitAlloc(A, 1);
-    expect(() => keeper.requireLevel(1, 'a pin')).to.throw(SeqError, 'seqctl cluster level raise');
+    peers = [peer('store-2', 4), peer('store-3', 4)];
+    keeper.admitAlloc(A, 4);
     await keeper.raise({ reason: 'done' });
-    expect(level).to.equal(1);
-    expect(() => keeper.requireLevel(1, 'a pin')).not.to.throw();
+    expect(level).to.equal(4);
   });
 
   it('is not raised by a leader that has not heard from every AllocSvr yet', async () => {
     keeper.reconcile();
     const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
     expect([error.code, error.definite, error.retryAfterMs]).to.deep.equal(['UNAVAILABLE', true, 10_000]);
-    keeper.admitAlloc(A, 1);
+    keeper.admitAlloc(A, 4);
     await keeper.raise({ reason: '' });
-    expect(level).to.equal(1);
+    expect(level).to.equal(4);
   });
 
-  it('says that every node supports a level only after the leader has heard from every running AllocSvr', () => {
-    const refuse = () => keeper.requireLevel(1, 'a pin');
-    keeper.reconcile();
-    expect(refuse).to.throw(SeqError, 'not every AllocSvr has reported').with.property('code', 'INVALID_ARGUMENT');
-    keeper.admitAlloc(A, 0);
-    expect(refuse).to.throw(SeqError, 'a1 runs 0.1.0');
-    keeper.admitAlloc(A, 1);
-    expect(refuse).to.throw(SeqError, 'every node knows it');
+  it('must be raised to exactly 3 before older data is served, even if it is held', async () => {
+    expect(keeper.migration()).to.equal(undefined);
+    await keeper.hold({ reason: 'test', isOver: false });
+    for (level of [0, 1, 2]) expect(keeper.migration()).to.include({ type: 'raiseLevel', level: 3 });
+  });
 
-    keeper = keeperWith(NO_LEVEL_NOTES);
-    pass(11_000);
-    expect(refuse, 'an AllocSvr that is down').to.throw(SeqError, 'every node knows it');
+  it('rejects an AllocSvr that does not support level 3, also before the migration', () => {
+    level = 2;
+    expect(() => keeper.admitAlloc(A, 2)).to.throw(SeqError, 'a1 is too old to run beside this release');
   });
 
   it('rejects an AllocSvr that does not support it, with upgrade advice', () => {
-    level = 1;
-    expect(() => keeper.admitAlloc(A, 0)).to.throw(
+    level = 4;
+    expect(() => keeper.admitAlloc(A, 3)).to.throw(
       SeqError,
-      'the cluster has risen to level 1, and a1 runs 0.1.0: start it with the program of the others',
+      'the cluster has risen to level 4, and a1 knows levels up to 3: start it with the program of the others',
     );
-    expect(() => keeper.admitAlloc(A, 1)).not.to.throw();
+    expect(() => keeper.admitAlloc(A, 4)).not.to.throw();
   });
 });
 

@@ -19,6 +19,7 @@ import { eventually } from '../../harness/until.js';
 import { TestFolder } from './storage/disk.js';
 
 const A = run('a1');
+const windowQuery = { since: undefined, firstBlock: 0, knownLevel: NEWEST_LEVEL };
 const CALL = { timeoutMs: 2_000 };
 
 describe('StoreServer', () => {
@@ -78,7 +79,16 @@ describe('StoreServer', () => {
       const windows = await eventually('the call succeeds', async () => {
         const { assignment } = await channel.call(
           Store.renew,
-          { ...A, routingVersion: undefined, loads: [], probeResults: [], unusedCount: 0n, knownLevel: NEWEST_LEVEL },
+          {
+            ...A,
+            routingVersion: undefined,
+            loads: [],
+            probeResults: [],
+            unusedCount: 0n,
+            replyCount: 0n,
+            windowQuery,
+            knownLevel: NEWEST_LEVEL,
+          },
           CALL,
         );
         expect(assignment?.windows.length).to.equal(1);
@@ -114,7 +124,9 @@ describe('StoreServer', () => {
 
     await use(await start(), async (channel) => {
       expect(await hashOf(channel)).to.equal(hash);
-      const { assignment } = await eventually('the call succeeds', () => channel.call(Store.load, A, CALL));
+      const { assignment } = await eventually('the call succeeds', () =>
+        channel.call(Store.load, { ...A, windowQuery }, CALL),
+      );
       expect(assignment?.windows.find(({ firstSection }) => firstSection === 7)?.maxSeq).to.equal(4_000n);
     });
     expect(fatal).to.deep.equal([]);
@@ -132,17 +144,17 @@ describe('StoreServer', () => {
       const successor = run('a1', 2);
       await eventually('the call succeeds', () => register(A));
       await register(successor);
-      await expectRefusal(channel.call(Store.load, A, CALL), 'NOT_OWNER', 'superseded');
+      await expectRefusal(channel.call(Store.load, { ...A, windowQuery }, CALL), 'NOT_OWNER', 'superseded');
       await expectRefusal(channel.call(Store.raise, { ...A, raises: [] }, CALL), 'NOT_OWNER', 'superseded');
-      await expectRefusal(channel.call(Store.drain, A, CALL), 'NOT_OWNER', 'superseded');
+      await expectRefusal(channel.call(Store.drain, { ...A, windowQuery }, CALL), 'NOT_OWNER', 'superseded');
       await expectRefusal(
         channel.call(AdminServiceService.removeMember, { name: 's1' }, CALL),
         'WOULD_LOSE_QUORUM',
         'only voter',
       );
       await expectIdle(
-        () => channel.call(Store.load, successor, CALL),
-        () => channel.call(Store.drain, successor, CALL),
+        () => channel.call(Store.load, { ...successor, windowQuery }, CALL),
+        () => channel.call(Store.drain, { ...successor, windowQuery }, CALL),
         server,
       );
     });

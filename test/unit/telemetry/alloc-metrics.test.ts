@@ -126,7 +126,6 @@ describe('AllocMetrics', () => {
     alloc.maxSeqRaised({ tookMs: 7 });
     const name = 'seqsvr_alloc_advance_duration_seconds';
     expect(await valueOf('seqsvr_alloc_raises_total')).to.equal(2);
-    expect(await valueOf('seqsvr_alloc_advances_total')).to.equal(2);
     expect(await valueOf(name, `${name}_sum`)).to.be.closeTo(0.012, 1e-9);
   });
 

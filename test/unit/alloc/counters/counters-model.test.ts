@@ -71,16 +71,32 @@ class Model {
     return Buffer.from(bytes.slice(0, end));
   }
 
-  digest(): string | undefined {
+  /** The one page of a section with few counters: for each, the number of skipped slots and the distance. */
+  sparseBytes(): Buffer {
+    const bytes: number[] = [];
+    let nextSlot = 0;
+    for (const slot of [...this.values.keys()].sort((one, other) => one - other)) {
+      for (let left of [BigInt(slot - nextSlot), this.at(slot) - this.defaultSeq]) {
+        for (; left > 127n; left /= 128n) bytes.push(Number(left % 128n) + 128);
+        bytes.push(Number(left));
+      }
+      nextSlot = slot + 1;
+    }
+    return Buffer.from(bytes);
+  }
+
+  digest({ isSparse }: SectionCounters): string | undefined {
     if (this.pages.size === 0) return undefined;
     const head = Buffer.alloc(12);
     head.writeBigUInt64BE(this.defaultSeq, 0);
     head.writeUInt32BE(this.uidCount, 8);
-    const all = createHash('sha256').update('seqsvr counters 1').update(head);
-    for (const page of [...this.pages].sort((one, other) => one - other)) {
+    const all = createHash('sha256')
+      .update(isSparse ? 'seqsvr sparse counters 1' : 'seqsvr counters 1')
+      .update(head);
+    for (const page of isSparse ? [0] : [...this.pages].sort((one, other) => one - other)) {
       const place = Buffer.alloc(4);
       place.writeUInt32BE(page, 0);
-      all.update(place).update(sha256(this.bytesOf(page)));
+      all.update(place).update(sha256(isSparse ? this.sparseBytes() : this.bytesOf(page)));
     }
     return all.digest('hex');
   }
@@ -109,7 +125,7 @@ function outcomeOf<Value>(call: () => Value): Value | string {
 
 /** One life of a section, over several owners; returns how often each kind of step had each kind of outcome. */
 function live(random: SeededRandom, outcomes: Map<string, number>): void {
-  const uidCount = random.pick([1, 100, 1024, 1025, 2600]);
+  const uidCount = random.pick([1, 20, 100, 1024, 1025, 2600]);
   const base = random.pick([0n, 1n, 4_000_000_000n, 2n ** 53n - 1n, 2n ** 62n, SEQ_MAX - 1_000n]);
   let model = new Model({ uidCount, defaultSeq: base, trueMax: base, maxSeq: base + 1_000n });
   let section = new SectionCounters({ uidCount, base: seq(base), maxSeq: seq(model.maxSeq) });
@@ -173,12 +189,12 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
     copy: (): void => {
       for (const page of section.touchedPages()) {
         const { bytes, hash } = section.copyPage(page);
-        expect(Buffer.compare(bytes, model.bytesOf(page))).to.equal(0);
+        expect(Buffer.compare(bytes, section.isSparse ? model.sparseBytes() : model.bytesOf(page))).to.equal(0);
         expect(Buffer.compare(hash, sha256(bytes))).to.equal(0);
       }
     },
     digest: (): void => {
-      expect(section.digest()).to.equal(model.digest());
+      expect(section.digest()).to.equal(model.digest(section));
     },
     handOff: (): void => {
       const { defaultSeq, trueMax } = model;
@@ -256,7 +272,7 @@ describe('SectionCounters compared with a bigint model', () => {
         expect(outcomeOf(() => section.next(3 as Slot, 1))).to.equal(expected);
         expect(section.next(4 as Slot, 1)).to.equal(model.next(4, 1));
         for (const slot of [2, 3, 4, 1023, 1024]) expect(section.current(slot as Slot).seq).to.equal(model.at(slot));
-        expect([section.digest(), section.trueMax]).to.deep.equal([model.digest(), model.trueMax]);
+        expect([section.digest(), section.trueMax]).to.deep.equal([model.digest(section), model.trueMax]);
       }
       expect(section.current(3 as Slot).seq).to.equal(edge === SEQ_MAX ? SEQ_MAX : edge + 2n);
       section.hot.limit = section.limitUpTo(SEQ_MAX);

@@ -266,8 +266,7 @@ describe('SectionCounters', () => {
 
     it('caches the hash of a page until the page is written to', () => {
       const section = counters(0n, 100n);
-      section.next(slot(0), 1);
-      section.next(slot(1024), 1);
+      for (let at = 0; at <= 1024; at++) section.next(slot(at), 1);
       const hashes = [0, 1].map((page) => section.copyPage(page).hash);
       section.next(slot(1025), 1);
       expect(section.hashOf(0), 'not computed again').to.equal(hashes[0]);

@@ -23,13 +23,11 @@ class KeySection {
   readonly clock = new VirtualClock();
   readonly store = new TestReplica();
   allocator: SectionAllocator;
-  level = 3;
   raiseCount = 0;
   waitCount = 0;
   #isDue = false;
 
-  constructor(level = 3) {
-    this.level = level;
+  constructor() {
     this.store.run({ ...INIT, raiseBy: RAISE_BY, keySlots: KEY_SLOTS });
     this.store.register(OWNER);
     this.allocator = this.crash();
@@ -55,7 +53,6 @@ class KeySection {
       ...this.committed,
       ...options,
       installed,
-      mayHaveCeilings: () => this.level >= 3,
     });
     return this.allocator;
   }
@@ -214,16 +211,6 @@ describe('per-key ceilings in SectionAllocator', () => {
     keys.crash();
     expect(keys.take(QUIET) / 10n ** 9n).to.equal(BigInt(2 * CEILINGS_PER_SECTION_MAX));
     for (const [slot, to] of values.entries()) expect(keys.take(slot) > to).to.equal(true);
-  });
-
-  it('are requested only once the cluster level allows them', () => {
-    const keys = new KeySection(2);
-    keys.advance(LARGE, 10n ** 6n);
-    expect(keys.committed.ceilings).to.equal(undefined);
-    keys.level = 3;
-    keys.serve([LARGE], { perSecond: 100_000, seconds: 10 });
-    expect(keys.committed.ceilings).to.have.length(1);
-    expect(Number(keys.committed.maxSeq)).to.be.below(1_100_000);
   });
 
   it('make readers wait for earlier writers although the base is 0', () => {

@@ -65,36 +65,29 @@ describe('sparse counters', () => {
   });
 
   describe('in sparse uid pages', () => {
-    const scattered = (mayBeSparse: boolean): SectionCounters => {
-      const section = open({ uidCount: 100_000, mayBeSparse: () => mayBeSparse });
+    const scattered = (): SectionCounters => {
+      const section = open({ uidCount: 100_000 });
       for (let slot = 400; slot < section.uidCount; slot += 431) take(section, slot, 1);
       return section;
     };
     const sizesOf = (section: SectionCounters): number[] =>
       [...section.touchedPages()].map((page) => section.copyPage(page).bytes.length);
 
-    it('take one page of 3 bytes a counter, but only if the cluster level allows it', () => {
-      expect(sizesOf(scattered(true))).to.deep.equal([3 * 232]);
-      expect(sizesOf(scattered(false))).to.have.length(98);
+    it('take one page of 3 bytes a counter', () => {
+      expect(sizesOf(scattered())).to.deep.equal([3 * 232]);
     });
 
     it('use 16 bytes each plus the page table after a handoff', () => {
-      const { hot } = handOff(scattered(true));
+      const { hot } = handOff(scattered());
       expect(hot.sizeBytes - 4 * hot.pageCount).to.equal(16 * 232);
     });
 
     it('keep every counter across owners that choose different formats', () => {
       const random = new SeededRandom(2);
-      let section = open({ uidCount: 300_000, mayBeSparse: () => true });
+      let section = open({ uidCount: 300_000 });
       const expected = new Map<number, bigint>();
       const formats: boolean[] = [];
-      for (const [stepCount, mayBeSparse] of [
-        [300, false],
-        [300, true],
-        [300, true],
-        [30_000, true],
-        [1, true],
-      ] as const) {
+      for (const stepCount of [300, 300, 30_000, 1]) {
         for (let step = 0; step < stepCount; step++) {
           const [slot, count] = [random.below(section.uidCount), step === 7 ? 2 ** 33 : 1 + random.below(200)];
           expected.set(slot, (expected.get(slot) ?? 0n) + BigInt(count));
@@ -103,9 +96,9 @@ describe('sparse counters', () => {
           if (step === 100) section.digest();
         }
         formats.push(section.isSparse);
-        section = handOff(section, mayBeSparse);
+        section = handOff(section);
       }
-      expect(formats).to.deep.equal([true, false, true, true, false]);
+      expect(formats).to.deep.equal([true, true, true, false]);
       expect([...expected].find(([slot, seq]) => section.current(slot as Slot).seq !== seq)).to.equal(undefined);
     });
 
@@ -135,11 +128,11 @@ function take(section: SectionCounters, slot: number, count: number): bigint {
   return last >= 0 ? BigInt(last) : section.next(slot as Slot, count)! + BigInt(count - 1);
 }
 
-function handOff(from: SectionCounters, mayBeSparse = false): SectionCounters {
+function handOff(from: SectionCounters): SectionCounters {
   const { uidCount, isKeySection, defaultSeq, trueMax } = from;
   const installed = new CounterAssembler({ section: 0 as SectionId, epoch: 1 as Epoch, uidCount, isKeySection });
   for (const page of from.touchedPages())
     installed.add({ page, bytes: from.copyPage(page).bytes, isSparse: from.isSparse });
   installed.end({ epoch: installed.epoch, defaultSeq, trueMax, digest: from.digest() });
-  return open({ uidCount, isKeySection, base: trueMax, installed, mayBeSparse: () => mayBeSparse });
+  return open({ uidCount, isKeySection, base: trueMax, installed });
 }

@@ -23,14 +23,14 @@ describe('a handoff of many sections', () => {
   /** Gives all sections to `a`. In those that `isUsed` selects, slot 5 stands at 1 and slot 6 at 3. */
   async function start(
     sectionCount: number,
-    { level = 3, isUsed = (section: number): boolean => section >= 0 } = {},
+    { isUsed = (section: number): boolean => section >= 0 } = {},
   ): Promise<void> {
     const geometry = {
       firstUid: 0n,
       lastUid: BigInt(sectionCount * UIDS_PER_SECTION - 1),
       uidsPerSection: UIDS_PER_SECTION,
     };
-    fixture = new HandoffFixture(1, { geometry, level });
+    fixture = new HandoffFixture(1, { geometry });
     [a, b] = [await fixture.start('a', { file: true }), await fixture.start('b', { file: true })];
     all = Array.from({ length: sectionCount }, (_, section) => section);
     fixture.assign(fixture.caller(a), ...all);
@@ -79,10 +79,9 @@ describe('a handoff of many sections', () => {
   });
 
   it('seals a large pull in smaller batches if its sections have many counters', async () => {
-    await start(2 * BATCH_SECTIONS_MIN, { level: 2 });
-    // Each page ends with a counter, so it has 1,024 bytes.
-    for (const section of all)
-      for (let page = 1; page <= 40; page++) fixture.next(a, section, { slot: page * 1_024 - 1 });
+    await start(2 * BATCH_SECTIONS_MIN);
+    // With this many counters the pages are dense. Each ends with a counter, so it has 1,024 bytes.
+    for (const section of all) for (let slot = 7; slot < 40 * 1_024; slot += 8) fixture.next(a, section, { slot });
     fixture.faults.isDown = true;
     moveAll();
     const chunks: CounterChunk[] = [];
@@ -98,19 +97,17 @@ describe('a handoff of many sections', () => {
     expect(Math.max(...chunks.map(({ pages }) => pages.length))).to.equal(15);
   });
 
-  for (const level of [2, 3]) {
-    it(`sends ${level === 3 ? 'sparse pages' : 'only pages that 0.2.0 reads'} at level ${level}`, async () => {
-      await start(4, { level });
-      const formats = new Set<boolean | undefined>();
-      fixture.faults.tamper = (chunk) => {
-        for (const { isSparse } of chunk.pages) formats.add(isSparse);
-        return chunk;
-      };
-      moveAll();
-      await fixture.clock.elapse(100);
-      expect([[...formats], nextNumbersAt(b)]).to.deep.equal([[level === 3], [2n]]);
-    });
-  }
+  it('sends sparse pages', async () => {
+    await start(4);
+    const formats = new Set<boolean | undefined>();
+    fixture.faults.tamper = (chunk) => {
+      for (const { isSparse } of chunk.pages) formats.add(isSparse);
+      return chunk;
+    };
+    moveAll();
+    await fixture.clock.elapse(100);
+    expect([[...formats], nextNumbersAt(b)]).to.deep.equal([[true], [2n]]);
+  });
 
   it('keeps serving the later batches while a release is stuck', async () => {
     await start(2_000);

@@ -8,6 +8,7 @@ import type { StorePort } from '../../../../src/alloc/registration.js';
 import type { WaitContext } from '../../../../src/alloc/types.js';
 import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
+import { NEWEST_LEVEL } from '../../../../src/model/cluster-level.js';
 import type { Geometry } from '../../../../src/model/geometry.js';
 import { type AllocId, type Incarnation, type SectionId, type Slot, toSectionId } from '../../../../src/model/ids.js';
 import type { Current } from '../../../../src/model/operation.js';
@@ -94,7 +95,7 @@ export class HandoffFixture {
   readonly #watchers = new Map<Incarnation, WatchHandlers>();
   #incarnations: Record<string, number> = {};
 
-  constructor(seed = 1, { geometry = GEOMETRY, level = 1 } = {}) {
+  constructor(seed = 1, { geometry = GEOMETRY } = {}) {
     this.random = new SeededRandom(seed);
     const lease = { leaseMs: 3000, driftPpm: 10_000, marginMs: 100 };
     this.apply({
@@ -105,7 +106,7 @@ export class HandoffFixture {
       lease,
       raiseBy: 100n,
       members: [],
-      level,
+      level: NEWEST_LEVEL,
     });
   }
 
@@ -253,7 +254,6 @@ export class HandoffFixture {
       windows: this.state.windowsOf(caller),
       incoming: this.state.incomingOf(caller),
       sets,
-      level: this.state.level,
     };
   }
 

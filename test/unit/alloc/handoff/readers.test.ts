@@ -39,7 +39,7 @@ describe('readers of a section that moves', () => {
   const stablesOf = (alloc: TestAlloc) => [0, 1, 2].map((slot) => stable(alloc, slot));
 
   beforeEach(async () => {
-    fixture = new HandoffFixture(1, { level: 3 });
+    fixture = new HandoffFixture();
     a = await fixture.start('a', { file: true });
     b = await fixture.start('b');
     fixture.assign(fixture.caller(a), 0, 1, 2);
@@ -89,7 +89,7 @@ describe('readers of a section that moves', () => {
     expect(stablesOf(a)).to.deep.equal([1n, 0n, undefined]);
   });
 
-  it('wait for the write timeout if the sender is of release 0.2.0 and sends no holds', async () => {
+  it('wait for the write timeout if the sender sends no holds', async () => {
     write(a);
     fixture.faults.tamper = (chunk) => ({
       ...chunk,

@@ -131,8 +131,7 @@ describe('doctor', () => {
   it("checkDrift suggests lease settings that cover the time daemon's slew rate", () => {
     const todo = (lease: LeaseTerms, slewMaxPpm: number, isCommitted = true): string =>
       diagnose.checkDrift(lease, { name: 'chrony', slewMaxPpm }, isCommitted).todo;
-    expect(todo(SHORT_LEASE, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --lease 2600ms --drift 8.5%' covers it");
-    expect(todo({ ...SHORT_LEASE, leaseMs: 5_000 }, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --drift 8.5%'");
+    expect(todo(SHORT_LEASE, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --drift 8.5%' covers it");
     expect(todo(DEFAULT_LEASE_TERMS, 100_000)).to.include("'seqctl lease set --drift 10%'");
     expect(todo(DEFAULT_LEASE_TERMS, 250_000)).to.include('let it correct more slowly');
     expect(todo(SHORT_LEASE, CHRONY_SLEW_PPM, false)).to.include('set drift to 8.5% before the cluster is founded');

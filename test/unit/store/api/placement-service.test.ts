@@ -433,26 +433,9 @@ describe('PlacementService', () => {
         expect((await refusal(enable(change))).message).to.include('never change');
     });
 
-    it('append nothing to the log if the cluster level is too low', async () => {
-      node.state.setLevel(1);
-      const { hash } = node.store.replica;
-      await refusal(enable());
-      await refusal(
-        channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '', allowLower: false }, CALL),
-      );
-      await refusal(channel.call(Placement.recordImport, { spans: [] }, CALL));
-      await channel.call(Placement.retireKeys, { reason: '' }, CALL);
-      expect(node.store.replica.hash).to.equal(hash);
-    });
-
-    it('raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress', async () => {
+    it('raiseWriteTimeout lowers only with allowLower, and getArbiter shows the progress', async () => {
       const lower = (allowLower: boolean) =>
         channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 1_000, reason: '', allowLower }, CALL);
-      node.state.setLevel(2);
-      const { hash } = node.store.replica;
-      expect((await refusal(lower(true))).code).to.equal('INVALID_ARGUMENT');
-      expect(node.store.replica.hash).to.equal(hash);
-      node.state.setLevel(3);
       expect((await refusal(lower(false))).message).to.include('can only be raised');
       await lower(true);
       expect(await channel.call(Placement.getArbiter, {}, CALL)).to.include({ grantMs: 1_000, loweringLeftMs: 1_235 });
@@ -477,7 +460,7 @@ describe('PlacementService', () => {
       expect(node.store.section(70).base).to.equal(500n);
     });
 
-    it('stay out of the lists that an older seqctl reads', async () => {
+    it('are listed apart from the sections of uids', async () => {
       await enable();
       const { sections, keys } = await channel.call(Placement.listSections, { allocId: '' }, CALL);
       expect(
@@ -485,16 +468,6 @@ describe('PlacementService', () => {
           list.map(({ firstSection, sectionCount }) => `${firstSection}+${sectionCount}`).join(),
         ),
       ).to.deep.equal(['0+70', '70+4']);
-      placement.moves = [69, 70].map((first) => ({
-        firstSection: toSectionId(first),
-        sectionCount: 1,
-        toAllocId: B.allocId,
-        reason: '',
-      }));
-      expect((await channel.call(Placement.rebalance, { isDryRun: true, reason: '' }, CALL)).moves).to.have.length(1);
-      expect(
-        (await channel.call(Placement.rebalance, { isDryRun: true, reason: '', listsKeys: true }, CALL)).moves,
-      ).to.have.length(2);
     });
   });
 

@@ -23,6 +23,7 @@ import { CLUSTER_ID, GENERATION, GEOMETRY, INIT, run, TestReplica } from '../../
 
 const A = run('a1');
 const LATER_A = run('a1', 2);
+const windowQuery = { since: undefined, firstBlock: 0, knownLevel: 3 };
 const CALL = { timeoutMs: 5_000 };
 const NOT_LEADER = new SeqError('NOT_LEADER', 's1 does not lead, s2 does', {
   redirect: { id: 's2', address: 's2:7100' },
@@ -97,7 +98,7 @@ describe('StoreService', () => {
     authority = new StubAuthority();
     const storeNode = node as unknown as StoreNode;
     watchers = new TableWatchers({
-      assignmentOf: (caller) => assignmentOf(storeNode, caller),
+      assignmentOf: (caller, query) => assignmentOf(storeNode, caller, query),
       version: () => node.state.version,
     });
     const bugs = (error: unknown): void => expect.fail(String(error));
@@ -130,7 +131,16 @@ describe('StoreService', () => {
   const renew = (ask: object = {}) =>
     channel.call(
       Store.renew,
-      { ...A, routingVersion: undefined, loads: [], probeResults: [], unusedCount: 0n, ...ask },
+      {
+        ...A,
+        routingVersion: undefined,
+        loads: [],
+        probeResults: [],
+        unusedCount: 0n,
+        replyCount: 0n,
+        windowQuery,
+        ...ask,
+      },
       CALL,
     );
   const register = (ask: object = {}) =>
@@ -173,6 +183,19 @@ describe('StoreService', () => {
     ] as const) {
       const error = await call.catch((caught: unknown) => caught);
       expect(SeqError.is(error, 'PERMISSION_DENIED') && error.message).to.include(words);
+    }
+    expect([node.proposed, authority.identityOf]).to.deep.equal([[], []]);
+  });
+
+  it('sends no windows to an AllocSvr that would ignore own ceilings or counts no replies', async () => {
+    const calls = [undefined, { ...windowQuery, knownLevel: 2 }].flatMap((query) => [
+      () => renew({ windowQuery: query }),
+      () => channel.call(Store.load, { ...A, windowQuery: query }, CALL),
+      () => channel.call(Store.drain, { ...A, windowQuery: query }, CALL),
+    ]);
+    for (const call of [...calls, () => renew({ replyCount: undefined })]) {
+      const error = await call().catch((caught: unknown) => caught);
+      expect(SeqError.is(error, 'PERMISSION_DENIED') && error.message).to.include('a1 is too old');
     }
     expect([node.proposed, authority.identityOf]).to.deep.equal([[], []]);
   });
@@ -222,7 +245,7 @@ describe('StoreService', () => {
       };
       await expectError(renew(), 'NOT_LEADER', 's2');
       await expectError(raise([{ section: 0, epoch: 1n, to: 5n }]), 'NOT_LEADER', 's2');
-      const stream = channel.serverStream(Store.watch, { ...A, routingVersion: undefined });
+      const stream = channel.serverStream(Store.watch, { windowQuery, ...A, routingVersion: undefined });
       const [error] = (await once(
         stream.on('data', () => undefined),
         'error',
@@ -323,7 +346,7 @@ describe('StoreService', () => {
     it('drain counts an AllocSvr without a recorded renewal as a successor until its wait ends', async () => {
       node.store.register(run('b2'));
       const successorCount = async (): Promise<number> =>
-        (await channel.call(Store.drain, { ...A }, CALL)).successorCount;
+        (await channel.call(Store.drain, { windowQuery, ...A }, CALL)).successorCount;
       authority.leftMs = 1;
       expect(await successorCount()).to.equal(1);
       authority.leftMs = 0;
@@ -331,15 +354,13 @@ describe('StoreService', () => {
     });
 
     it('writes a drain to the log once, however often the AllocSvr polls', async () => {
-      for (let poll = 0; poll < 3; poll++) await channel.call(Store.drain, A, CALL);
+      for (let poll = 0; poll < 3; poll++) await channel.call(Store.drain, { ...A, windowQuery }, CALL);
       expect(node.proposed.map(({ type }) => type)).to.deep.equal(['drain']);
     });
 
-    it('marks sections as quiet only from cluster level 3', async () => {
+    it('marks sections as quiet if the release says so', async () => {
       node.store.assign(A, 0, 2);
-      node.state.setLevel(2);
-      await release({ isQuiet: true });
-      node.state.setLevel(3);
+      await release();
       await release({ firstSection: 1, isQuiet: true });
       expect([0, 1].map((section) => node.store.section(section).isQuiet)).to.deep.equal([undefined, true]);
     });
@@ -348,7 +369,7 @@ describe('StoreService', () => {
       node.store.assign(A, 0, 2);
       expect(await release()).to.deep.equal({ releasedCount: 1, refusedCount: 0 });
       expect(await release()).to.deep.equal({ releasedCount: 0, refusedCount: 1 });
-      const { assignment } = await channel.call(Store.drain, A, CALL);
+      const { assignment } = await channel.call(Store.drain, { ...A, windowQuery }, CALL);
       expect(assignment?.windows.map(({ firstSection, sectionCount }) => [firstSection, sectionCount])).to.deep.equal([
         [1, 1],
       ]);
@@ -362,7 +383,7 @@ describe('StoreService', () => {
       expect(node.proposed).to.deep.equal([]);
       await expectError(release({}, { generation: 1n }), 'NOT_OWNER', 'generation 1 is over');
       node.store.register(LATER_A);
-      await expectError(channel.call(Store.drain, A, CALL), 'NOT_OWNER', 'superseded');
+      await expectError(channel.call(Store.drain, { ...A, windowQuery }, CALL), 'NOT_OWNER', 'superseded');
     });
   });
 
@@ -401,18 +422,19 @@ describe('StoreService', () => {
   describe('load', () => {
     it('reads the windows after a quorum confirmed the leader', async () => {
       node.duringConfirmation = () => void node.store.assign(A, 3);
-      const { assignment } = await channel.call(Store.load, A, CALL);
+      const { assignment } = await channel.call(Store.load, { ...A, windowQuery }, CALL);
       expect(assignment?.windows.map(({ firstSection }) => firstSection)).to.deep.equal([3]);
     });
 
     it('rejects with NOT_OWNER if the caller is superseded during the quorum round', async () => {
       node.duringConfirmation = () => void node.store.register(LATER_A);
-      await expectError(channel.call(Store.load, A, CALL), 'NOT_OWNER', 'superseded');
+      await expectError(channel.call(Store.load, { ...A, windowQuery }, CALL), 'NOT_OWNER', 'superseded');
     });
   });
 
   describe('watch', () => {
-    const watch = (ask: object = {}) => channel.serverStream(Store.watch, { ...A, routingVersion: undefined, ...ask });
+    const watch = (ask: object = {}) =>
+      channel.serverStream(Store.watch, { windowQuery, ...A, routingVersion: undefined, ...ask });
 
     it('pushes the table immediately and on each new version, without recording a renewal', async () => {
       const stream = watch();

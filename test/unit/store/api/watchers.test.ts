@@ -34,7 +34,7 @@ describe('TableWatchers', () => {
 
   function watch(id: string, seen: Version = NO_VERSION): FakeStream {
     const stream = new FakeStream();
-    watchers.add(stream, run(id), seen);
+    watchers.add(stream, run(id), seen, { since: undefined, firstBlock: 0 });
     return stream;
   }
 

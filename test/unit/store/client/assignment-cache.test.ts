@@ -6,6 +6,7 @@ import type * as wire from '../../../../src/rpc/gen/seqsvr/v1/store.js';
 import { SECTIONS_PER_WINDOW_BLOCK } from '../../../../src/rpc/limits.js';
 import { assignmentOf, WINDOWS_PER_PAGE } from '../../../../src/store/api/store-service.js';
 import { AssignmentCache } from '../../../../src/store/client/assignment-cache.js';
+import { assignmentFromWire } from '../../../../src/store/client/types.js';
 import type { Assignment } from '../../../../src/store/client/types.js';
 import type { Caller } from '../../../../src/store/state/command.js';
 import { Replica } from '../../../../src/store/state/replica.js';
@@ -23,7 +24,8 @@ describe('AssignmentCache', () => {
   /** Runs before the store answers a Load. */
   let beforeLoad: () => void;
 
-  const replyTo = (query?: wire.WindowQuery): wire.Assignment => assignmentOf(set, b, query)!;
+  const replyTo = (query: wire.WindowQuery = { since: undefined, firstBlock: 0 }): wire.Assignment =>
+    assignmentOf(set, b, query)!;
   const refresh = async (): Promise<Assignment> => cache.complete(replyTo(cache.query));
   function plan(to: Caller, first: number, sectionCount: number): void {
     const target = set.view().allocs.find(({ id }) => id === to.allocId)!;
@@ -114,14 +116,6 @@ describe('AssignmentCache', () => {
     expectCurrent(await refresh());
   });
 
-  it('receives the windows of leaving blocks if the query lacks acceptsLeaving, as that of 0.4.0 does', async () => {
-    await refresh();
-    plan(a, 0, 2 * SECTIONS_PER_WINDOW_BLOCK);
-    const reply = replyTo({ ...cache.query, acceptsLeaving: undefined });
-    expect(reply.page).to.deep.include({ blocks: [0, 1], leaving: [] });
-    expectCurrent(await cache.complete(reply));
-  });
-
   it('never combines pages of different versions into one table', async () => {
     // The first page has been read when its sections move away.
     beforeLoad = () => (loads.length === 1 ? handOff(b, a, 0, 10) : undefined);
@@ -164,12 +158,10 @@ describe('AssignmentCache', () => {
     expectCurrent(await refresh());
   });
 
-  it('accepts an unpaged reply from a store that ignores the query', async () => {
-    await refresh();
-    handOff(b, a, 0, 10);
-    expectCurrent(cache.complete(replyTo()) as Assignment);
-    handOff(b, a, 1_000, 10);
-    expectCurrent(await refresh());
+  it('rejects stores whose cluster level is too old, and a reply without a page', () => {
+    for (const clusterLevel of [undefined, 2])
+      expect(() => assignmentFromWire({ ...replyTo(), clusterLevel })).to.throw('too old for this AllocSvr');
+    expect(() => cache.complete({ ...replyTo(), page: undefined })).to.throw('without a page');
   });
 
   it('rejects a page with an invalid list of blocks', () => {

@@ -396,11 +396,4 @@ describe('StoreClient', () => {
     expect(() => connectTo([])).to.throw('at least one StoreSvr');
     expect(() => connectTo(['nowhere'])).to.throw("'nowhere'");
   });
-
-  it('registers with the next store if one of release 0.1.0 belongs to another cluster', async () => {
-    const message = `this is cluster ${'c'.repeat(32)}, the caller is of ${'d'.repeat(32)}`;
-    connectTo([(await node(new SeqError('PERMISSION_DENIED', message))).address, (await node()).address]);
-    await client.register({ ...ME, address: 'a:1', zone: '', clusterId: 'd'.repeat(32) }, { timeoutMs: 30_000 });
-    expect(askedCounts[0]).to.be.above(0);
-  });
 });

@@ -93,7 +93,7 @@ describe('corrupted peer frames', function () {
       onHello: () => undefined,
       onCheckpoint: (from, checkpoint) => checkpoints.push([from, checkpoint]),
       onLevelNotes: () => undefined,
-      knownLevel: 1,
+      knownLevel: 3,
       level: () => 0,
       onUnreachable: () => undefined,
       onSnapshotSent: () => undefined,

@@ -45,14 +45,21 @@ describe('Handshake', () => {
   }
 
   it('rejects a peer that is too old for the cluster level with oldProgram', () => {
-    const handshake = memberWith(UUID_OF_2, 1);
+    const handshake = memberWith(UUID_OF_2, 4);
     const decision = handshake.validateHello(hello());
     expect(decision).to.deep.include({ type: 'refused', reason: 'oldProgram' });
     expect(decision.type === 'refused' && decision.error.message).to.include(
-      'the cluster has risen to level 1, and s2 runs 0.1.0',
+      'the cluster has risen to level 4, and s2 knows levels up to 3',
     );
-    expect(judged(handshake, { knownLevel: 1 })).to.equal('accepted');
+    expect(judged(handshake, { knownLevel: 4 })).to.equal('accepted');
     expect(judged(memberWith(UUID_OF_2, 0))).to.equal('accepted');
+  });
+
+  it('rejects a peer that does not support level 3, even in a cluster below it', () => {
+    for (const knownLevel of [undefined, 2]) {
+      const decision = memberWith(UUID_OF_2, 0).validateHello(hello({ knownLevel }));
+      expect(decision.type === 'refused' && decision.error.message).to.include('s2 is too old to run beside');
+    }
   });
 
   it('accepts a removal notice only from the dialed peer and only for its own data directory', () => {
@@ -120,7 +127,7 @@ function memberWith(nodeUuid: string | undefined, level = 0, version = { generat
     memberTable: () => ({ version, members: [] }),
     isRemoved: () => false,
     isJoining: () => false,
-    knownLevel: 1,
+    knownLevel: 4,
     level: () => level,
   });
 }
@@ -144,6 +151,7 @@ function hello(said: Partial<Hello> = {}): Hello {
     name: 's2',
     address: 's2:7100',
     peerAddress: 's2:7200',
+    knownLevel: 3,
     ...said,
   };
 }

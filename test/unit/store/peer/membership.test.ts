@@ -112,7 +112,7 @@ describe('PeerTransport, membership changes', () => {
     expect(three.received).to.deep.equal([]);
   });
 
-  it('asks for members only after rejecting an unknown peer, and never asks release 0.1.0', async () => {
+  it('asks for members only after rejecting an unknown peer', async () => {
     const [one, two] = await fixture.pair();
     const queriesAfterNextCall = async (): Promise<number> => {
       const { length } = one.received;
@@ -129,10 +129,6 @@ describe('PeerTransport, membership changes', () => {
     expect(await queriesAfterNextCall()).to.equal(0);
     await greet(9, 'error');
     expect([await queriesAfterNextCall(), await queriesAfterNextCall()]).to.deep.equal([1, 1]);
-    // A handwritten hello has only the fields of release 0.1.0.
-    await greet(1, 'data');
-    await greet(9, 'error');
-    expect(await queriesAfterNextCall()).to.equal(1);
   });
 
   describe('a node that joins', () => {

@@ -26,22 +26,13 @@ describe('peer transport', () => {
   afterEach(() => fixture.close());
 
   describe('handshake', () => {
-    it('sends level notes to current peers, but not to release 0.1.0', async () => {
+    it('sends level notes to connected peers', async () => {
       const [one, two] = await fixture.pair();
       const notes = { number: 2, hold: { reason: 'a test week', sinceMs: 1_750_000_000_000 }, quietMs: 5 };
       one.transport.sendLevelNotes(notes);
       await untilTrue(() => two.levelNotes.length === 1);
       expect(two.levelNotes).to.deep.equal([[1, notes]]);
       expect([one.transport.isConnected(2), one.transport.isConnected(3)]).to.deep.equal([true, false]);
-
-      const older = fixture.peer(2, [1, 2], { knownLevel: 0 });
-      one.dials(2, await older.listen());
-      one.transport.refresh();
-      await untilTrue(() => one.transport.identityOf(2)?.knownLevel === 0 && one.transport.isConnected(2));
-      one.transport.sendLevelNotes(notes);
-      one.transport.sendCheckpoint({ appliedIndex: 100, stateHash: 'ab' });
-      await untilTrue(() => older.checkpoints.length === 1);
-      expect(older.levelNotes).to.deep.equal([]);
     });
 
     it('replies to a valid hello with a hello, and then accepts messages', async () => {
@@ -57,7 +48,7 @@ describe('peer transport', () => {
           toNodeId: 1,
           toNodeUuid: uuidOf(1),
           name: nameOf(2),
-          knownLevel: 1,
+          knownLevel: 3,
           sharesMembers: true,
         }),
       });

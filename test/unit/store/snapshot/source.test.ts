@@ -1,6 +1,5 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { NEWEST_LEVEL } from '../../../../src/model/cluster-level.js';
 import type { SaveSnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../../../../src/store/events.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
@@ -70,7 +69,7 @@ describe('SnapshotSource', () => {
 
   it('serves one reader at a time, and the next once that one has gone away', async () => {
     const first = await begin({ hasRoom: false });
-    expect(() => source.send(new TestStream(true), () => undefined, NEWEST_LEVEL)).to.throw(
+    expect(() => source.send(new TestStream(true), () => undefined)).to.throw(
       SeqError,
       'another snapshot is being read',
     );
@@ -86,7 +85,7 @@ describe('SnapshotSource', () => {
 
   async function begin({ hasRoom = true } = {}): Promise<TestStream> {
     const stream = new TestStream(hasRoom);
-    source.send(stream, (error) => refusals.push(error), NEWEST_LEVEL);
+    source.send(stream, (error) => refusals.push(error));
     await clock.settle();
     return stream;
   }

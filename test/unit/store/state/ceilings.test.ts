@@ -4,12 +4,9 @@ import { ceilingCountMaxOf } from '../../../../src/model/ceilings.js';
 import { type Slot, toSeq } from '../../../../src/model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, encodeKey, locateKey, makeKeySlots } from '../../../../src/model/keys.js';
 import { RAISE_DELTA_MAX } from '../../../../src/model/window.js';
-import { assignmentOf } from '../../../../src/store/api/store-service.js';
 import { countsOf } from '../../../../src/store/snapshot/file.js';
 import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/growth.js';
 import { highestTraffic, recoverState } from '../../../../src/store/snapshot/restart-state.js';
-import { downgradeSnapshot } from '../../../../src/store/snapshot/source-downgrade.js';
-import { Replica } from '../../../../src/store/state/replica.js';
 import {
   dump,
   GENERATION,
@@ -111,16 +108,6 @@ describe('per-slot ceilings in the store', () => {
     ).to.deep.equal(['1/0', '1/1', '1/1', '1/0']);
   });
 
-  it('are withheld with their window from a caller that does not state cluster level 3', () => {
-    raise(1, 9_000n);
-    const sectionsOf = (query?: { knownLevel?: number }) =>
-      assignmentOf(store, A, query && { since: undefined, firstBlock: 0, ...query })?.windows.map(
-        ({ firstSection }) => firstSection,
-      );
-    for (const query of [undefined, {}, { knownLevel: 2 }]) expect(sectionsOf(query)).to.deep.equal([0, KEYS + 1]);
-    expect(sectionsOf({ knownLevel: 3 })).to.deep.equal([0, KEYS, KEYS + 1]);
-  });
-
   it('are all bumped by a restore', () => {
     raise(1, 9_000n);
     recoverState(store.state, { member: MEMBER, generation: GENERATION + 1, bump: 50n });
@@ -146,21 +133,6 @@ describe('per-slot ceilings in the store', () => {
     raise(2, 60_100n);
     sample(1);
     expect(atOnce(meter.peak())?.maxSeqPerSecond).to.equal(1_000);
-  });
-
-  it('are folded into maxSeq in a snapshot for an older seqctl', () => {
-    raise(1, 9_000n);
-    raise(2, 9_000n, { section: KEYS + 1 });
-    const { state } = store;
-    const { data } = downgradeSnapshot(store.replica.snapshot(), {
-      cluster: state.cluster!,
-      lineage: [],
-      block: (number) => state.block(number),
-    });
-    const read = new Replica(new Map(), () => undefined);
-    read.restore(read.parseSnapshot(data)!);
-    expect(read.state.sections.slice(KEYS).map(shown)).to.deep.equal(['(0, 9000]', '(0, 9000]', '(0, 100]']);
-    expect(Buffer.from(read.snapshot()).equals(data), 'every release requires the canonical encoding').to.equal(true);
   });
 
   it('have room for 10,000 keys in a default cluster', () => {

@@ -47,15 +47,15 @@ export interface GetStatusResponse {
     | undefined;
   /** The active alarms since the process started; at most one of each kind. */
   alarms: Alarm[];
-  /** The highest cluster level that this node supports. Absent in release 0.1.0. */
+  /** The highest cluster level that this node supports. */
   knownLevel?:
     | number
     | undefined;
-  /** host:port of the admin port as bound; the host may be a wildcard. Absent if the node has none or runs 0.1.0. */
+  /** host:port of the admin port as bound; the host may be a wildcard. Absent if the node has none. */
   adminAddress?:
     | string
     | undefined;
-  /** Absent if the node has no admin port or runs 0.1.0. */
+  /** Absent if the node has no admin port. */
   vitals?:
     | NodeVitals
     | undefined;
@@ -63,11 +63,11 @@ export interface GetStatusResponse {
   founderAlarm?:
     | Alarm
     | undefined;
-  /** StoreSvr: the path of its config if that bootstraps without other stores, or else empty. Absent before 0.6.0. */
+  /** StoreSvr: the path of its config if that bootstraps without other stores, or else empty. */
   foundingFile?:
     | string
     | undefined;
-  /** Absent if no certificate is about to expire, and before release 0.7.0. */
+  /** Absent if no certificate is about to expire. */
   expiring?:
     | ExpiringCertificates
     | undefined;
@@ -79,7 +79,7 @@ export interface GetStatusResponse {
   unreachedOwner?:
     | string
     | undefined;
-  /** Absent without TLS, and up to release 0.9.0. */
+  /** Absent without TLS. */
   tokens?: TokenSummary | undefined;
 }
 
@@ -120,13 +120,13 @@ export interface NodeVitals {
   reservationCount: number;
   /** AllocSvr: the age of the oldest open reservation, which holds `stable` back. 0: none is open. */
   stableLagMs: number;
-  /** AllocSvr: its operations. Absent before release 0.3.0. */
+  /** AllocSvr: its operations. */
   calls?:
     | CallCounts
     | undefined;
   /** StoreSvr: the gateways that have checked in. AllocSvr: its own ports for HTTP and Redis' protocol, if it has any. */
   gateways: GatewayStatus[];
-  /** AllocSvr: the counters with recent readers that a plain number holds back. Absent before release 0.11.0. */
+  /** AllocSvr: the counters with recent readers that a plain number holds back. */
   plainHeldCount?: number | undefined;
 }
 
@@ -164,17 +164,17 @@ export interface GatewayStatus {
   heardMsAgo: number;
   /** The active alarms of its process. */
   alarms: Alarm[];
-  /** Absent if no certificate is about to expire, and before release 0.7.0. */
+  /** Absent if no certificate is about to expire. */
   expiring?:
     | ExpiringCertificates
     | undefined;
-  /** Absent without TLS, and up to release 0.9.0. */
+  /** Absent without TLS. */
   tokens?:
     | TokenSummary
     | undefined;
   /**
    * host:port of its gRPC port. A StoreSvr replaces a wildcard by the address from which the gateway has checked in.
-   * Absent if it has no such port, and before release 0.11.0.
+   * Absent if it has no such port.
    */
   grpcAddress?:
     | string
@@ -262,7 +262,7 @@ export interface StoreStatus {
   dataBytes: bigint;
   /** The disk space available to the data directory. 0: unknown. */
   diskFreeBytes: bigint;
-  /** The cluster level in this node's applied state. Absent if the node is quarantined or runs 0.1.0. */
+  /** The cluster level in this node's applied state. Absent if the node is quarantined. */
   level?:
     | number
     | undefined;
@@ -306,7 +306,7 @@ export interface StoreStatus {
     | undefined;
   /**
    * How long the store waits for its disk: the age of the write in progress, or the duration of the latest periodic
-   * sync if that is longer. Absent up to release 0.4.0.
+   * sync if that is longer.
    */
   diskWaitMs?: bigint | undefined;
 }
@@ -351,7 +351,7 @@ export interface AllocMember {
   sectionCount: number;
   /** Leader only: the time since the leader last granted a renewal to this AllocSvr. -1: unknown. */
   heardMsAgo: bigint;
-  /** Whether an operator has removed the AllocSvr. Any other that is gone is expected back. Absent before release 0.3.0. */
+  /** Whether an operator has removed the AllocSvr. Any other that is gone is expected back. */
   isRemoved?:
     | boolean
     | undefined;
@@ -382,10 +382,7 @@ export interface StoreMember {
   wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. 0: none. */
   replacesId: number;
-  /**
-   * Leader only: whether the member has not stored an entry that the leader has had for 10 s. Absent up to release
-   * 0.4.0.
-   */
+  /** Leader only: whether the member has not stored an entry that the leader has had for 10 s. */
   isBehind?: boolean | undefined;
 }
 
@@ -406,7 +403,7 @@ export interface ListMembersResponse {
   term: bigint;
   /** Index of the last applied entry, as of which `members` is valid. */
   appliedIndex: bigint;
-  /** The Raft node ids of removed members, which cannot be added again. Empty up to release 0.4.0. */
+  /** The Raft node ids of removed members, which cannot be added again. */
   removedIds: number[];
 }
 
@@ -505,10 +502,7 @@ export interface HoldLevelResponse {
 export interface SaveSnapshotRequest {
   /** The expected cluster id, 32 hex digits. A mismatch fails with PERMISSION_DENIED. Empty: not checked. */
   clusterId: string;
-  /**
-   * The highest cluster level that the caller can read.
-   * Absent: the snapshot has the formats of 0.2.0, or those of 0.1.0 if they can hold the state.
-   */
+  /** The highest cluster level that the caller can read. A caller below the cluster level is rejected. */
   knownLevel?: number | undefined;
 }
 
@@ -580,9 +574,9 @@ export interface AllocStatus {
   residentUidCount: bigint;
   /** The sections that use the most memory, at most 100. */
   sections: SectionUse[];
-  /** The part of `handed_out_count` that had no reservation. 0 before release 0.3.0. */
+  /** The part of `handed_out_count` that had no reservation. */
   plainCount: bigint;
-  /** Whether callers should prefer this AllocSvr, because it serves the sections. Absent before release 0.5.0. */
+  /** Whether callers should prefer this AllocSvr, because it serves the sections. */
   isActive?: boolean | undefined;
 }
 

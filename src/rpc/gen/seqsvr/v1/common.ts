@@ -45,8 +45,8 @@ export interface RoutingTable {
   /** The StoreSvrs of the set, for tools and for clients that cannot reach an AllocSvr. */
   stores: StoreEndpoint[];
   /**
-   * The cluster id, 32 hex digits. Empty if the sender runs 0.1.0. A client should send it with every call in the
-   * header `seqsvr-cluster`, so that a node of another cluster rejects the call.
+   * The cluster id, 32 hex digits. A client should send it with every call in the header `seqsvr-cluster`, so that a
+   * node of another cluster rejects the call.
    */
   clusterId: string;
   /** The clusters that this one was restored from, newest first. Their clients may continue with this cluster. */
@@ -72,7 +72,8 @@ export interface RoutingTable {
     | undefined;
   /**
    * 32 hex digits that tell this cluster from one that was founded anew under its id. Restores keep them. Empty for a
-   * cluster founded before 0.3.0. A client should send `cluster_id/founding_id` in the header `seqsvr-founding`.
+   * cluster founded below cluster level 3. A client should send `cluster_id/founding_id` in the header
+   * `seqsvr-founding`.
    */
   foundingId: string;
   /** The time that new writers get while the write timeout is being lowered to it. Readers ignore it. 0: no lowering. */
@@ -239,24 +240,15 @@ export interface ErrorDetail {
   misdirected?:
     | string
     | undefined;
-  /**
-   * True with NOT_OWNER if the calling AllocSvr's incarnation is over. Nodes of 0.1.0 neither send nor read this field:
-   * for them the message begins with `superseded: `.
-   */
+  /** True with NOT_OWNER if the calling AllocSvr's incarnation is over. */
   superseded?:
     | boolean
     | undefined;
-  /**
-   * True with UNAVAILABLE if the caller's floor is above the counter. Nodes before 0.5.0 neither send nor read this
-   * field: for them the message begins with `the caller has seen`.
-   */
+  /** True with UNAVAILABLE if the caller's floor is above the counter. */
   floorRefused?:
     | boolean
     | undefined;
-  /**
-   * True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a clock jump.
-   * Release 0.5.0 also sets it after a stall. Earlier nodes neither send nor read this field.
-   */
+  /** True with UNAVAILABLE if the owner's lease has not expired, but needs one renewal after a clock jump. */
   leaseSuspended?: boolean | undefined;
 }
 

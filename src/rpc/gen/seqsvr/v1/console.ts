@@ -137,7 +137,7 @@ export const CheckInResponse: MessageFns<CheckInResponse> = {
   },
 };
 
-/** Served by every StoreSvr that has an admin port, since release 0.3.0. Nothing is replicated or stored. */
+/** Served by every StoreSvr that has an admin port. Nothing is replicated or stored. */
 export type ConsoleServiceService = typeof ConsoleServiceService;
 export const ConsoleServiceService = {
   /** Records the status of a gateway, if the request has one, and returns the address of this node's console. */

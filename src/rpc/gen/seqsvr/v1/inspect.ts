@@ -717,8 +717,8 @@ export const SampledCaller: MessageFns<SampledCaller> = {
 };
 
 /**
- * Served by AllocSvrs and gateways since release 0.11.0. A node answers from its own memory, and never forwards a call.
- * Keys, reservation ids and callers are shown only to the role admin, or to anybody if the node has no TLS.
+ * Served by AllocSvrs and gateways. A node answers from its own memory, and never forwards a call. Keys, reservation
+ * ids and callers are shown only to the role admin, or to anybody if the node has no TLS.
  */
 export type InspectServiceService = typeof InspectServiceService;
 export const InspectServiceService = {

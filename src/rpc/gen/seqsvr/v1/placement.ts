@@ -82,7 +82,7 @@ export interface AllocView {
   waitLeftMs: number;
   /** The call rate that the AllocSvr reported. */
   callsPerSecond: number;
-  /** Whether callers should prefer this AllocSvr, because it serves the sections. Absent before release 0.5.0. */
+  /** Whether callers should prefer this AllocSvr, because it serves the sections. */
   isActive?: boolean | undefined;
 }
 
@@ -189,7 +189,7 @@ export interface ListSectionsResponse {
   nextSection?:
     | number
     | undefined;
-  /** The default size of a raise, on the last page. Absent before release 0.3.0. */
+  /** The default size of a raise, on the last page. */
   raiseBy?: bigint | undefined;
 }
 

@@ -153,11 +153,11 @@ export interface Hello {
   address: string;
   /** The sender's name in its configuration. */
   name: string;
-  /** The highest cluster level that the sender supports. Absent in release 0.1.0. */
+  /** The highest cluster level that the sender supports. */
   knownLevel?:
     | number
     | undefined;
-  /** Whether the sender replies to a MemberQuery. Absent in release 0.1.0. */
+  /** Whether the sender replies to a MemberQuery. */
   sharesMembers?: boolean | undefined;
 }
 
@@ -207,7 +207,7 @@ export interface MemberRow {
   peerAddress: string;
 }
 
-/** State about the cluster level. StoreSvrs keep it outside the log, so that older releases can run beside them. */
+/** State about the cluster level. StoreSvrs keep it outside the log, so that the previous release can run beside them. */
 export interface LevelNote {
   /** Increases whenever a hold is placed or lifted. The note with the higher number wins. */
   number: bigint;

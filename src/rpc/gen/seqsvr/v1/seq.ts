@@ -339,13 +339,12 @@ export interface SettleRequest {
   strict: boolean;
   /**
    * The number that the writer got for this id, or 0 if it got none. If the owner has reserved another number for the
-   * id, it frees nothing and answers SETTLE_OUTCOME_UNKNOWN. Servers before release 0.3.0 ignore it.
+   * id, it frees nothing and answers SETTLE_OUTCOME_UNKNOWN.
    */
   seq: bigint;
   /**
    * True if no record was or will be stored under this id. The verdict is then SETTLE_OUTCOME_LATE, and a Reserve that
-   * arrives afterwards holds nothing. Never cancel an id that another attempt may still be using. Servers before
-   * release 0.3.0 treat the call as an ordinary Settle.
+   * arrives afterwards holds nothing. Never cancel an id that another attempt may still be using.
    */
   cancel: boolean;
 }
@@ -433,7 +432,7 @@ export interface StableResponse {
     | undefined;
   /**
    * An opaque value that changes whenever a writer of this counter settles, and with its owner. After a change, records
-   * in (cursor, latest] may be SHOWN early, but the cursor still moves only to `stable`. 0 before release 0.3.0.
+   * in (cursor, latest] may be SHOWN early, but the cursor still moves only to `stable`.
    */
   token: bigint;
   /** Set only for a failed item of StableMany, whose other fields are then meaningless. */
@@ -550,7 +549,7 @@ export interface WatchedCounter {
   watchId: number;
   /** See StableRequest.after. */
   after: bigint;
-  /** If true, a change of the token is also reported. Servers before release 0.3.0 ignore it. */
+  /** If true, a change of the token is also reported. */
   early: boolean;
 }
 
@@ -636,17 +635,13 @@ export interface OpsFrame {
    * covers all operations in order.
    */
   floorPlaces: number[];
-  /**
-   * The UTF-8 bytes of all keys, concatenated. Send keys only if the routing table has key slots: a server of release
-   * 0.1.0 sees a frame without operations and ends the stream.
-   */
+  /** The UTF-8 bytes of all keys, concatenated. Send keys only if the routing table has key slots. */
   keys: Buffer;
   /** For each operation, the offset in `keys` at which its key ends. A key begins where the previous one ends. */
   keyEnds: number[];
   /**
    * For each operation, what it does. 0: Next or Current. 1: Reserve, with a count of 1. 2: Settle, with a count of 0.
-   * 3: Stable without a wait, with a count of 0. Empty: 0 for all. A server of release 0.1.0 ignores this column, so it
-   * serves Reserve as Next and the other two as Current.
+   * 3: Stable without a wait, with a count of 0. Empty: 0 for all.
    */
   kinds: number[];
   /** The ids of all Reserve and Settle operations, concatenated. See ReserveRequest.id. */
@@ -659,7 +654,6 @@ export interface OpsFrame {
   /**
    * If true, the server sends a reply without results when all operations of a frame must wait. A caller that limits
    * its unanswered frames can then send the next one. It applies to this frame and all later ones of the stream.
-   * Servers before release 0.3.0 ignore it.
    */
   acknowledge?:
     | boolean
@@ -704,7 +698,7 @@ export interface OpsReply {
     | RoutingDelta
     | undefined;
   /**
-   * For each result, what it is. Empty: 0 for all, as from every server of release 0.1.0.
+   * For each result, what it is. Empty: 0 for all.
    *  0: The result of Next or Current, or an error. The number is NOT reserved, whatever the operation asked for.
    *  1: Reserved. `durations_ms` has ReserveResponse.lasts_ms.
    *  2, 3, 4: Settled in time, late, or unknown. `seqs` has SettleResponse.seq.
@@ -736,7 +730,7 @@ export interface GetRouteRequest {
   setsVersion: bigint;
   /**
    * Asks for a table and set map with every change that was committed before this request. That costs a round trip to a
-   * quorum of stores, so ask only before rejecting a uid or key as unknown. Nodes before release 0.4.0 ignore it.
+   * quorum of stores, so ask only before rejecting a uid or key as unknown.
    */
   strict?: boolean | undefined;
 }
@@ -4540,9 +4534,6 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
  *  2. AFTER the answer, read the records in (cursor, stable] from a view that holds everything committed so far. A
  *     lagging replica or an older transaction does not qualify.
  *  3. Save `stable` as the cursor if it is higher. Never save the highest number that was read.
- *
- * Servers of release 0.1.0 answer UNIMPLEMENTED to the methods for keys and readers, and those of 0.2.0 to ReserveMany,
- * SettleMany and StableMany.
  */
 export type SeqServiceService = typeof SeqServiceService;
 export const SeqServiceService = {

@@ -49,7 +49,7 @@ export interface RegisterRequest {
   zone: string;
   /** The cluster id that the caller expects. Empty: any cluster. */
   clusterId: string;
-  /** The highest cluster level that the caller supports. Absent in release 0.1.0. */
+  /** The highest cluster level that the caller supports. */
   knownLevel?: number | undefined;
 }
 
@@ -94,7 +94,7 @@ export interface RenewRequest {
   loads: SectionLoad[];
   /** The unused numbers in all of the caller's windows, which would be skipped if it crashed now. */
   unusedCount: bigint;
-  /** The highest cluster level that the caller supports. Absent in release 0.1.0. */
+  /** The highest cluster level that the caller supports. */
   knownLevel?:
     | number
     | undefined;
@@ -102,13 +102,13 @@ export interface RenewRequest {
   windowQuery?:
     | WindowQuery
     | undefined;
-  /** Grows while the caller receives calls. Absent before release 0.6.0: the caller takes no part in probing. */
+  /** Grows while the caller receives calls. */
   callCount?:
     | bigint
     | undefined;
   /** The results for those probe_addresses that the caller has ever reached, at most 64. */
   probeResults: ProbeResult[];
-  /** Grows with each reply to a renewal that reaches the caller. Absent before release 0.9.0. */
+  /** Grows with each reply to a renewal that reaches the caller. */
   replyCount?: bigint | undefined;
 }
 
@@ -136,7 +136,7 @@ export interface RenewResponse {
   assignment?:
     | Assignment
     | undefined;
-  /** Whether the policy keeps all sections on one AllocSvr. Absent: it does not, or the store is older than 0.5.0. */
+  /** Whether the policy keeps all sections on one AllocSvr. */
   keepsTogether?:
     | boolean
     | undefined;
@@ -166,11 +166,11 @@ export interface Assignment {
   sets?:
     | SetMap
     | undefined;
-  /** Set if the request had a WindowQuery. Releases before 0.3.0 ignore the query. */
+  /** The blocks that `windows` covers. */
   page?:
     | WindowPage
     | undefined;
-  /** The cluster level. Absent before release 0.3.0. */
+  /** The cluster level. */
   clusterLevel?: number | undefined;
 }
 
