@@ -11,15 +11,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// legacyInfo is how a node before 0.5.0 identifies itself.
-const legacyInfo = "server_name:seqsvr"
-
-var (
-	// redisRefusal matches the ways in which a protected Redis refuses INFO. Those of seqsvr also have a code.
-	redisRefusal = regexp.MustCompile(`^(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR AUTH) |, with args beginning with`)
-	// unsupported matches the ways in which a test double says that it has no INFO.
-	unsupported = regexp.MustCompile(`(?i)not supported|unsupported|not implemented|unknown command`)
-)
+// notSeqsvr matches the ways in which a protected Redis or a test double refuses INFO. seqsvr's refusals have a code.
+var notSeqsvr = regexp.MustCompile(
+	`^(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR AUTH) |(?i:not supported|unsupported|not implemented|unknown command)`)
 
 // send finishes the requests that get a reply on a connection that INFO has identified. Its error applies to the others.
 func (n *nodes) send(batch []*request, via processor, isChecked bool) (err error) {
@@ -117,15 +111,8 @@ func (c *infoCmd) errorAfter(pipelineErr error) error {
 
 func (c *infoCmd) SetErr(err error) {
 	_, isReply := errors.AsType[redis.Error](err)
-	isUncoded := isReply && Code(err) == ""
-	isFromRedis := isUncoded && redisRefusal.MatchString(err.Error())
-	if isUncoded && !isFromRedis && unsupported.MatchString(err.Error()) {
-		err = nil
-		if c.nodes.cluster == "" {
-			c.SetVal(legacyInfo)
-		}
-	}
-	if !c.isJudged && (err == nil || isFromRedis) {
+	isForeign := isReply && Code(err) == "" && notSeqsvr.MatchString(err.Error())
+	if !c.isJudged && (err == nil || isForeign) {
 		c.isJudged, c.verdict = true, c.nodes.noteInfo(c.node, c.Val())
 	}
 	if isWrongNode(c.verdict) {

@@ -27,8 +27,6 @@ type command struct {
 	args []any
 	// limit covers connecting and all resends.
 	limit time.Duration
-	// onAbandoned, if set, gets a successful reply that arrives after the caller has stopped waiting.
-	onAbandoned func(*redis.Cmd)
 }
 
 func (cmd command) lane() lane {
@@ -112,17 +110,10 @@ func (c *Client) attempt(ctx context.Context, cmd command, in lane) *redis.Cmd {
 				return redis.NewCmdResult(nil, errAbandoned)
 			}
 		case <-route.usable.Done():
-			// A late reply must NOT reach onAbandoned, which would cancel the reservation that the resend holds.
 			queue.withdraw(r)
 			return redis.NewCmdResult(nil, errAbandoned)
 		case <-ctx.Done():
-			if !queue.withdraw(r) && cmd.onAbandoned != nil {
-				go func() {
-					if <-r.done; r.reply.Err() == nil {
-						cmd.onAbandoned(r.reply)
-					}
-				}()
-			}
+			queue.withdraw(r)
 			return redis.NewCmdResult(nil, ctx.Err())
 		}
 	}

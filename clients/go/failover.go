@@ -163,10 +163,8 @@ func rankOf(info string, err error) rank {
 		return rankRefusing
 	case err != nil:
 		return rankDown
-	case fields["seqsvr_ready"] == "0", fields["loading"] == "1":
+	case fields["seqsvr_ready"] != "1":
 		return rankUnready
-	case fields["seqsvr_ready"] == "":
-		return rankLegacy
 	case fields["seqsvr_primary"] == "1":
 		return rankPrimary
 	}

@@ -14,11 +14,11 @@ import (
 )
 
 var (
-	primary = info("seqsvr_ready:1", "seqsvr_primary:1", "seqsvr_cluster:ours")
-	standby = info("seqsvr_ready:1", "seqsvr_primary:0", "seqsvr_cluster:ours")
-	unready = info("seqsvr_ready:0", "seqsvr_primary:0")
-	foreign = info("seqsvr_ready:1", "seqsvr_primary:1", "seqsvr_cluster:theirs")
-	legacy  = info("loading:0")
+	primary  = info("seqsvr_ready:1", "seqsvr_primary:1", "seqsvr_cluster:ours", "seqsvr_founding:1")
+	standby  = info("seqsvr_ready:1", "seqsvr_primary:0", "seqsvr_cluster:ours", "seqsvr_founding:1")
+	unready  = info("seqsvr_ready:0", "seqsvr_primary:0")
+	foreign  = info("seqsvr_ready:1", "seqsvr_primary:1", "seqsvr_cluster:theirs", "seqsvr_founding:2")
+	nameless = info("seqsvr_ready:1", "seqsvr_primary:1")
 )
 
 func info(lines ...string) rule {
@@ -84,8 +84,8 @@ func TestNewFailoverRejectsInvalidAddressesWithoutShowingAToken(t *testing.T) {
 
 func TestFailoverSendsTheFirstCallToTheBestNode(t *testing.T) {
 	for _, infos := range [][]rule{
-		{standby, primary, standby}, {frozen, standby, unready}, {info("loading:1"), legacy, wrongToken},
-		{legacy, standby}, {foreign, standby, info("seqsvr_ready:0", "seqsvr_cluster:ours")},
+		{standby, primary, standby}, {frozen, standby, unready}, {unready, standby, wrongToken},
+		{nameless, standby}, {foreign, standby, info("seqsvr_ready:0", "seqsvr_cluster:ours", "seqsvr_founding:1")},
 	} {
 		testCluster(t, infos, func(t *testing.T, _ cluster, client *seqsvr.Client) {
 			equal(t, nodeOf(t, client, time.Second), 1)
@@ -108,7 +108,7 @@ func TestFailoverFollowsAPlannedMoveWithoutResendingARunningCall(t *testing.T) {
 }
 
 func TestFailoverAwaitsTheReplyOfANodeThatStopsGracefully(t *testing.T) {
-	draining := info("seqsvr_ready:0", "seqsvr_draining:1", "seqsvr_cluster:ours")
+	draining := info("seqsvr_ready:0", "seqsvr_draining:1", "seqsvr_cluster:ours", "seqsvr_founding:1")
 	for _, row := range []struct {
 		first, then rule
 		replyAfter  time.Duration
@@ -185,14 +185,6 @@ func TestFailoverSpreadsClientsOverSeveralPrimariesAndKeepsThemThere(t *testing.
 			client.Close()
 		}
 		equal(t, len(used), 2)
-	})
-}
-
-func TestFailoverLeavesALegacyNodeThatAnswersLoading(t *testing.T) {
-	testCluster(t, []rule{legacy, legacy}, func(t *testing.T, c cluster, client *seqsvr.Client) {
-		first := nodeOf(t, client, time.Second)
-		c.nodes[first].on("SEQ.NEXT", rule{reply: loading})
-		equal(t, nodeOf(t, client, time.Second), 1-first)
 	})
 }
 

@@ -2,11 +2,9 @@ package seqsvr
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -20,8 +18,7 @@ const (
 
 // owners asks the owners of a feed's counters for their numbers.
 type owners struct {
-	client         *Client
-	isEarlyRefused atomic.Bool
+	client *Client
 }
 
 type question struct {
@@ -58,7 +55,7 @@ func (o *owners) askAll(ctx context.Context, questions []question) map[question]
 				return false
 			}
 			reply := replies[at]
-			isReached := q.cursor <= reply.upTo || (q.cursor <= reply.latest && reply.latest != unknownLatest)
+			isReached := q.cursor <= max(reply.upTo, reply.latest)
 			if reply.err == nil && q != asked[at] && !isReached {
 				return false
 			}
@@ -84,38 +81,16 @@ func lowestCursors(questions []question) (lowest []question, indexOf map[Counter
 
 // askTogether asks about different counters of one kind in one command, whose failure is the answer to each.
 func (o *owners) askTogether(ctx context.Context, questions []question) []answer {
-	if !o.isEarlyRefused.Load() {
-		reply := o.send(ctx, questions, true)
-		_, isReply := errors.AsType[redis.Error](reply.Err())
-		if code := Code(reply.Err()); !isReply || (code != "" && code != "INVALID_ARGUMENT") {
-			return parseAnswers(reply, questions, true)
-		}
-	}
-	// A proxy or a test double may know only the plain form. An invalid counter fails here too.
-	reply := o.send(ctx, questions, false)
-	if reply.Err() == nil {
-		o.isEarlyRefused.Store(true)
-	}
-	return parseAnswers(reply, questions, false)
-}
-
-func (o *owners) send(ctx context.Context, questions []question, isEarly bool) *redis.Cmd {
-	args := append(make([]any, 0, 3+3*len(questions)), "SEQ.STABLE")
-	if isEarly {
-		args = append(args, "EARLY")
-	}
-	args = append(args, questions[0].counter.kind)
+	args := append(make([]any, 0, 3+3*len(questions)), "SEQ.STABLE", "EARLY", questions[0].counter.kind)
 	for _, q := range questions {
-		if args = append(args, q.counter.name, q.cursor); isEarly {
-			args = append(args, 0)
-		}
+		args = append(args, q.counter.name, q.cursor, 0)
 	}
-	return o.client.do(ctx, command{args: args, limit: resendFor})
+	return parseAnswers(o.client.do(ctx, command{args: args, limit: resendFor}), questions)
 }
 
 // parseAnswers relies on the order of the rows, which is that of the questions. No owner holds the token 0, so with
 // EARLY, a counter without a row stands at its cursor, unless its owner is down.
-func parseAnswers(reply *redis.Cmd, questions []question, isEarly bool) []answer {
+func parseAnswers(reply *redis.Cmd, questions []question) []answer {
 	rows, err := reply.Slice()
 	answers := make([]answer, len(questions))
 	for at, q := range questions {
@@ -123,9 +98,6 @@ func parseAnswers(reply *redis.Cmd, questions []question, isEarly bool) []answer
 		if len(rows) > 0 && (len(questions) == 1 || isRowOf(rows[0], q.counter)) {
 			it.upTo, it.latest, it.err = parseStableRow(rows[0], q.cursor)
 			rows = rows[1:]
-		}
-		if !isEarly {
-			it.latest = unknownLatest
 		}
 		answers[at] = it
 	}

@@ -92,18 +92,6 @@ func TestAFeedReadsForEveryPollIfAReplyLacksTheLatestNumber(t *testing.T) {
 	})
 }
 
-func TestAFeedReadsForEveryPollIfEarlyIsRefused(t *testing.T) {
-	test(t, func(t *testing.T, g *gateway) {
-		feed, readCount := countingFeed(t, g)
-		g.on("SEQ.STABLE", rule{})
-		g.on("SEQ.STABLE EARLY", rule{reply: "-ERR syntax error\r\n"})
-		for range 3 {
-			is(t, errorOf(feed.Sync(t.Context(), "ada", 5, 0)), nil)
-		}
-		equal(t, []int{*readCount, len(g.sent("SEQ.STABLE EARLY"))}, []int{3, 1})
-	})
-}
-
 func TestARefusedCounterDoesNotEndIdlePolls(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		feed, readCount := countingFeed(t, g)
@@ -246,16 +234,6 @@ func TestSyncManyFailsAsAWholeOnlyIfSeqsvrAnswersForNoID(t *testing.T) {
 		equal(t, []string{result.Pages[0].ID, result.Errors[0].ID}, []string{"uid", "ada"})
 		_, err = feed.SyncMany(t.Context(), maps.All(map[string]string{"ada": "0", "bob": "0"}))
 		equal(t, seqsvr.Code(err), "UNAVAILABLE")
-	})
-}
-
-func TestSyncManyAsksWithoutEarlyIfThatIsRefused(t *testing.T) {
-	test(t, func(t *testing.T, g *gateway) {
-		feed := manyFeed(t, g)
-		g.on("SEQ.STABLE EARLY", rule{reply: "-ERR syntax error\r\n"})
-		result, err := feed.SyncMany(t.Context(), maps.All(map[string]string{"inbox": "0", "other": "0"}))
-		is(t, err, nil)
-		equal(t, []any{len(result.Pages), result.Pages[0].Cursor, len(g.sent("SEQ.STABLE key"))}, []any{1, "5", 1})
 	})
 }
 

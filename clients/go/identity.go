@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// noFounding is reported by a cluster that an old version has bootstrapped or restored.
+// noFounding is reported by a cluster whose data has no founding id.
 const noFounding = "00000000000000000000000000000000"
 
-// history identifies the counters of one set. founding is empty if it is unknown, as for a node of 0.5.0.
+// history identifies the counters of one set. founding is empty if the entry of a linked set does not record it.
 type history struct {
 	id, founding string
 	// former has the ids from which the set was restored.
 	former []string
 }
 
-// identity has the history of a node's own set, and then those of its linked sets. It is nil without a cluster id.
+// identity has the history of a node's own set, and then those of its linked sets. It is nil without both ids.
 type identity []history
 
 // relation says how a node's identity stands to a known one.
@@ -29,6 +29,9 @@ const (
 )
 
 func identityOf(info map[string]string) (found identity) {
+	if info["seqsvr_cluster"] == "" || info["seqsvr_founding"] == "" {
+		return nil
+	}
 	own := info["seqsvr_cluster"] + "/" + info["seqsvr_founding"] + "/" + info["seqsvr_former_clusters"]
 	for set := range strings.SplitSeq(own+";"+info["seqsvr_linked_sets"], ";") {
 		if parts := strings.Split(set, "/"); len(parts) >= 3 && parts[0] != "" {

@@ -33,7 +33,6 @@ var (
 	clusterA, refounded     = identified(idA, "1", "", ""), identified(idA, "2", "", "")
 	clusterB, linkedSet     = identified("b", "3", "", ""), identified("s", "4", "", idA+"/1/")
 	restored, secondRestore = identified("r", "1", idA, ""), identified("q", "1", idA, "")
-	oldA, oldB              = info("seqsvr_ready:1", "seqsvr_cluster:"+idA), info("seqsvr_ready:1", "seqsvr_cluster:b")
 	realRedis, lockedRedis  = rule{reply: "$0\r\n\r\n"}, rule{reply: "-NOAUTH Authentication required.\r\n"}
 )
 
@@ -85,20 +84,17 @@ func TestCallsAndReadersAcceptOnlyTheirOwnHistory(t *testing.T) {
 	}{
 		"another cluster":            {"", []rule{clusterA, clusterB}, expectsIdA},
 		"another founding":           {"", []rule{clusterA, refounded}, again},
-		"founding after a rollback":  {"", []rule{oldA, clusterA, oldA, legacy, refounded}, again},
 		"Redis":                      {"", []rule{clusterA, realRedis}, notSeqsvr},
 		"restore":                    {idA, []rule{clusterA, restored}, ""},
-		"restore by an old seqctl":   {"", []rule{clusterA, identified("r", strings.Repeat("0", 32), idA, "")}, ""},
+		"restore without a founding": {"", []rule{clusterA, identified("r", strings.Repeat("0", 32), idA, "")}, ""},
 		"restore of other founding":  {"", []rule{refounded, restored}, "belongs to cluster r"},
 		"predecessor":                {"", []rule{clusterA, restored, clusterA}, "expects r"},
-		"predecessor after rollback": {"", []rule{restored, info("seqsvr_cluster:r"), oldA}, "expects r"},
 		"second restore":             {"", []rule{restored, secondRestore}, "expects r"},
 		"linked set":                 {idA, []rule{clusterA, linkedSet, clusterA}, ""},
 		"linked set founded again":   {"", []rule{linkedSet, refounded}, again},
 		"outdated link":              {"", []rule{restored, linkedSet, clusterA}, "expects r"},
-		"0.5.0":                      {"", []rule{oldA, oldB}, ""},
-		"0.5.0 with Cluster":         {idA, []rule{oldA, oldB}, expectsIdA},
-		"0.4.0 with Cluster":         {idA, []rule{clusterA, legacy}, ""},
+		"no founding id":             {"", []rule{clusterA, info("seqsvr_ready:1", "seqsvr_cluster:"+idA)}, notSeqsvr},
+		"no identity":                {"", []rule{clusterA, nameless}, notSeqsvr},
 	} {
 		testBothConstructors(t, name, row.cluster, row.infos[0], func(t *testing.T, g *gateway) {
 			events, want := follow(t, g, inbox), []any{}
@@ -144,10 +140,10 @@ func TestAWrongServerGetsNoCommandAndOneWarningUntilTheRightOneIsBack(t *testing
 	}
 }
 
-func TestATestDoubleWithoutInfoCountsAsAnOldNodeUnlessClusterIsSet(t *testing.T) {
+func TestAServerWithoutInfoIsRefused(t *testing.T) {
 	for _, row := range []struct{ reply, cluster, refusal string }{
-		{"section (seqsvr) is not supported", "", ""},
-		{"ERR unknown command", "", ""},
+		{"section (seqsvr) is not supported", "", notSeqsvr},
+		{"ERR unknown command", "", notSeqsvr},
 		{"section (seqsvr) is not supported", idA, notSeqsvr},
 		{"ERR unknown command 'INFO', with args beginning with: 'seqsvr'", "", notSeqsvr},
 	} {
@@ -234,7 +230,6 @@ func TestTheListedNodesVoteInAnyOrder(t *testing.T) {
 		refusal       string
 	}{
 		"tie":                 {infos: []rule{clusterA, clusterB}, refusal: disputed},
-		"tie of 0.5.0":        {infos: []rule{oldA, oldB, legacy}, refusal: disputed},
 		"tie of foundings":    {cluster: idA, infos: []rule{clusterA, refounded}, refusal: disputed},
 		"tie of restores":     {infos: []rule{clusterA, restored, secondRestore}, refusal: disputed},
 		"half of the list":    {infos: []rule{clusterA, clusterA, clusterB, unready}, refusal: disputed},
@@ -244,7 +239,6 @@ func TestTheListedNodesVoteInAnyOrder(t *testing.T) {
 		"successor":           {infos: []rule{clusterA, clusterA, restored}, used: restored},
 		"pinned in a tie":     {before: []rule{clusterA}, infos: []rule{clusterA, clusterB}, used: clusterA},
 		"outvoted":            {before: []rule{clusterA}, infos: []rule{clusterA, clusterB, clusterB}, refusal: disputed},
-		"outvoted by 0.5.0":   {before: []rule{oldA}, infos: []rule{oldA, oldB, oldB}, used: oldB},
 		"replaced everywhere": {before: []rule{clusterA}, infos: []rule{refounded, refounded}, refusal: again},
 	} {
 		for shift := range row.infos {

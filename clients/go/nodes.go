@@ -20,7 +20,6 @@ const (
 	rankDown
 	rankRefusing // It rejects the token, for example. A call to it reports that error.
 	rankUnready
-	rankLegacy // It is older than 0.5.0, and does not report whether it is ready.
 	rankReady
 	rankPrimary
 )
@@ -48,7 +47,7 @@ type node struct {
 	// info is the last reply to INFO. isIdentified is false before it, and while the node is learning its cluster.
 	info         string
 	isIdentified bool
-	// identity and isForeign come from the last identified reply. A foreign server is not seqsvr.
+	// identity and isForeign come from the last identified reply. A foreign server reports no identity.
 	identity  identity
 	isForeign bool
 	// refusal says why the client must not use the node, or is empty.
@@ -130,8 +129,8 @@ func (n *nodes) noteHealth(it *node, now rank, mayBeStopping bool) {
 	if mayBeStopping {
 		it.isFailing = it.isFailing || it.downChecks > closedChecksMax
 	} else {
-		// A node before 0.7.0 does not say that it drains, so an unready one has until its next check.
-		it.isFailing = now == rankDown || max(it.rank, now) < rankLegacy
+		// A node that has just become unready may still answer, so it has until its next check.
+		it.isFailing = now == rankDown || max(it.rank, now) < rankReady
 	}
 	it.isChecked, it.rank = true, now
 	// The first choice waits for all nodes, but a frozen one delays it by only one check.
@@ -151,7 +150,7 @@ func (n *nodes) noteError(it *node, err error) {
 	}
 	n.lock.Lock()
 	defer n.lock.Unlock()
-	if it == n.route.node && it.rank <= rankLegacy {
+	if it == n.route.node && it.rank < rankReady {
 		n.preferred = append(slices.DeleteFunc(n.preferred, func(other *node) bool { return other == it }), it)
 		n.choose()
 	}
@@ -164,7 +163,7 @@ func (n *nodes) choose() {
 	}
 	for _, it := range n.listed {
 		// Without a working alternative, a slow reply is still worth waiting for.
-		if it.isFailing && best.rank >= rankLegacy {
+		if it.isFailing && best.rank >= rankReady {
 			it.abandon()
 		}
 	}

@@ -16,8 +16,9 @@ func (n *nodes) noteInfo(it *node, info string) error {
 	defer n.lock.Unlock()
 	if info != it.info || !it.isIdentified {
 		fields := fieldsOf(info)
-		found, isForeign := identityOf(fields), fields["server_name"] != "seqsvr"
-		it.info, it.isIdentified = info, isForeign || found != nil || rankOf(info, nil) != rankUnready
+		found := identityOf(fields)
+		isForeign := fields["server_name"] != "seqsvr" || (found == nil && fields["seqsvr_ready"] != "0")
+		it.info, it.isIdentified = info, isForeign || found != nil
 		if it.isIdentified {
 			it.identity, it.isForeign = found, isForeign
 		}
@@ -49,7 +50,7 @@ func (n *nodes) judge() {
 	var voters []string
 	for _, it := range n.listed {
 		if it.identity != nil && it.identity.matches(n.cluster) {
-			id, founding := it.identity[0].id, cmp.Or(it.identity[0].founding, "unknown")
+			id, founding := it.identity[0].id, it.identity[0].founding
 			votes = append(votes, it.identity)
 			voters = append(voters, fmt.Sprintf("%s has %s, founding %s", it.address, id, founding))
 		}
@@ -78,7 +79,7 @@ func (n *nodes) judge() {
 	}
 }
 
-// elect sets, advances or moves the pin. It returns false if the votes leave the client without a cluster to use.
+// elect sets or advances the pin. It returns false if the votes leave the client without a cluster to use.
 func (n *nodes) elect(votes []identity) bool {
 	leader, count := leaderOf(votes, nil)
 	_, rivalCount := leaderOf(votes, leader)
@@ -96,17 +97,7 @@ func (n *nodes) elect(votes []identity) bool {
 			}
 		}
 	}
-	if count <= len(votesFor(n.pin, votes)) || leader.relationTo(n.pin) != unrelated {
-		return true
-	}
-	canProveRestore := slices.ContainsFunc(votesFor(leader, votes), func(it identity) bool { return it[0].founding != "" })
-	if canProveRestore || n.cluster != "" || count == rivalCount {
-		return false
-	}
-	n.warnOnce("the cluster has changed, so numbers may repeat unless it was restored",
-		fmt.Sprintf("nodes older than 0.6.0 report cluster %s instead of %s", leader[0].id, n.pin[0].id))
-	n.pin, n.isPoolUnchecked = slices.Clone(leader), true
-	return true
+	return count <= len(votesFor(n.pin, votes)) || leader.relationTo(n.pin) != unrelated
 }
 
 // refusalOf returns "" if the node itself gives no reason to refuse it.
@@ -115,7 +106,7 @@ func (n *nodes) refusalOf(it *node) string {
 	const restart = "restart the application if the cluster was replaced on purpose"
 	switch found := it.identity; {
 	case it.isForeign:
-		return fmt.Sprintf("%s is not a seqsvr node: use the address of a node's Redis port", it.address)
+		return fmt.Sprintf("%s is not a seqsvr node of 0.11.0 or later: use the address of a node's Redis port", it.address)
 	case found != nil && !found.matches(n.cluster):
 		return fmt.Sprintf(otherCluster, it.address, found[0].id, n.cluster, "Config.Cluster")
 	case found == nil, n.pin == nil, found.relationTo(n.pin) == accepted:

@@ -158,13 +158,7 @@ func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time
 	withdraw := func(what ...any) {
 		c.deliver(ctx, command{args: append([]any{"SEQ.CANCEL"}, what...), limit: withdrawFor}, 0)
 	}
-	// Nodes before 0.5.0 cancel only by ticket.
-	onAbandoned := func(cmd *redis.Cmd) {
-		if reply, _ := cmd.StringSlice(); len(reply) > 0 {
-			withdraw(reply[0])
-		}
-	}
-	if err := r.parse(c.do(ctx, command{append([]any{"SEQ.RESERVE"}, words...), limit, onAbandoned})); err != nil {
+	if err := r.parse(c.do(ctx, command{append([]any{"SEQ.RESERVE"}, words...), limit})); err != nil {
 		if isWrongNode(err) {
 			go withdraw(words...) // The caller need not wait for a second refusal.
 		} else {

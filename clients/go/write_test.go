@@ -21,7 +21,7 @@ func taking(duration time.Duration) func(int64) error {
 func TestWriteManyCancelsAFailedReserveAndReturnsItsError(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.RESERVE", rule{reply: "-REFUSED OUT_OF_RANGE: text\r\n"})
-		g.on("SEQ.CANCEL", rule{reply: "-REFUSED INVALID_ARGUMENT: an older gateway\r\n"})
+		g.on("SEQ.CANCEL", rule{reply: "-REFUSED INVALID_ARGUMENT: text\r\n"})
 		_, err := g.client.WriteMany(t.Context(), group, nil)
 		equal(t, g.sent("SEQ.CANCEL"), g.sent("SEQ.RESERVE"))
 		equal(t, seqsvr.Code(err), "OUT_OF_RANGE")
@@ -39,13 +39,11 @@ func TestWriteManyCancelsItsReserveEvery5SecondsWhileAnOwnerIsUnavailable(t *tes
 	})
 }
 
-func TestWriteCancelsByIDAndTicketIfNumbersArriveAfterItsDeadline(t *testing.T) {
+func TestWriteCancelsByIDIfNumbersArriveAfterItsDeadline(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.RESERVE", rule{delay: 2 * time.Second})
 		equal(t, seqsvr.Code(errorOf(g.client.Write(within(t, time.Second), inbox, nil))), "TIMEOUT")
 		equal(t, g.sent("SEQ.CANCEL"), g.sent("SEQ.RESERVE"))
-		time.Sleep(2 * time.Second)
-		equal(t, strings.HasSuffix(g.sent("SEQ.CANCEL")[1], ":inbox"), true)
 	})
 }
 

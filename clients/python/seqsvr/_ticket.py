@@ -104,13 +104,11 @@ class Ticket:
             raise DeadlineError(f"the reservation of {self.names} expired before it arrived")
 
     async def _abandon(self) -> None:
-        """Cancels by the id, and takes a new one unless the node certainly did nothing."""
+        """Cancels by the id, and takes a new one."""
         try:
             await self.commands.within(ABANDON_MAX_S).send("SEQ.CANCEL", *self._words)
         except SeqError as error:
             log.info("a failed reserve is left to expire: %s", error)
-            if error.code == "INVALID_ARGUMENT":  # A node of 0.4.0 does not know this form.
-                return
         self._begin()
 
     async def settle(self, elapsed_s: float) -> list[str]:

@@ -7,6 +7,7 @@ import socketserver
 import time
 from collections import defaultdict
 
+READY = "server_name:seqsvr\r\nseqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_founding:1\r\n"
 LIMIT_S = 30
 LASTS_S = 1000
 SILENCE = object()
@@ -45,7 +46,7 @@ class Gateway(socketserver.ThreadingTCPServer):
         self.is_frozen = False
         self.state = "1 1"
         self.last = 0
-        self.info = "server_name:seqsvr\r\n"
+        self.info = READY
 
     def answer(self, command, words):
         self.got[command].append(words)

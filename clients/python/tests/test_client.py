@@ -209,11 +209,11 @@ def test_reserve_that_timed_out_is_cancelled_in_the_background(gateway, client):
     until(lambda: gateway.got["SEQ.CANCEL"])
 
 
-@pytest.mark.parametrize(("cancel_reply", "id_count"), [("OK", 2), (INVALID, 1)])
-def test_group_write_takes_a_new_id_only_after_a_cancel(gateway, client, cancel_reply, id_count):
+@pytest.mark.parametrize("cancel_reply", ["OK", INVALID])
+def test_group_write_takes_a_new_id_after_a_cancel(gateway, client, cancel_reply):
     gateway.script.update({"SEQ.RESERVE": [LOADING], "SEQ.CANCEL": [cancel_reply]})
     client.write_many([7, 8], len)
-    assert len({words[1] for words in gateway.got["SEQ.RESERVE"]}) == id_count
+    assert len({words[1] for words in gateway.got["SEQ.RESERVE"]}) == 2
 
 
 def test_late_reservation_raises_and_is_not_cancelled_afterwards(gateway, client, expire):

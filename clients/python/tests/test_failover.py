@@ -14,8 +14,8 @@ import seqsvr.asyncio
 from seqsvr._transport.guard import Guard
 from seqsvr._transport.nodes import Nodes, parse_addresses, rank_of
 
-LEGACY = "server_name:seqsvr\r\n"
-STANDBY = LEGACY + "seqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_primary:0\r\n"
+NAMELESS = "server_name:seqsvr\r\nseqsvr_ready:1\r\n"
+STANDBY = NAMELESS + "seqsvr_cluster:ours\r\nseqsvr_founding:1\r\nseqsvr_primary:0\r\n"
 PRIMARY = STANDBY.replace("primary:0", "primary:1")
 UNREADY = STANDBY.replace("ready:1", "ready:0")
 DRAINING = UNREADY + "seqsvr_draining:1\r\n"
@@ -84,8 +84,8 @@ def test_client_rejects_invalid_nodes_without_showing_a_token(nodes):
     "infos",
     [
         (STANDBY, PRIMARY, STANDBY),
-        (LEGACY, STANDBY, UNREADY),
-        (LEGACY + "loading:1", LEGACY, DOWN),
+        (NAMELESS, STANDBY, UNREADY),
+        (UNREADY, STANDBY, DOWN),
         (FOREIGN, STANDBY, UNREADY),
     ],
 )
@@ -99,12 +99,11 @@ def test_choose_spreads_clients_over_several_primaries_and_keeps_them_there():
     assert first == second and set(first) == {0, 1, 2}
 
 
-def test_choose_avoids_a_foreign_node_of_0_5_0_until_most_nodes_have_its_cluster():
+def test_choose_avoids_a_node_of_another_cluster():
     nodes = three_nodes()
     report(nodes, PRIMARY, STANDBY, FOREIGN)
     assert report(nodes, DOWN, DOWN, FOREIGN) != 2
     assert not nodes.current.is_abandoned
-    assert report(nodes, DOWN, UNREADY.replace("ours", "theirs"), FOREIGN) == 2
 
 
 def test_choose_abandons_an_unready_node_only_at_its_second_check():
@@ -233,13 +232,6 @@ def test_next_leaves_a_node_that_is_cut_off_during_the_handshake(pair, client):
 
     pair[0].script["AUTH"] = ["OK", cut_off]
     assert client.next("a") == 1_000_001
-
-
-def test_next_leaves_a_legacy_node_that_answers_loading(pair, client):
-    pair[0].info = pair[1].info = LEGACY
-    used = client.next("a") // 1_000_000
-    pair[used].script["SEQ.NEXT"] = [Exception("LOADING UNAVAILABLE: cut off")]
-    assert client.next("a") // 1_000_000 != used
 
 
 def test_next_reports_a_wrong_token_while_another_node_is_frozen(pair, client):

@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import json
-import pickle
 import queue
 import re
 import signal
@@ -182,14 +181,6 @@ def test_message_to_the_long_polls_of_many_threads_makes_one_raise_and_one_read(
     assert ([page.result() for page in pages], calls) == ([PAGE] * 50, ["raise", "read"])
 
 
-def test_refused_early_is_not_sent_again_and_idle_polls_read(gateway, client):
-    gateway.script["SEQ.STABLE"], reads = [Exception("ERR syntax error")], []
-    feed = client.feed(lambda *request: reads.append(request) or [])
-    assert [feed.sync("a", 1).cursor for _ in range(3)] == ["1"] * 3
-    assert [words[0] for words in gateway.got["SEQ.STABLE"]] == ["EARLY"] + ["BLOCK"] * 3
-    assert len(reads) == 3
-
-
 def test_sync_many_is_json_without_the_message_of_a_failure(gateway, client):
     gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7], ["b", 1, 1, 7]]]
     error = OSError("secret")
@@ -225,29 +216,6 @@ def test_sync_many_fails_as_a_whole_only_if_seqsvr_answers_for_no_id(gateway, cl
     assert [it.id for it in result.pages + result.errors] == [7, "a"]
     with pytest.raises(seqsvr.SeqError, match="PERMISSION_DENIED"):
         feed.sync_many({"a": 0, "b": 0})
-
-
-def test_sync_many_asks_without_early_if_that_is_refused(gateway, client):
-    gateway.script["SEQ.STABLE"] = [Exception("ERR syntax error"), [["b", 1]]]
-    result = client.feed(lambda *_: []).sync_many({"a": 0, "b": 0})
-    assert [(it.id, it.cursor) for it in result.pages] == [("b", "1")]
-    assert [words[0] for words in gateway.got["SEQ.STABLE"]] == ["EARLY", "BLOCK"]
-
-
-def test_invalid_key_does_not_count_as_a_refusal_of_early(gateway, client):
-    gateway.script["SEQ.STABLE"] = [Exception("REFUSED INVALID_ARGUMENT: an empty key")] * 2
-    feed = client.feed(read)
-    with pytest.raises(seqsvr.SeqError, match="an empty key"):
-        feed.sync("")
-    feed.sync("a", 1)
-    assert gateway.got["SEQ.STABLE"][-1] == ["EARLY", "key", "a", "1", "0"]
-
-
-def test_double_without_latest_gets_a_read_for_every_poll_and_no_warning(gateway, client, caplog):
-    gateway.script["SEQ.STABLE"], rows = [[["a", 1]]], [{"seq": 1}, {"seq": 2}]
-    feed = client.feed(lambda id, after, limit: rows[after:])
-    assert [feed.sync("a", cursor).rows for cursor in (0, 1, 1)] == [rows, rows[1:], rows[1:]]
-    assert (len(gateway.got["SEQ.STABLE"]), caplog.messages) == (3, [])
 
 
 def test_sync_has_warned_of_a_row_above_its_counter_when_it_returns(gateway, client, caplog):
@@ -513,8 +481,3 @@ async def test_cancelled_read_is_not_collected_before_it_frees_its_place(async_c
     gc.collect()
     cleanups.pop().set_result(None)
     assert await feed.sync("a") == PAGE
-
-
-def test_a_page_that_an_earlier_release_pickled_still_loads():
-    page = pickle.loads(b"\x80\x02cseqsvr._feed_paging\nPage\n)\x81Vcursor\nV7\ns.")
-    assert (type(page), page.cursor) == (seqsvr.Page, "7")

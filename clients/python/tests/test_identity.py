@@ -19,13 +19,13 @@ NO_ID = "server_name:seqsvr\r\n"
 LEARNING = NO_ID + "seqsvr_ready:0\r\n"
 
 
-def legacy(cluster):
+def without_founding(cluster):
     return f"{NO_ID}seqsvr_ready:1\r\nseqsvr_cluster:{cluster}\r\n"
 
 
 def node(cluster, founding=FIRST, former="", linked=""):
     return (
-        f"{legacy(cluster)}seqsvr_founding:{founding}\r\n"
+        f"{without_founding(cluster)}seqsvr_founding:{founding}\r\n"
         f"seqsvr_former_clusters:{former}\r\nseqsvr_linked_sets:{linked}\r\n"
     )
 
@@ -93,10 +93,8 @@ def connect(request, gateway):
         ([node(A)], node(B, ZEROS, A), True),
         ([node(A)], node(B, SECOND, A), False),
         ([node(A)], node(A, ZEROS), False),
-        ([node(A), legacy(A), NO_ID], node(A, SECOND), False),
-        ([legacy(A), node(A)], node(A, SECOND), False),
-        ([legacy(A)], node(B), False),
-        ([legacy(A), legacy(B)], node(B), True),
+        ([], NO_ID, False),
+        ([node(A)], without_founding(A), False),
         ([node(A), node(B, former=A)], node(A), False),
         ([node(A), node(B, former=A)], node(C, former=A), False),
         ([node(A, linked=f"{B}//")], node(B, SECOND), True),
@@ -117,22 +115,19 @@ def test_pin_accepts_only_its_successors_and_linked_sets(earlier, info, is_accep
     [
         (None, None, [node(A)], [None, REDIS]),
         (None, None, [], [node(A), node(B), NO_ID]),
-        (None, None, [], [legacy(A), legacy(B)]),
         (None, None, [node(A)] * 2, [node(B)]),
         (None, None, [], [node(A), node(A), node(B), None]),
         (None, None, [node(B, former=A)], [node(A)] * 2),
         (None, None, [], [node(A), node(B, former=A), node(C, former=A)]),
-        (None, None, [], [legacy(A), node(A), node(A, SECOND)]),
         (None, None, [node(A), node(B), node(C, linked=f"{A}//;{B}//")], []),
         (None, node(A), [node(A)], [node(B)]),
         (None, node(A), [], [node(A), node(B), node(B)]),
-        (None, node(A), [], [None, None, legacy(B)]),
-        (None, node(A), [legacy(B)] * 2, [node(A)]),
-        (A, None, [node(A), NO_ID], [node(B), legacy(B)]),
+        (None, node(A), [], [None, None, node(B)]),
+        (None, node(A), [], [node(B), node(B), node(A)]),
+        (A, None, [node(A)], [node(B), node(B), NO_ID]),
         (A, None, [node(B, former=A)], []),
         (A, None, [node(B, linked=f"{A}//")], []),
         (A, None, [], [node(A), node(A, SECOND)]),
-        (A, legacy(A), [], [legacy(B)]),
     ],
 )
 def test_vote_has_one_result_in_any_order(cluster, pinned, accepted, others):
@@ -191,13 +186,11 @@ def test_redis_with_a_password_is_foreign(gateway, connect, short_refusals, has_
 
 
 @pytest.mark.parametrize("has_list", [False, True])
-def test_double_without_info_counts_as_an_old_node(gateway, connect, short_refusals, has_list):
+def test_double_without_info_is_refused(gateway, connect, short_refusals, has_list):
     nodes = address_of(gateway) if has_list else None
     gateway.script["INFO"] = [Exception("section (seqsvr) is not supported")] * 1000
-    take, read = connect(nodes=nodes)
-    assert (take(), read().up_to) == (1, 9)
     with pytest.raises(seqsvr.SeqError, match="is not a seqsvr node"):
-        connect(nodes=nodes, cluster=A)[0]()
+        connect(nodes=nodes)[0]()
 
 
 def test_redis_without_info_is_foreign(gateway, connect, short_refusals):
@@ -213,16 +206,11 @@ def test_next_outlasts_a_learning_node_and_one_wrong_backend(gateway, connect):
     assert len(gateway.got["INFO"]) == 3
 
 
-def test_changed_id_of_0_5_0_warns_once(gateway, client, caplog):
-    for cluster in A, B, B:
-        replace(gateway, legacy(cluster))
-        client.next("a")
-    assert caplog.text.count(f"changed from {A} to {B}") == 1
-
-
 def test_outvoted_client_leaves_its_own_node(start_gateway, short_refusals):
     own, *others = gateways = [start_gateway() for _ in range(3)]
     own.info, news = node(A), Queue()
+    for it in others:
+        it.info = LEARNING
     client = seqsvr.Client(redis.Redis(**own.address), nodes=map(address_of, gateways))
     with client, seqsvr.Follower(client) as follower:
         follower.add("a", 0, news.put, on_error=news.put)

@@ -84,18 +84,6 @@ export const CHOICES: Readonly<Record<string, Scenario>> = {
     await app.expectServedBy(home);
     for (const tap of app.taps.slice(0, 2)) expectOnlyChecks(tap);
   },
-  'accepts a server of 0.4.0 with the cluster option': async (app, { v040 }) => {
-    await app.start(v040, { cluster: v040.id });
-    await app.expectServedBy(v040);
-  },
-  'refuses a tie between servers of 0.5.0': async (app, { v050, other050 }) => {
-    await app.start([v050, other050]);
-    await app.expectRefusal(DIFFERENT_CLUSTERS);
-  },
-  'leaves a minority of 0.5.0 unused': async (app, { v050, upgraded, other050 }) => {
-    await app.start([other050, v050, upgraded]);
-    await app.expectServedBy(v050);
-  },
   'uses only the successor of a restore, also by its former id': async (app, { home, restored }) => {
     await app.start([home, restored], { cluster: home.id });
     app.taps[1]!.delayMs = SLOW_MS;
@@ -159,25 +147,6 @@ export function replacements(addressesOf: (server: Server) => Server | Server[])
       await app.expectServedBy(home, callWhileLearning(home));
       const answer = await callWhileLearning(other);
       await app.expectRefusal(mismatch({ found: other, expected: home }), Promise.resolve(answer));
-    },
-    'works through upgrades from 0.4.0 and 0.5.0, and rollbacks': async (app, { v040, v050, upgraded }) => {
-      await startOn(app, v040);
-      for (const server of [v050, upgraded, v050, v040]) {
-        app.replace(server);
-        await app.expectServedBy(server);
-      }
-    },
-    'warns of a changed id on 0.5.0, and refuses it only over gRPC': async (app, { v050, other050 }) => {
-      await startOn(app, v050);
-      app.replace(other050);
-      if (app.usesGrpc) return app.expectRefusal(mismatch({ found: other050, expected: v050 }));
-      await app.expectServedBy(other050);
-      expect(app.warnings).to.include(other050.id);
-    },
-    'refuses a changed id on 0.5.0 with the cluster option': async (app, { v050, other050 }) => {
-      await startOn(app, v050, { cluster: v050.id });
-      app.replace(other050);
-      await app.expectRefusal(mismatch({ found: other050, expected: v050 }));
     },
     'follows a restore, and then refuses its predecessor and a second restore': async (app, servers) => {
       const { home, restored, restoredAgain } = servers;

@@ -3,13 +3,12 @@ import { join } from 'node:path';
 import { SeqClient } from '../../../src/client/client.js';
 import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.js';
 import { untilReady } from '../../harness/cluster/fronted-clusters.js';
-import { NodeProcess, PROGRAM } from '../../harness/cluster/node-process.js';
+import { NodeProcess } from '../../harness/cluster/node-process.js';
 import { RespClient } from '../../harness/interfaces/resp.js';
 import { freePorts } from '../../harness/ports.js';
 import { findProgram } from '../../harness/processes/find-program.js';
 import { startRedis } from '../../harness/processes/redis.js';
 import { projectRoot } from '../../harness/project-root.js';
-import { RELEASES, releasedOrSkip } from '../../harness/releases/released.js';
 import { Seqctl } from '../../harness/releases/seqctl.js';
 import { skip } from '../../harness/skip.js';
 import { until } from '../../harness/until.js';
@@ -36,19 +35,12 @@ export type Stops = (() => unknown)[];
 /** Starts the servers that all scenarios share. No scenario changes them, apart from a key of its own. */
 export async function startServers(context: Mocha.Context, stops: Stops, { hasGateways }: { hasGateways: boolean }) {
   const redisProgram = findProgram('redis-server') ?? skip(context, 'redis-server is not installed');
-  const programOf = async (version: string): Promise<string> =>
-    (await releasedOrSkip(context, RELEASES.find((release) => release.version === version)!)).main;
-  const [program040, program050] = [await programOf('0.4.0'), await programOf('0.5.0')];
   const seqctl = await Seqctl.of(projectRoot);
 
   const [home, other, refounded] = [await prepare(stops), await prepare(stops), await prepare(stops)];
   for (const name of ['store-1', 'gateway-1'])
     refounded.editConfig(name, (config) => ({ ...config, cluster: home.clusterId }));
   const linked = await prepare(stops, { storeConfig: { geometry: WEST, keySlots: 0 } });
-  const other050 = await prepare(stops, { program: program050 });
-  const mixed = await prepare(stops, { program: program040, gateways: 3, combined: false });
-  mixed.useProgram('gateway-2', program050);
-  mixed.useProgram('gateway-3', PROGRAM);
   const [restored, restoredAgain] = [await prepare(stops), await prepare(stops)];
 
   const snapshot = home.path('saved.snap');
@@ -56,9 +48,8 @@ export async function startServers(context: Mocha.Context, stops: Stops, { hasGa
   await seqctl.ok(`snapshot save ${snapshot}`, home.storeEndpoints);
   await home.killAll();
   for (const cluster of [restored, restoredAgain]) await restore(cluster, { seqctl, snapshot });
-  const clusters = [restored, restoredAgain, home, other, refounded, linked, other050, mixed];
+  const clusters = [restored, restoredAgain, home, other, refounded, linked];
   for (const cluster of clusters) await start(cluster, ['store-1', 'alloc-1', ...(hasGateways ? ['gateway-1'] : [])]);
-  await start(mixed, ['gateway-2', 'gateway-3']);
   for (const cluster of clusters) await cluster.untilServing();
   await seqctl.ok(`set add west --home east --seeds ${linked.storeEndpoints} --yes`, other.storeEndpoints);
 
@@ -70,8 +61,6 @@ export async function startServers(context: Mocha.Context, stops: Stops, { hasGa
     /** Founded on an empty disk under the id of `home`. */
     refounded: { ...serverOf(refounded, 0n), id: home.clusterId },
     other: serverOf(other, 2n * BAND_SIZE),
-    v040: serverOf(mixed, 3n * BAND_SIZE),
-    other050: serverOf(other050, 4n * BAND_SIZE),
     /** This and the next were restored from one snapshot of `home`. */
     restored: serverOf(restored, 5n * BAND_SIZE),
     restoredAgain: serverOf(restoredAgain, 6n * BAND_SIZE),
@@ -80,9 +69,6 @@ export async function startServers(context: Mocha.Context, stops: Stops, { hasGa
     ...histories,
     /** A second set of `other`, which keeps the keys. */
     linked: serverOf(linked, histories.other.base),
-    /** This and the next are newer nodes in the cluster of `v040`. */
-    v050: serverOf(mixed, histories.v040.base, 'gateway-2'),
-    upgraded: serverOf(mixed, histories.v040.base, 'gateway-3'),
     redis: { redis: redisAddress, gateway: redisAddress, alloc: redisAddress },
     prepareKeys: (keys: readonly string[]) => Promise.all(Object.values(histories).map((it) => moveToBase(it, keys))),
     startLearner: (server: Server, ownStops: Stops) => startLearner(server, home.path('learner-'), ownStops),
@@ -110,12 +96,12 @@ async function restore(cluster: TestCluster, { seqctl, snapshot }: { seqctl: Seq
   renameSync(join(folder, 'store-1'), cluster.dataDirOf('store-1'));
 }
 
-function serverOf(cluster: TestCluster, base: bigint, gateway?: string): Server {
+function serverOf(cluster: TestCluster, base: bigint): Server {
   return {
     id: cluster.clusterId,
     base,
-    redis: cluster.addressOf(gateway ?? 'alloc-1', 'redisListen'),
-    gateway: cluster.addressOf(gateway ?? 'gateway-1'),
+    redis: cluster.addressOf('alloc-1', 'redisListen'),
+    gateway: cluster.addressOf('gateway-1'),
     alloc: cluster.addressOf('alloc-1'),
   };
 }

@@ -28,7 +28,7 @@ class CounterCheck:
 
     def take_confirmation(self) -> bool:
         """Tells whether the caller may `confirm` a row."""
-        if is_due := time.monotonic() >= self._confirm_at and self._owners.tells_latest:
+        if is_due := time.monotonic() >= self._confirm_at:
             self._confirm_at = time.monotonic() + CONFIRM_EVERY_S
         return is_due
 
@@ -38,7 +38,7 @@ class CounterCheck:
             latest = await self._owners.ask_latest(counter, CONFIRM_EVERY_S)
         except SeqError as error:
             return log.debug("a row of %r is delivered unchecked: %s", id, error)
-        if latest is not None and latest < seq:
+        if latest < seq:
             log.warning(
                 f"the feed of {id!r} read a row with the number {seq}, but the counter of "
                 f"{kind_of(counter)} {counter!r} stands at {latest}, so devices will miss rows: "

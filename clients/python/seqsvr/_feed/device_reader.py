@@ -126,7 +126,7 @@ class DeviceReader:
         self._read_mode = self._unshared_mode  # Only the test's own connection sees its rows.
 
     def note_answer(self, answer: Answer) -> None:
-        self._up_to, self._latest = answer.up_to, answer.latest or answer.up_to
+        self._up_to, self._latest = answer.up_to, answer.latest
         self._heard = Heard.IDLE if answer.latest == self._start else Heard.NOTHING
         self._subscriber.is_checked = True
 

@@ -1,18 +1,14 @@
 """Asks the owners of a feed's counters for their numbers."""
 
-import math
-import time
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from .._errors import InvalidResponse, ResponseError, SeqError
+from .._errors import InvalidResponse, SeqError
 from .._transport.commands import Commands, Counter, kind_of, name_of, stable_of
 from .._transport.io import Reply, text_of
 
 QUESTIONS_MAX = 1_000
 """How many counters one SEQ.STABLE may name."""
-EARLY_AGAIN_AFTER_S = 60
-"""How long a feed does without EARLY after a server has refused or ignored it."""
 
 Question = tuple[Counter, int]
 """A counter and a cursor."""
@@ -21,27 +17,22 @@ Question = tuple[Counter, int]
 class Answer(NamedTuple):
     up_to: int
     """The stable number, or the cursor if that is higher."""
-    latest: int | None
-    """The counter's highest number, if the server tells it."""
+    latest: int
+    """The counter's highest number."""
 
 
 class Owners:
     def __init__(self, commands: Commands, check_open: Callable[[], None]) -> None:
         self._commands = commands
         self._check_open = check_open
-        self._early_at = -math.inf
-
-    @property
-    def tells_latest(self) -> bool:
-        return time.monotonic() >= self._early_at
 
     async def ask(self, counter: Counter, cursor: int) -> Answer:
         """Raises the errors of `Commands.stable`."""
-        return _checked((await self._ask_together({counter: cursor}))[counter])
+        return _checked((await self._send({counter: cursor}, self._commands))[counter])
 
-    async def ask_latest(self, counter: Counter, limit_s: float) -> int | None:
-        """Returns the counter's highest number, if the server tells it. Raises like `ask`."""
-        answers = await self._send({counter: 0}, self._commands.within(limit_s), is_early=True)
+    async def ask_latest(self, counter: Counter, limit_s: float) -> int:
+        """Returns the counter's highest number. Raises like `ask`."""
+        answers = await self._send({counter: 0}, self._commands.within(limit_s))
         return _checked(answers[counter]).latest
 
     async def ask_all(self, questions: Collection[Question]) -> dict[Question, Answer | SeqError]:
@@ -59,43 +50,29 @@ class Owners:
             for counter, cursor in rest:
                 lowest[counter] = min(cursor, lowest.get(counter, cursor))
             try:
-                replies = await self._ask_together(lowest)
+                replies = await self._send(lowest, self._commands)
             except SeqError as error:
                 replies = dict.fromkeys(lowest, error)
             for counter, cursor in rest:
                 if isinstance(reply := replies[counter], SeqError):
                     answers[counter, cursor] = reply
-                elif cursor <= max(reply.up_to, reply.latest or 0):
+                elif cursor <= max(reply.up_to, reply.latest):
                     answers[counter, cursor] = Answer(max(cursor, reply.up_to), reply.latest)
         return answers
 
-    async def _ask_together(self, cursors: dict[Counter, int]) -> dict[Counter, Answer | SeqError]:
-        """Asks about counters of one kind in one command. Raises the error of the whole command."""
-        if not self.tells_latest:
-            return await self._send(cursors, self._commands, is_early=False)
-        try:
-            answers = await self._send(cursors, self._commands, is_early=True)
-        except ResponseError as error:
-            if error.retryable:
-                raise
-            answers = await self._send(cursors, self._commands, is_early=False)
-        if any(isinstance(it, Answer) and it.latest is None for it in answers.values()):
-            self._early_at = time.monotonic() + EARLY_AGAIN_AFTER_S
-        return answers
-
     async def _send(
-        self, cursors: dict[Counter, int], commands: Commands, *, is_early: bool
+        self, cursors: dict[Counter, int], commands: Commands
     ) -> dict[Counter, Answer | SeqError]:
-        words: list[str | int] = ["SEQ.STABLE", "EARLY"] if is_early else ["SEQ.STABLE", "BLOCK", 0]
-        words.append(kind_of(next(iter(cursors))))
+        """Asks about counters of one kind in one command. Raises the error of the whole command."""
+        words: list[str | int] = ["SEQ.STABLE", "EARLY", kind_of(next(iter(cursors)))]
         for counter, cursor in cursors.items():
-            words += [name_of(counter), cursor, 0] if is_early else [name_of(counter), cursor]
+            words += [name_of(counter), cursor, 0]
 
         async def attempt(left_s: float, is_resend: bool) -> Reply:
             self._check_open()
             return await commands.request(tuple(words), limit_s=left_s, is_resend=is_resend)
 
-        return _parse_answers(await commands.retry(attempt), cursors, is_early=is_early)
+        return _parse_answers(await commands.retry(attempt), cursors)
 
 
 def _checked(answer: Answer | SeqError) -> Answer:
@@ -104,15 +81,13 @@ def _checked(answer: Answer | SeqError) -> Answer:
     return answer
 
 
-def _parse_answers(
-    rows: Reply, cursors: dict[Counter, int], *, is_early: bool
-) -> dict[Counter, Answer | SeqError]:
+def _parse_answers(rows: Reply, cursors: dict[Counter, int]) -> dict[Counter, Answer | SeqError]:
     """No owner holds the token 0, so with EARLY, a counter without a row stands at its cursor.
 
     The exception is a counter whose owner is down. It is safe to treat it in the same way.
     """
     answers: dict[Counter, Answer | SeqError] = {
-        counter: Answer(cursor, cursor if is_early else None) for counter, cursor in cursors.items()
+        counter: Answer(cursor, cursor) for counter, cursor in cursors.items()
     }
     by_name = {name_of(counter): counter for counter in cursors}
     for row in rows or ():
@@ -121,7 +96,7 @@ def _parse_answers(
             raise InvalidResponse(f"unexpected row in the reply to SEQ.STABLE: {row!r:.200}")
         try:
             up_to = stable_of([row], cursors[counter])
-            answers[counter] = Answer(up_to, int(row[2]) if is_early and len(row) > 2 else None)
+            answers[counter] = Answer(up_to, int(row[2]))
         except SeqError as error:
             answers[counter] = error
     return answers

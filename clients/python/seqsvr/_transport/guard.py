@@ -7,16 +7,7 @@ import time
 from weakref import WeakKeyDictionary
 
 from .._errors import NOT_SEQSVR, ArgumentError, BusyLoadingError, SeqError, WrongClusterError, log
-from .identity import (
-    WITHOUT_INFO,
-    Identity,
-    accepts,
-    advance,
-    elect,
-    fields_of,
-    identity_of,
-    supporters,
-)
+from .identity import Identity, accepts, advance, elect, fields_of, identity_of, supporters
 from .io import PerProcess
 
 REFUSAL_MAX_S = 2
@@ -61,7 +52,7 @@ class Guard:
             raise WrongClusterError(refusal)
 
     def note(self, address: str, info: str) -> Identity | None:
-        identity = () if info == WITHOUT_INFO and self.cluster else identity_of(fields_of(info))
+        identity = identity_of(fields_of(info))
         if identity is not None:
             with self._lock.get():
                 others = self._reports if self.listed_count > 1 else {}
@@ -73,12 +64,7 @@ class Guard:
             voters = {key: it for key, it in self._reports.items() if self._has_vote(it)}
             votes = list(voters.values())
             pin = advance(self._pin, votes)
-            elected = elect(pin, votes, self.listed_count, may_move=not self.cluster)
-            if pin and elected and elected != pin:
-                self.warn_once(
-                    f"the cluster changed from {pin[0].id} to {elected[0].id}, so numbers may "
-                    "repeat unless it was restored: set `cluster` to refuse such a change"
-                )
+            elected = elect(pin, votes, self.listed_count)
             self._pin = elected or pin
             # Behind a single address, a wrong backend must not stop the other connections.
             is_split = elected is None and self.listed_count > 1
@@ -95,9 +81,6 @@ class Guard:
         if not node:
             return NOT_SEQSVR.format(address)
         own, pin = node[0], self._pin
-        # A single address always outvotes the pin, which nodes before 0.6.0 then move.
-        if not own.id or (self.listed_count == 1 and not own.founding and not self.cluster):
-            return ""
         if not self._has_vote(node):
             expected = f"{self.cluster}: correct the address or `cluster`"
         elif not pin or node == pin or accepts(pin, node):
@@ -116,7 +99,7 @@ class Guard:
         if self._pin and not supporters(self._pin, list(voters.values())):
             return self._refusal(*min(voters.items()))
         found = ", ".join(
-            f"{address} has {own.id} (founding {own.founding or 'unknown'})"
+            f"{address} has {own.id} (founding {own.founding})"
             for address, (own, *_) in sorted(voters.items())
         )
         expected = f", and this client expects {self._pin[0].id}" if self._pin else ""

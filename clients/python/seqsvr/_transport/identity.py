@@ -4,19 +4,17 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 NO_FOUNDING = "0" * 32
-WITHOUT_INFO = "server_name:seqsvr\r\ninfo:unsupported"
-"""Stands for the INFO of a test double. It counts as an old node, unless `cluster` is set."""
 
 
 class History(NamedTuple):
     """Identifies one set. Its `ids` include those from before its restores."""
 
-    id: str  # Empty before 0.5.0.
-    founding: str  # Empty if unknown, as before 0.6.0.
+    id: str
+    founding: str  # Empty if the entry of a linked set does not record it.
     ids: frozenset[str]
 
     def continues(self, known: "History") -> bool:
-        # A restore by an old seqctl drops the founding.
+        # The restore of a snapshot without a founding id drops it.
         is_dropped = self.founding == NO_FOUNDING and self.id != known.id
         foundings = {self.founding, known.founding} - {""}
         return known.id in self.ids and (len(foundings) < 2 or is_dropped)
@@ -30,16 +28,12 @@ def fields_of(info: str) -> dict[str, str]:
     return dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
 
 
-def is_unready(fields: dict[str, str]) -> bool:
-    return fields.get("seqsvr_ready") == "0" or fields.get("loading") == "1"
-
-
 def identity_of(fields: dict[str, str]) -> Identity | None:
     """Returns None while the node is still learning its cluster."""
     if fields.get("server_name") != "seqsvr":
         return ()
-    if is_unready(fields) and not fields.get("seqsvr_cluster"):
-        return None
+    if not (fields.get("seqsvr_cluster") and fields.get("seqsvr_founding")):
+        return None if fields.get("seqsvr_ready") == "0" else ()
     own = [fields.get(f"seqsvr_{name}", "") for name in ("cluster", "founding", "former_clusters")]
     linked = [it.split("/") for it in fields.get("seqsvr_linked_sets", "").split(";") if it]
     return tuple(_history(*parts) for parts in [own, *linked])
@@ -69,9 +63,7 @@ def supporters(pin: Identity, votes: Sequence[Identity]) -> list[Identity]:
     return [it for it in votes if accepts(pin, it) or any(known.continues(it[0]) for known in pin)]
 
 
-def elect(
-    pin: Identity, votes: Sequence[Identity], listed_count: int, *, may_move: bool
-) -> Identity | None:
+def elect(pin: Identity, votes: Sequence[Identity], listed_count: int) -> Identity | None:
     """Returns the pin to use, or None if calls must fail. A new client has an empty pin."""
     candidates = [advance(vote, votes) for vote in dict.fromkeys(votes)]
     support = {it: supporters(it, votes) for it in candidates}
@@ -79,10 +71,8 @@ def elect(
     if most <= len(supporters(pin, votes)):
         return pin
     leader, *others = (it for it in support if len(support[it]) == most)
-    if any(support[it] != support[leader] for it in others):
+    if pin or any(support[it] != support[leader] for it in others):
         return None
-    if pin:  # Nodes before 0.6.0 cannot prove a restore.
-        return leader if may_move and not any(it[0].founding for it in support[leader]) else None
     return leader if most == len(votes) or 2 * most > listed_count else None
 
 

@@ -15,7 +15,6 @@ import redis.asyncio
 
 from .._errors import expecting_seqsvr, is_unsupported, or_valkey
 from .._waiting import Latch
-from .identity import WITHOUT_INFO
 
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
@@ -143,7 +142,7 @@ async def info_from(address: str, asking: Work[Reply]) -> str:
             return text_of(await asking)
         except or_valkey(redis.ResponseError) as error:
             if is_unsupported(error):
-                return WITHOUT_INFO
+                return ""  # It identifies no seqsvr node.
             raise
 
 

@@ -86,7 +86,7 @@ class Monitor:
         node.note_health(rank, may_be_stopping=may_be_stopping)
         # The first choice waits for all nodes, but a frozen one delays it by only one check.
         # After a restart of the checks, a node that was already down does not delay it again.
-        is_enough = rank >= Rank.LEGACY and all(it.down_checks for it in self._unchecked)
+        is_enough = rank >= Rank.READY and all(it.down_checks for it in self._unchecked)
         if has_answered_twice or is_enough or not self._unchecked:
             while self._unchecked:
                 self._unchecked.pop().note_health(Rank.DOWN)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from .._errors import ArgumentError, WrongClusterError, log
 from .guard import Guard
-from .identity import fields_of, is_unready
+from .identity import fields_of
 from .io import Target
 
 NODES_MAX = 32
@@ -30,9 +30,8 @@ class Rank(enum.IntEnum):
     DOWN = 0
     REFUSING = 1  # It rejects the token, for example. A call to it reports that error.
     UNREADY = 2
-    LEGACY = 3  # It is older than 0.5.0, and does not report whether it is ready.
-    READY = 4
-    PRIMARY = 5
+    READY = 3
+    PRIMARY = 4
 
 
 @dataclass(eq=False)
@@ -54,8 +53,8 @@ class Node(Target):
         if may_be_stopping:
             self.is_failing |= self.down_checks > CLOSED_CHECKS_MAX
         else:
-            # A node before 0.7.0 does not say that it drains, so it has until its next check.
-            self.is_failing = now == Rank.DOWN or max(self.rank, now) < Rank.LEGACY
+            # A node that has just become unready may still answer, so it has until its next check.
+            self.is_failing = now == Rank.DOWN or max(self.rank, now) < Rank.READY
         self.rank = now
         self.may_be_stopping = may_be_stopping
 
@@ -77,7 +76,7 @@ class Nodes:
 
     def note_unavailable(self, node: Node) -> None:
         """Tries the next node of the same rank if health checks cannot show which of them works."""
-        if node is self.current and node.rank <= Rank.LEGACY:
+        if node is self.current and node.rank < Rank.READY:
             self._preferred.remove(node)
             self._preferred.append(node)
             self.choose()
@@ -96,7 +95,7 @@ class Nodes:
             node.is_replaced = node is not best
             # Without a working alternative, a slow reply is still worth waiting for.
             node.is_abandoned = str(node) in refusals or (
-                node.is_failing and best.rank >= Rank.LEGACY
+                node.is_failing and best.rank >= Rank.READY
             )
 
 
@@ -104,10 +103,8 @@ def rank_of(info: str) -> Rank:
     fields = fields_of(info)
     if fields.get("server_name") != "seqsvr":
         return Rank.DOWN
-    if is_unready(fields):
+    if fields.get("seqsvr_ready") != "1":
         return Rank.UNREADY
-    if "seqsvr_ready" not in fields:
-        return Rank.LEGACY
     return Rank.PRIMARY if fields.get("seqsvr_primary") == "1" else Rank.READY
 
 

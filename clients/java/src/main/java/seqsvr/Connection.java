@@ -79,7 +79,7 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
         .handle(
             (info, error) -> {
               if (error == null) return Health.of(info);
-              if (Errors.isUnsupported(error)) return Health.WITHOUT_INFO;
+              if (Errors.isUnsupported(error)) return Health.FOREIGN;
               throw new CompletionException(error);
             });
   }

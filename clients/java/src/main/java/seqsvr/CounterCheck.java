@@ -45,7 +45,7 @@ final class CounterCheck {
     return asked.handle(
         (answer, error) -> {
           if (error != null) LOG.log(DEBUG, "a row is delivered without its check", error);
-          else if (answer.latest() != Owners.UNKNOWN && answer.latest() < seq)
+          else if (answer.latest() < seq)
             LOG.log(
                 WARNING,
                 WARNING_TEXT.formatted(

@@ -15,19 +15,14 @@ record Health(Rank rank, Identity identity, boolean mayBeStopping) {
   static final Health CLOSED = new Health(Rank.DOWN, null, true);
   static final Health REFUSING = new Health(Rank.REFUSING, null, false);
 
-  /** A test double counts as an old node, unless the client has a cluster id. */
-  static final Health WITHOUT_INFO = new Health(Rank.LEGACY, null, false);
-
   /** The client uses a node of the highest rank. */
   enum Rank {
-    /** It is not a seqsvr node, but a real Redis, for example. */
+    /** It reports no identity, as a real Redis does, for example. */
     FOREIGN,
     DOWN,
     /** It rejects the token, for example. A call to it reports that error. */
     REFUSING,
     UNREADY,
-    /** It is older than 0.5.0, and does not report whether it is ready. */
-    LEGACY,
     READY,
     PRIMARY;
 
@@ -43,28 +38,27 @@ record Health(Rank rank, Identity identity, boolean mayBeStopping) {
       if (field.length == 2) fields.put(field[0], field[1]);
     }
     if (!"seqsvr".equals(fields.get("server_name"))) return FOREIGN;
-    return new Health(
-        rankOf(fields), identityOf(fields), "1".equals(fields.get("seqsvr_draining")));
+    Identity identity = identityOf(fields);
+    if (identity == null && !"0".equals(fields.get("seqsvr_ready"))) return FOREIGN;
+    return new Health(rankOf(fields), identity, "1".equals(fields.get("seqsvr_draining")));
   }
 
   /** Returns false if the node has not answered, or is still learning its identity. */
   boolean isConclusive() {
-    return identity != null || rank == Rank.FOREIGN || !rank.isBelow(Rank.LEGACY);
+    return identity != null || rank == Rank.FOREIGN;
   }
 
   private static Identity identityOf(Map<String, String> fields) {
     String id = fields.getOrDefault("seqsvr_cluster", "");
-    if (id.isEmpty()) return null;
     String founding = fields.getOrDefault("seqsvr_founding", "");
+    if (id.isEmpty() || founding.isEmpty()) return null;
     String own = String.join("/", id, founding, fields.getOrDefault("seqsvr_former_clusters", ""));
     String sets = own + ";" + fields.getOrDefault("seqsvr_linked_sets", "");
     return new Identity(Stream.of(sets.split(";")).map(Identity.History::parse).toList());
   }
 
   private static Rank rankOf(Map<String, String> fields) {
-    String ready = fields.get("seqsvr_ready");
-    if ("0".equals(ready) || "1".equals(fields.get("loading"))) return Rank.UNREADY;
-    if (ready == null) return Rank.LEGACY;
+    if (!"1".equals(fields.get("seqsvr_ready"))) return Rank.UNREADY;
     return "1".equals(fields.get("seqsvr_primary")) ? Rank.PRIMARY : Rank.READY;
   }
 }

@@ -21,7 +21,7 @@ record Identity(List<History> sets) {
     boolean continues(History known) {
       if (!ids.contains(known.id)) return false;
       if (founding.isEmpty() || known.founding.isEmpty()) return true;
-      // A restore by an old seqctl loses the founding id.
+      // The restore of a snapshot without a founding id loses it.
       return founding.equals(known.founding) || founding.equals(NO_FOUNDING) && !hasIdOf(known);
     }
 
@@ -33,7 +33,7 @@ record Identity(List<History> sets) {
       return ids.stream().anyMatch(other.ids::contains);
     }
 
-    /** Keeps what a node of 0.5.0 does not report. */
+    /** Keeps what the entry of a linked set does not record. */
     History advanceTo(History next) {
       Set<String> all = new HashSet<>(ids);
       all.addAll(next.ids);
@@ -72,6 +72,6 @@ record Identity(List<History> sets) {
 
   @Override
   public String toString() {
-    return own().id + (own().founding.isEmpty() ? "" : " (founding " + own().founding + ")");
+    return own().id + " (founding " + own().founding + ")";
   }
 }

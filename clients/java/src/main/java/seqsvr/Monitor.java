@@ -68,7 +68,7 @@ final class Monitor {
     // The first choice waits for all nodes, but a frozen one delays it by only one check.
     // After a restart of the checks, a node that was already down does not delay it again.
     boolean isEnough =
-        !health.rank().isBelow(Rank.LEGACY) && unchecked.stream().allMatch(nodes::wasDown);
+        !health.rank().isBelow(Rank.READY) && unchecked.stream().allMatch(nodes::wasDown);
     if (!hasAnsweredTwice && !isEnough && !unchecked.isEmpty()) return;
     for (Node silent : unchecked) nodes.noteHealth(silent, Health.DOWN);
     unchecked.clear();

@@ -70,8 +70,8 @@ final class Nodes {
     state.mayBeStopping = now.mayBeStopping();
     noteIdentity(node, now);
     state.downChecks = state.rank == Rank.DOWN ? state.downChecks + 1 : 0;
-    // A node before 0.7.0 does not say that it drains, so an unready one has until its next check.
-    boolean staysUnready = before.isBelow(Rank.LEGACY) && state.rank.isBelow(Rank.LEGACY);
+    // A node that has just become unready may still answer, so it has until its next check.
+    boolean staysUnready = before.isBelow(Rank.READY) && state.rank.isBelow(Rank.READY);
     if (now.mayBeStopping()) state.isFailing |= state.downChecks > CLOSED_CHECKS_MAX;
     else state.isFailing = state.rank == Rank.DOWN || staysUnready;
     return before;
@@ -130,7 +130,7 @@ final class Nodes {
     if (best != current) LOG.log(DEBUG, "the client changes its node to " + best);
     current = best;
     // Without a working alternative, a slow reply is still worth waiting for.
-    boolean hasAlternative = !states.get(best).rank.isBelow(Rank.LEGACY);
+    boolean hasAlternative = !states.get(best).rank.isBelow(Rank.READY);
     states.forEach(
         (node, state) -> {
           // New connections to the best node must finish, to show whether it is still refused.

@@ -8,23 +8,17 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import seqsvr.Connection.Command;
 
 /** Asks the owners of a feed's counters for their numbers. It runs on the event loop. */
 final class Owners {
-  /** The value of {@code latest} if the server does not tell it. */
+  /** The value of {@code latest} until the server has told it. */
   static final long UNKNOWN = -1;
 
   /** How many counters one SEQ.STABLE may name. */
   static final int QUESTIONS_MAX = 1_000;
-
-  /** After a server has shown that it lacks EARLY, the feed leaves that out for this long. */
-  private static final long WITHOUT_EARLY_MS = 60_000;
-
-  private static final Set<String> REFUSALS = Set.of("INVALID_ARGUMENT", "UNSUPPORTED", "PROTOCOL");
 
   record Question(Counter counter, long cursor) {}
 
@@ -47,7 +41,6 @@ final class Owners {
 
   private final SeqClient client;
   private final EventLoop loop;
-  private Deadline nextEarly = Deadline.inMs(0);
   private int requestCount;
 
   Owners(SeqClient client, EventLoop loop) {
@@ -102,33 +95,14 @@ final class Owners {
   private CompletableFuture<Map<Counter, Answer>> askTogether(Request request) {
     if (requestCount >= FeedRuntime.WAITING_MAX)
       return FeedRuntime.exhausted(requestCount + " requests already wait for seqsvr");
-    if (!nextEarly.hasPassed()) return send(request, false);
-    return send(request, true).exceptionallyCompose(error -> askWithoutEarly(request, error));
-  }
-
-  /** Only an answer proves that the server refused EARLY, and not the counter. */
-  private CompletableFuture<Map<Counter, Answer>> askWithoutEarly(
-      Request request, Throwable error) {
-    if (!(errorOf(error) instanceof Errors.Refused refusal && REFUSALS.contains(refusal.code())))
-      return failedFuture(error);
-    var answers = send(request, false);
-    answers.thenRun(() -> nextEarly = Deadline.inMs(WITHOUT_EARLY_MS));
-    return answers;
-  }
-
-  private CompletableFuture<Map<Counter, Answer>> send(Request request, boolean isEarly) {
-    var words = new ArrayList<>(isEarly ? List.of("EARLY") : List.of("BLOCK", "0"));
-    words.add(request.cursors.keySet().iterator().next().kind());
+    var words = new ArrayList<>(List.of("EARLY", request.cursors.keySet().iterator().next().kind()));
     request.cursors.forEach(
-        (counter, cursor) -> {
-          words.addAll(List.of(counter.name(), Long.toString(cursor)));
-          if (isEarly) words.add("0");
-        });
+        (counter, cursor) -> words.addAll(List.of(counter.name(), Long.toString(cursor), "0")));
     var call = new AsyncCall(client.gateway, loop, Command.STABLE, words, request.deadline);
     requestCount += 1;
     return call.start(request.caller)
         .whenComplete((rows, error) -> requestCount -= 1)
-        .thenApply(rows -> answersOf(rows, request.cursors, isEarly));
+        .thenApply(rows -> answersOf(rows, request.cursors));
   }
 
   /**
@@ -136,28 +110,26 @@ final class Owners {
    * exception is a counter whose owner is down, which it is safe to treat in the same way.
    */
   private Map<Counter, Answer> answersOf(
-      List<?> rows, Map<Counter, Long> cursors, boolean isEarly) {
+      List<?> rows, Map<Counter, Long> cursors) {
     var answers = new HashMap<Counter, Answer>();
     cursors.forEach(
         (counter, cursor) ->
-            answers.put(counter, new Answer(cursor, isEarly ? cursor : UNKNOWN, null)));
+            answers.put(counter, new Answer(cursor, cursor, null)));
     Counter first = cursors.keySet().iterator().next();
     for (Object item : rows) {
       List<?> row = (List<?>) item;
       var counter = cursors.size() == 1 ? first : new Counter(first.isUid(), (String) row.get(0));
       if (!cursors.containsKey(counter))
         throw new Errors.Failed("PROTOCOL", "unexpected row for SEQ.STABLE: " + row, null);
-      answers.put(counter, answerOf(row, cursors.get(counter), isEarly));
+      answers.put(counter, answerOf(row, cursors.get(counter)));
     }
     return answers;
   }
 
-  private Answer answerOf(List<?> row, long cursor, boolean isEarly) {
+  private Answer answerOf(List<?> row, long cursor) {
     try {
       long upTo = Math.max(cursor, StableRows.upToOf(row));
-      if (row.size() > 2) return new Answer(upTo, Long.parseLong((String) row.get(2)), null);
-      if (isEarly) nextEarly = Deadline.inMs(WITHOUT_EARLY_MS);
-      return new Answer(upTo, UNKNOWN, null);
+      return new Answer(upTo, Long.parseLong((String) row.get(2)), null);
     } catch (Errors.Refused error) {
       return Answer.failed(error);
     }

@@ -55,8 +55,8 @@ final class Pin {
   /** Returns why a node with this report must not be used, or null. */
   String refusalOf(Node node, Health report) {
     Identity found = report.identity();
-    if (report.rank() == Rank.FOREIGN || (report == Health.WITHOUT_INFO && !cluster.isEmpty()))
-      return node + " is not a seqsvr node; use the address of seqsvr's Redis port";
+    if (report.rank() == Rank.FOREIGN)
+      return node + " is not a seqsvr node of 0.11.0 or later; use the address of its Redis port";
     if (found == null) return null;
     if (!matchesOption(found))
       return MISMATCH.formatted(node, found.own().id(), cluster)
@@ -88,14 +88,8 @@ final class Pin {
     if (rivals.isEmpty() || rivals.get(0).size() <= ownCount) return;
     Identity rival = rivals.get(0).get(0);
     Node node = votes.keySet().stream().filter(it -> votes.get(it) == rival).findFirst().get();
-    boolean isLegacy = rivals.get(0).stream().allMatch(it -> it.own().founding().isEmpty());
-    if (isLegacy && rivals.size() == 1 && cluster.isEmpty()) {
-      warnOnce(mismatch(node, rival) + "; it is used, because 0.5.0 cannot prove a restore");
-      pinned = rival;
-    } else if (listedCount > 1) {
-      // A single address has no health checks to end a conflict, so each connection decides.
-      conflict = ownCount == 0 ? mismatch(node, rival) + ADVICE : disagreement();
-    }
+    // A single address has no health checks to end a conflict, so each connection decides.
+    if (listedCount > 1) conflict = ownCount == 0 ? mismatch(node, rival) + ADVICE : disagreement();
   }
 
   /** Groups votes by history. A common predecessor does not unite two restores of one snapshot. */

@@ -96,9 +96,6 @@ final class ReserveCall {
     try {
       waitEnd.await(CompletableFuture.runAsync(() -> Gateway.retry(end, attempt), executor));
     } catch (CompletionException error) {
-      // A node of 0.4.0 refuses this form, so the id still holds its numbers.
-      if (error.getCause() instanceof Errors.Refused refusal
-          && refusal.code().equals("INVALID_ARGUMENT")) words = cancelled;
       LOG.log(DEBUG, "the cancel of a failed reserve was not confirmed", error);
     }
   }

@@ -31,9 +31,9 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 class FailoverTest extends ClientFixture {
-  private static final String LEGACY = "server_name:seqsvr\r\n";
+  private static final String NAMELESS = "server_name:seqsvr\r\nseqsvr_ready:1\r\n";
   private static final String STANDBY =
-      LEGACY + "seqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_primary:0\r\n";
+      NAMELESS + "seqsvr_cluster:ours\r\nseqsvr_founding:1\r\nseqsvr_primary:0\r\n";
   private static final String PRIMARY = STANDBY.replace("primary:0", "primary:1");
   private static final String UNREADY = STANDBY.replace("ready:1", "ready:0");
   private static final String FOREIGN = PRIMARY.replace("ours", "theirs");
@@ -81,8 +81,8 @@ class FailoverTest extends ClientFixture {
   void chooseTakesTheBestNode() {
     for (int round = 0; round < 10; round++) {
       assertEquals(1, report(threeNodes(), STANDBY, PRIMARY, STANDBY));
-      assertEquals(1, report(threeNodes(), LEGACY, STANDBY, UNREADY));
-      assertEquals(1, report(threeNodes(), LEGACY + "loading:1", LEGACY, DOWN));
+      assertEquals(1, report(threeNodes(), NAMELESS, STANDBY, UNREADY));
+      assertEquals(1, report(threeNodes(), UNREADY, STANDBY, DOWN));
     }
   }
 
@@ -99,12 +99,11 @@ class FailoverTest extends ClientFixture {
   }
 
   @Test
-  void chooseAvoidsAForeignLegacyNodeUntilMostNodesHaveItsCluster() {
+  void chooseAvoidsANodeOfAnotherCluster() {
     Nodes nodes = threeNodes();
     assertEquals(1, report(nodes, FOREIGN, STANDBY, UNREADY));
     assertNotEquals(0, report(nodes, FOREIGN, DOWN, DOWN));
     assertFalse(nodes.current().isAbandoned);
-    assertEquals(0, report(nodes, FOREIGN, UNREADY.replace("ours", "theirs"), DOWN));
   }
 
   @Test
@@ -191,15 +190,6 @@ class FailoverTest extends ClientFixture {
     gateway.isFrozen = true;
     client.stable(A, 0, Duration.ofSeconds(60)); // The wait alone would outlast the test.
     assertEquals(1, standby.calls("SEQ.STABLE").size());
-  }
-
-  @Test
-  void nextLeavesALegacyNodeThatAnswersLoading() {
-    gateway.info = standby.info = LEGACY;
-    client.next(A);
-    var used = count("SEQ.NEXT") == 1 ? gateway : standby;
-    used.script("SEQ.NEXT", error("LOADING UNAVAILABLE: cut off"));
-    assertEquals(1, client.next(A));
   }
 
   @Test

@@ -27,7 +27,7 @@ final class FakeGateway {
   static final String SILENCE = "";
   static final String HANG_UP = "hang up";
 
-  volatile String info = "server_name:seqsvr\r\n";
+  volatile String info = PinTest.infoOf("a/1/");
   volatile boolean isFrozen;
 
   private final ServerSocket server = new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"));

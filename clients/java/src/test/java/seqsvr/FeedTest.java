@@ -27,7 +27,6 @@ import org.springframework.transaction.annotation.Transactional;
 
 /** The rules that feeds share in all languages are tested in test/clients/feed.suite.ts. */
 class FeedTest extends ClientFixture {
-  private static final String NO_EARLY = error("REFUSED INVALID_ARGUMENT: expected KEY or UID");
 
   private final AtomicInteger readCount = new AtomicInteger();
 
@@ -122,37 +121,6 @@ class FeedTest extends ClientFixture {
     client.close();
     assertEquals(List.of("CLOSED", "CLOSED"), List.of(ends.take(), ends.take()));
     until(() -> gateway.openCount() == 0 && keepAliveCount() == 0);
-  }
-
-  @Test
-  void readsForEveryPollAfterEarlyWasRefusedOnce() throws Exception {
-    gateway.script("SEQ.STABLE", NO_EARLY);
-    var feed = emptyFeed();
-    for (int count = 0; count < 3; count++) assertEquals("1", feed.sync("a", 1).cursor());
-    feed.sync("a", 1, Duration.ofMillis(300));
-    assertEquals(4, readCount.get());
-    assertEquals(
-        1, gateway.calls("SEQ.STABLE").stream().filter(it -> it.contains("EARLY")).count());
-  }
-
-  @Test
-  void anInvalidCounterLeavesIdlePollsOn() throws Exception {
-    var invalid = error("REFUSED INVALID_ARGUMENT: a key is too long");
-    gateway.script("SEQ.STABLE", invalid, invalid);
-    var feed = emptyFeed();
-    assertFails(RedisException.class, "INVALID_ARGUMENT", () -> feed.sync("invalid", 1));
-    for (int count = 0; count < 3; count++) feed.sync("a", 1);
-    assertEquals(1, readCount.get());
-  }
-
-  @Test
-  void aDoubleWithoutLatestCausesNoIdlePollAndNoWarning() throws Exception {
-    gateway.script("SEQ.STABLE", "*1\r\n" + array("a", "5"));
-    var feed = client.feed((id, after, limit) -> List.of(9L), Long::longValue);
-    for (int cursor : List.of(0, 5, 5))
-      assertEquals(new Feed.Page<>(List.of(9L), "5", false), feed.sync("a", cursor));
-    assertEquals(3, count("SEQ.STABLE"));
-    assertEquals(List.of(), warnings);
   }
 
   @Test

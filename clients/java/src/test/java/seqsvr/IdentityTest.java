@@ -80,11 +80,9 @@ class IdentityTest extends ClientFixture {
   }
 
   @Test
-  void testDoubleWithoutInfoCountsAsAnOldNodeUnlessTheClusterIsSet() {
+  void testDoubleWithoutInfoIsRefused() {
     var replies = Collections.nCopies(100, error("section (seqsvr) is not supported"));
     gateway.script("INFO", replies.toArray(String[]::new));
-    assertEquals(1, client.next(A));
-    client = client.withCluster(idOf("a"));
     assertCallIsRefused("is not a seqsvr node");
   }
 

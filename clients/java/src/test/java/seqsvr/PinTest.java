@@ -11,7 +11,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 class PinTest {
   /**
    * A row has rounds of reports, the cluster option, and which nodes are accepted at the end. A
-   * report is ID/FOUNDING/FORMER;LINKED, or only the id for 0.5.0.
+   * report is ID/FOUNDING/FORMER;LINKED.
    */
   @ParameterizedTest(name = "{0}")
   @CsvSource(
@@ -23,17 +23,12 @@ class PinTest {
           the cluster returns           | a/1/ > b/2/ > a/1/               |   | y
           two restores in a row         | a/1/ > c/1/b,a                   |   | y
           restore of another founding   | a/1/ > b/2/a                     |   | n
-          restore by an old seqctl      | a/1/ > b/0/a                     |   | y
-          founding by an old release    | a/1/ > a/0/                      |   | n
+          restore without a founding    | a/1/ > b/0/a                     |   | y
+          founding id is lost           | a/1/ > a/0/                      |   | n
           predecessor                   | a/1/ > b/1/a > a/1/              |   | n
           second restore of a snapshot  | a/1/ > b/1/a > c/1/a             |   | n
-          rollback keeps the founding   | a/1/ > a > a/2/                  |   | n
-          rollback keeps former ids     | b/1/a > b > a                    |   | n
-          upgrade learns the founding   | a > a/1/ > a/2/                  |   | n
-          new id on 0.5.0               | a > b                            |   | y
-          new id on 0.5.0, with option  | a > b                            | a | n
-          minority on 0.5.0             | a a b                            |   | yyn
-          no id, with option            | 0.4.0                            | a | y
+          no founding id                | a/1/ a/1/ a                      |   | yyn
+          no identity                   | nameless                         |   | n
           linked set                    | a/1/;b// > b/2/                  |   | y
           set linked later              | a/1/ > b/2/;a/1/                 |   | y
           linked set founded again      | a/1/;b/2/ > b/3/;a/1/            |   | n
@@ -80,7 +75,7 @@ class PinTest {
   static String infoOf(String node) {
     if (node.equals("redis")) return "redis_version:7.2.0\r\n";
     String head = "server_name:seqsvr\r\n";
-    if (node.equals("0.4.0")) return head;
+    if (node.equals("nameless")) return head;
     if (node.equals("starting")) return head + "seqsvr_ready:0\r\n";
     String[] parts = node.replaceAll("\\w", idOf("$0")).split("[/;]", 4);
     List<String> names = List.of("cluster", "founding", "former_clusters", "linked_sets");

@@ -64,13 +64,6 @@ class SyncManyTest extends ClientFixture {
   }
 
   @Test
-  void asksWithoutEarlyIfThatIsRefused() throws Exception {
-    gateway.script("SEQ.STABLE", error("ERR syntax error"), "*1\r\n" + array("b", "1"));
-    var page = new SyncManyResult.IdPage<>("b", List.of(), "1", false);
-    assertEquals(List.of(page), emptyFeed().syncMany(NEW_DEVICE).pages());
-  }
-
-  @Test
   void stableStillThrowsTheErrorOfItsRow() {
     String ahead = error("REFUSED OUT_OF_RANGE: the cursor is above the counter");
     gateway.script("SEQ.STABLE", "*1\r\n*2\r\n+a\r\n" + ahead);
