@@ -35,13 +35,7 @@ async def is_visible(counter: str, seq: int) -> bool:
         return await connection.scalar(select(row))
 
 
-if url := os.environ.get("SEQSVR_URL"):
-    seqsvr_redis = redis.asyncio.Redis.from_url(url)
-else:
-    seqsvr_redis = redis.asyncio.Redis(
-        host=os.environ.get("SEQSVR_HOST", "127.0.0.1"),
-        port=int(os.environ.get("SEQSVR_PORT", "7078")),
-    )
+seqsvr_redis = redis.asyncio.Redis.from_url(os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078"))
 client = seqsvr.asyncio.Client(
     seqsvr_redis,
     nodes=os.environ.get("SEQSVR_NODES"),

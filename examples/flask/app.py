@@ -20,13 +20,7 @@ app = Flask(__name__)
 app.config["SQLALCHEMY_DATABASE_URI"] = URL.set(drivername=DRIVER)
 db.init_app(app)
 
-if url := os.environ.get("SEQSVR_URL"):
-    seqsvr_redis = redis.Redis.from_url(url)
-else:
-    seqsvr_redis = redis.Redis(
-        host=os.environ.get("SEQSVR_HOST", "127.0.0.1"),
-        port=int(os.environ.get("SEQSVR_PORT", "7078")),
-    )
+seqsvr_redis = redis.Redis.from_url(os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078"))
 client = seqsvr.Client(seqsvr_redis, nodes=os.environ.get("SEQSVR_NODES"))
 
 with app.app_context():

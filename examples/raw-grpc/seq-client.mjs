@@ -270,8 +270,8 @@ export class RawSeqClient {
   #updateTable(table) {
     if (this.#table !== undefined && !isNewer(table.version, this.#table.version)) return;
     this.#table = table;
-    // A restore gives the cluster a new id. Release 0.1.0 sends none.
-    if (table.clusterId) this.#clusterId = table.clusterId;
+    // A restore gives the cluster a new id.
+    this.#clusterId = table.clusterId;
     this.counts.tablesReceived++;
     const addresses = [...table.allocs, ...table.stores].map(({ address }) => address);
     this.#seeds = [...new Set([...this.#seeds, ...addresses])];

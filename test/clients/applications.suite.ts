@@ -125,7 +125,7 @@ describe('the example applications on PostgreSQL, behind HAProxy and two gateway
     const balancer = await startBalancerOfAllPorts(programs.haproxy, cluster);
     stops.push(() => balancer.stop());
     const { redis, grpc } = balancer.addresses;
-    seqsvrEnv = { SEQSVR_HOST: '127.0.0.1', SEQSVR_PORT: String(portOf(redis)), SEQSVR_ENDPOINTS: grpc };
+    seqsvrEnv = { SEQSVR_URL: `redis://127.0.0.1:${portOf(redis)}`, SEQSVR_ENDPOINTS: grpc };
   }
 
   async function launch(application: Application, index: number): Promise<void> {

@@ -57,8 +57,7 @@ describe('the Go library', function () {
         PGPORT: String(postgres.port),
         PGUSER: postgres.user,
         PGDATABASE: 'postgres',
-        SEQSVR_HOST: '127.0.0.1',
-        SEQSVR_PORT: String(portOf(cluster.addressOf('gateway-1', 'redisListen'))),
+        SEQSVR_URL: `redis://127.0.0.1:${portOf(cluster.addressOf('gateway-1', 'redisListen'))}`,
       };
       await run([...GO_TEST, '-count=1', '.'], { cwd: APPLICATION, env }).catch((error: unknown) =>
         expect.fail(messageOf(error).replace('the device missed', violation)),

@@ -45,7 +45,12 @@ describe('the Python library', function () {
     stops.push(() => postgres.stop());
     const database = await Database.create(postgres, 'readme');
     stops.push(() => database.close());
-    const env = { ...database.env, SEQSVR_PORT: port, MISSED_MESSAGE: violation('a reader missed a record') };
+    const env = {
+      ...database.env,
+      SEQSVR_PORT: port,
+      SEQSVR_URL: `redis://127.0.0.1:${port}`,
+      MISSED_MESSAGE: violation('a reader missed a record'),
+    };
     await run(command, { env });
   });
 

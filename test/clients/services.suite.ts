@@ -39,11 +39,7 @@ for (const language of LANGUAGES)
           const redisPort = String(port + SERVE_OFFSETS.redis);
           const addresses = { SEQSVR_URL: `redis://127.0.0.1:${redisPort}`, SEQSVR_ENDPOINTS: `127.0.0.1:${port}` };
           running = await RunningService.create(service, server);
-          // These are the node's own variables, as in a shared .env file, so SEQSVR_URL must override them.
-          await running.start(
-            { ...addresses, SEQSVR_HOST: '127.0.0.1', SEQSVR_PORT: String(port) },
-            join(folder, 'log'),
-          );
+          await running.start(addresses, join(folder, 'log'));
         });
 
         afterEach(function () {

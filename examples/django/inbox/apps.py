@@ -10,10 +10,7 @@ def is_visible(counter: str, seq: int) -> bool:
     return messages.filter(inbox=counter.removeprefix("inbox/"), seq__gte=seq).exists()
 
 
-if settings.SEQSVR_URL:
-    seqsvr_redis = redis.Redis.from_url(settings.SEQSVR_URL)
-else:
-    seqsvr_redis = redis.Redis(host=settings.SEQSVR_HOST, port=int(settings.SEQSVR_PORT))
+seqsvr_redis = redis.Redis.from_url(settings.SEQSVR_URL)
 client = seqsvr.Client(
     seqsvr_redis,
     nodes=settings.SEQSVR_NODES,

@@ -30,9 +30,7 @@ LOGGING = {
     "root": {"handlers": ["console"], "level": "WARNING"},
 }
 
-SEQSVR_URL = os.environ.get("SEQSVR_URL")  # It overrides the next two.
-SEQSVR_HOST = os.environ.get("SEQSVR_HOST", "127.0.0.1")
-SEQSVR_PORT = os.environ.get("SEQSVR_PORT", "7078")
+SEQSVR_URL = os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078")
 SEQSVR_NODES = os.environ.get("SEQSVR_NODES")
 SEQSVR_HAS_MARK = bool(os.environ.get("MARK"))
 SEQSVR_CHECKS_VISIBILITY = bool(os.environ.get("DEVELOPMENT"))

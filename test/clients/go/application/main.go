@@ -80,7 +80,7 @@ func connect(config seqsvr.Config) (server, service) {
 }
 
 func openRedis() *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: os.Getenv("SEQSVR_HOST") + ":" + os.Getenv("SEQSVR_PORT")})
+	return redis.NewClient(must(redis.ParseURL(os.Getenv("SEQSVR_URL"))))
 }
 
 func openGorm() *gorm.DB {
