@@ -253,8 +253,12 @@ tests:
         values: '0x30'
       - series: 'seqsvr_arbiter_sections_unassigned{set="s", job="seqsvr-store", instance="store-1"}'
         values: '0x9 7x20'
+      - series: 'seqsvr_arbiter_sections_expired{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '0x60'
       - series: 'seqsvr_arbiter_sections_unassigned{set="s", job="seqsvr-store", instance="store-2"}'
         values: '9x30'
+      - series: 'seqsvr_arbiter_sections_expired{set="s", job="seqsvr-store", instance="store-2"}'
+        values: '0x60'
     alert_rule_test:
       - { alertname: SeqsvrSectionsUnassigned, eval_time: 9m, exp_alerts: [] }
       - alertname: SeqsvrSectionsUnassigned
@@ -657,27 +661,6 @@ tests:
               runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
       - { alertname: SeqsvrDiskHangs, eval_time: 45m, exp_alerts: [] }
 
-  # The same happens to a store of release 0.4.0.
-  - interval: 1m
-    input_series:
-      - series: 'seqsvr_raft_applied_index{set="s", instance="store-1"}'
-        values: '7x41 9x5'
-      - series: 'seqsvr_raft_has_leader{set="s", instance="store-1"}'
-        values: '1x47'
-      - series: 'seqsvr_raft_commit_index{set="s", instance="store-2"}'
-        values: '7x10 9x36'
-    alert_rule_test:
-      - { alertname: SeqsvrDiskHangs, eval_time: 10m, exp_alerts: [] }
-      - alertname: SeqsvrDiskHangs
-        eval_time: 40m
-        exp_alerts:
-          - exp_labels: { severity: critical, set: s, instance: store-1 }
-            exp_annotations:
-              summary: StoreSvr store-1 cannot write to its disk
-              description: It answers, but does not count for the majority. Stop no other store.
-              runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
-      - { alertname: SeqsvrDiskHangs, eval_time: 45m, exp_alerts: [] }
-
   # A member stores no entries for half an hour.
   - interval: 1m
     input_series:
@@ -800,9 +783,7 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: The arbiter of set 's' is blocked and reassigns no sections
-              description: >-
-                Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status'
-                says which.
+              description: Too many AllocSvrs fell silent at once. See 'seqctl arbiter status'.
               runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
   # From the 20th minute on, alloc-1 is 80 % busy in three sets. Only set s has a standby, with one pinned section.

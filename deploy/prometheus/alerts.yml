@@ -147,13 +147,8 @@ groups:
           description: It does not count for the majority. 'seqctl cluster status' names the cause.
           runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
 
-      # Stores up to release 0.4.0 do not report the wait. They follow a leader, but stop applying its entries.
       - alert: SeqsvrDiskHangs
-        expr: |
-          seqsvr_store_disk_wait_seconds > 5
-            or (changes(seqsvr_raft_applied_index[2m]) == 0 and seqsvr_raft_has_leader == 1
-              and seqsvr_raft_applied_index < on (set) group_left () max by (set) (seqsvr_raft_commit_index)
-              unless seqsvr_store_disk_wait_seconds)
+        expr: seqsvr_store_disk_wait_seconds > 5
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -255,11 +250,9 @@ groups:
             Prometheus.
           runbook_url: docs/runbooks.md#seqsvrnothingserves
 
-      # Stores of release 0.1.0 do not report expired sections.
       - alert: SeqsvrSectionsUnassigned
         expr: |
-          max by (set) ((seqsvr_arbiter_sections_unassigned + seqsvr_arbiter_sections_expired
-              or seqsvr_arbiter_sections_unassigned)
+          max by (set) ((seqsvr_arbiter_sections_unassigned + seqsvr_arbiter_sections_expired)
             and on (set, instance) seqsvr_arbiter_active == 1) > 0
         for: 30s
         labels: { severity: critical }
@@ -332,9 +325,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The arbiter of set '{{ $labels.set }}' is blocked and reassigns no sections
-          description: >-
-            Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says
-            which.
+          description: Too many AllocSvrs fell silent at once. See 'seqctl arbiter status'.
           runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
   - name: seqsvr-gateways

@@ -65,18 +65,14 @@ describe('the chart', () => {
     expect(code, text).to.equal(0);
   });
 
-  for (const [value, seconds] of [
-    ['600', 600],
-    ['null', 86_400],
-  ] as const) {
-    it(`sets a grace period of ${seconds} s for the stores and their hook if the value is ${value}`, () => {
-      const template = render(`store.terminationGracePeriodSeconds=${value}`).templates.get('store')!;
-      expect(template.spec.terminationGracePeriodSeconds).to.equal(seconds);
-      expect(variableOf(template, 'SEQSVR_GRACE_SECONDS')).to.equal(String(seconds));
-    });
-  }
+  it('gives the stores and their hook the same grace period', () => {
+    const template = render('store.terminationGracePeriodSeconds=600').templates.get('store')!;
+    expect(template.spec.terminationGracePeriodSeconds).to.equal(600);
+    expect(variableOf(template, 'SEQSVR_GRACE_SECONDS')).to.equal('600');
+  });
 
   for (const [values, message] of [
+    ['store.terminationGracePeriodSeconds=null', /terminationGracePeriodSeconds must be set/],
     ['store.terminationGracePeriodSeconds=30', /terminationGracePeriodSeconds/],
     ['clusterId=', /clusterId must be 32 .*openssl rand/],
     [`clusterId=${'f'.repeat(32)}`, /clusterId must be your own/],
@@ -183,13 +179,6 @@ describe('the chart', () => {
     const { spec } = render('store.spread=machines').templates.get('store')!;
     expect(spec.affinity?.podAntiAffinity).to.have.all.keys('requiredDuringSchedulingIgnoredDuringExecution');
     expect(spec.topologySpreadConstraints?.[0]?.whenUnsatisfiable).to.equal('ScheduleAnyway');
-  });
-
-  it('renders the same with the values of 0.3.0, to which `--reuse-values` adds no newer default', () => {
-    const newer = ['updateStrategy', 'openShift', 'tls.trustBundles', 'gateway.service.externalTrafficPolicy'];
-    const labels = COMPONENTS.map((name) => `${name}.podLabels`);
-    const absent = [...newer, ...labels, 'seqctl.podAnnotations', 'backup.podAnnotations'].map((key) => `${key}=null`);
-    expect(render([EVERYTHING, ...absent].join()).all).to.deep.equal(installed.all);
   });
 
   it('uses OnDelete for all pods with updateStrategy=OnDelete, and for stores in maintenance', () => {

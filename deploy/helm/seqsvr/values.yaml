@@ -79,7 +79,7 @@ gateway:
   service: { type: ClusterIP, annotations: {}, externalTrafficPolicy: '' }
   # More DNS names and IP addresses for the certificate from cert-manager, such as those of a load balancer.
   hosts: []
-  # The host:port that Node clients before 0.3.0 dial. Default: the gateways' Service.
+  # The host:port under which the gateways list themselves. Default: the gateways' Service.
   advertise: ''
   config: {}
   spread: preferred

@@ -74,7 +74,7 @@ scaling leaves the pod template as it is. A trust bundle replaces the one root t
 {{- $kind := last . }}
 {{- $allocSlots := mul 16 (div (add $.Values.alloc.replicas 15) 16) }}
 {{- $slots := get (dict "store" 5 "store-peer" 5 "alloc" $allocSlots) $kind }}
-{{- $bundle := get ($.Values.tls.trustBundles | default dict) (eq $kind "store-peer" | ternary "peers" "callers") -}}
+{{- $bundle := get $.Values.tls.trustBundles (eq $kind "store-peer" | ternary "peers" "callers") -}}
 - name: {{ index . 1 }}
   {{- if and (or $slots $bundle) (eq $.Values.tls.mode "cert-manager") }}
   projected:
@@ -119,8 +119,8 @@ scaling leaves the pod template as it is. A trust bundle replaces the one root t
 {{- $isGateway := eq $component "gateway" }}
 {{- $hasTls := ne $.Values.tls.mode "none" }}
 {{- $isRequired := eq $values.spread "required" }}
-{{- /* `helm upgrade --reuse-values` from an older chart has no such value. */}}
-{{- $graceSeconds := $.Values.store.terminationGracePeriodSeconds | default 86400 | int }}
+{{- $graceSeconds := $.Values.store.terminationGracePeriodSeconds
+  | required "store.terminationGracePeriodSeconds must be set" | int }}
 {{- $scheme := $hasTls | ternary ", scheme: HTTPS" "" -}}
 metadata:
   {{- include "seqsvr.podMetadata" (list $ $component $labels (dict "checksum/config" (last . | sha256sum)))

@@ -65,7 +65,7 @@
 {{- if and .Values.seqctl.mountBackups (not (or .Values.backup.enabled .Values.backup.existingClaim)) }}
 {{- fail "seqctl.mountBackups needs backup.enabled or backup.existingClaim, got neither" }}
 {{- end }}
-{{- if and (compact (values (.Values.tls.trustBundles | default dict))) (ne .Values.tls.mode "cert-manager") }}
+{{- if and (compact (values .Values.tls.trustBundles)) (ne .Values.tls.mode "cert-manager") }}
 {{- fail (printf "tls.trustBundles needs tls.mode 'cert-manager', got '%s'" .Values.tls.mode) }}
 {{- end }}
 {{- if and .Values.gateway.service.externalTrafficPolicy (eq .Values.gateway.service.type "ClusterIP") }}

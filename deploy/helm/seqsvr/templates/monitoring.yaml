@@ -21,7 +21,7 @@ spec:
       tlsConfig:
         # Prometheus dials the pod's IP address, which no certificate lists. Every node's certificate lists localhost.
         serverName: localhost
-        {{- with get ($.Values.tls.trustBundles | default dict) "callers" }}
+        {{- with get $.Values.tls.trustBundles "callers" }}
         ca: { configMap: { name: {{ quote . }}, key: ca.crt } }
         {{- else }}
         ca: { secret: { name: {{ $secret }}, key: ca.crt } }
