@@ -8,7 +8,7 @@ import { ClientCore, type VisibilityCheck } from './core.js';
 import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.js';
 import { closedError } from './errors.js';
 import { type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { type SyncManyFeed, TableFeed } from './feed/feed.js';
+import { type Feed, TableFeed } from './feed/feed.js';
 import type { FeedId, FeedOptions } from './feed/options.js';
 import { type SeqClientMetrics } from './metrics.js';
 import {
@@ -47,7 +47,7 @@ export type { VisibilityCheck } from './core.js';
 export type { Counter, Stability } from './counter.js';
 export { Expired, RolledBack } from './errors.js';
 export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.js';
-export type { ClosableFeed, Feed, SyncManyFeed, SyncOptions } from './feed/feed.js';
+export type { Feed, SyncOptions } from './feed/feed.js';
 export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest } from './feed/options.js';
 export type { Page } from './feed/paging.js';
 export { LateCommit } from './writing/late-commit.js';
@@ -296,7 +296,7 @@ export class SeqClient {
    *   const inboxes = client.feed({ read: (inbox, after, limit) => selectMessages(inbox, after, limit) });
    *   const { rows, cursor, more } = await inboxes.sync('ada', savedCursor);
    */
-  feed<Row, Id extends FeedId = string>(options: FeedOptions<Row, Id>): SyncManyFeed<Row, Id> {
+  feed<Row, Id extends FeedId = string>(options: FeedOptions<Row, Id>): Feed<Row, Id> {
     return new TableFeed(this.#core, options);
   }
 

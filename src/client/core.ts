@@ -5,7 +5,6 @@ import { Timetable } from '../base/timetable.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import type { Operation, OperationOf, OperationType, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
-import type { WriteTerms } from '../model/stable.js';
 import type { Version } from '../model/version.js';
 import { Calls } from './calls.js';
 import { type Counter, CounterHandle, type CounterHost } from './counter.js';
@@ -23,7 +22,7 @@ import { withTracked } from './reading/stable-tracker.js';
 import { resultOp, stabilityOp } from './transport/operations.js';
 import type { Items } from './transport/request.js';
 import { Subscriptions } from './transport/watch.js';
-import { plainLastsMsOf, Writer } from './writing/writer.js';
+import { Writer } from './writing/writer.js';
 
 /** The conditions of an operation. Its floor is part of the operation itself. */
 export type OperationTerms = Omit<CallTerms, 'floor' | 'span'>;
@@ -112,7 +111,7 @@ export class ClientCore implements CounterHost {
       const { after } = operation;
       return this.reader.ask(counter, after, terms).then(({ answer, tracker }) => withTracked(answer, tracker, after));
     }
-    const op = resultOp(operation, () => plainLastsMsOf(this.#writeTermsOf(counter)));
+    const op = resultOp(operation);
     return this.calls.send(counter, op, terms);
   }
 
@@ -137,7 +136,6 @@ export class ClientCore implements CounterHost {
       calls: onWait === undefined ? this.calls : this.calls.reportingTo(onWait),
       waitingCount: () => this.calls.waitingCount,
       closingCalls: this.#closingCalls,
-      termsOf: (target) => this.#writeTermsOf(target),
     });
   }
 
@@ -200,7 +198,7 @@ export class ClientCore implements CounterHost {
       clock,
       closing: this.#closing,
       ask: (target, terms) => {
-        const op = stabilityOp(() => this.#writeTermsOf(target));
+        const op = stabilityOp();
         return this.calls.ask(target, op, terms);
       },
       termsOf: (options) => this.calls.termsOf('current', options),
@@ -209,9 +207,5 @@ export class ClientCore implements CounterHost {
       onCursorAhead: ({ target, ...rest }) =>
         this.events.emit('cursorAhead', { counter: new CounterHandle(this, target), ...rest }),
     });
-  }
-
-  #writeTermsOf(target: Target): WriteTerms {
-    return this.sets.find(target)?.cache.table ?? {};
   }
 }

@@ -38,7 +38,7 @@ export interface Stability {
   readonly latest: bigint;
   /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
   readonly latestStableInMs: number;
-  /** An opaque value that changes with every settle of the counter, and with its owner. Absent before release 0.3.0. */
+  /** An opaque value that changes with every settle of the counter, and with its owner. A new owner may withhold it. */
   readonly token?: bigint;
 }
 
@@ -88,8 +88,8 @@ export interface Counter {
    * Returns how far a reader may read and save as its cursor; never less than `after`. Call it FIRST, then read
    * (after, result] from a view that holds everything committed so far, not from a lagging replica.
    *
-   * Without `waitMs`, the call waits only while nothing is known: for about one write timeout after a takeover, or with
-   * servers of release 0.1.0. With `waitMs`, it waits up to that long for a number above `after`.
+   * Without `waitMs`, the call waits only while nothing is known: for about one write timeout after a takeover.
+   * With `waitMs`, it waits up to that long for a number above `after`.
    * Rejects with OUT_OF_RANGE if `after` is above the counter, because such a reader would skip records.
    */
   stable(options: StableOptions): Promise<bigint>;

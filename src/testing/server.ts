@@ -37,6 +37,8 @@ const BROKEN_CONNECTION = { code: 14, details: 'the reply was dropped by a Memor
 
 /** So many slots that the keys of a test hardly ever share one. The fixed secret makes tests repeatable. */
 const KEY_SLOTS = makeKeySlots(KEY_SLOTS_MAX, new Uint8Array(KEY_SECRET_BYTES));
+/** All memory servers share one id, so that a client can move between them. */
+const CLUSTER_ID = '5e'.repeat(16);
 
 /** Calls for keys count like those for uids. A reserve counts as `next`; a settle and a stable count as `current`. */
 export type MemorySeqMethod = 'next' | 'nextMany' | 'current' | 'advance' | 'getRoute';
@@ -156,8 +158,8 @@ export class MemorySeqServer {
 
   /** Replaces the routing table, for example to point at another server. Clients accept only a newer version. */
   setTable(table: RoutingTable): void {
-    this.#table = table;
-    this.#node.adopt(this.#hasKeys ? withKeySections(table) : table);
+    this.#table = { ...table, clusterId: table.clusterId ?? CLUSTER_ID };
+    this.#node.adopt(this.#hasKeys ? withKeySections(this.#table) : this.#table);
   }
 
   /** Replaces the set map. Clients accept only a newer version. Throws INVALID_ARGUMENT if the map is invalid. */

@@ -391,7 +391,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-follows-a-second-restore', {
     rule: 'a client that followed one restore rejects another restore of the same snapshot',
     file: 'client/routing/table.ts',
-    from: 'this.#clusterId = table.clusterId ?? this.#clusterId;',
+    from: 'this.#clusterId = table.clusterId;',
     to: 'this.#clusterId ??= table.clusterId;',
     test: ['client/client.test.ts', 'rejects a second restore of the same snapshot'],
   }),
@@ -465,12 +465,12 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['client/testing-counters.test.ts', 'sends keys to the home set'],
   }),
-  mutant('client-read-timeout-not-stretched', {
-    rule: 'a reader stretches the write timeout by drift and margin',
-    file: 'client/transport/operations.ts',
-    from: 'stableAfterMsOf(terms())',
-    to: '10_000',
-    test: ['client/reading/reader.test.ts', 'waits the drift-adjusted write timeout with a server of 0.1.0'],
+  mutant('client-read-trusts-plain-number', {
+    rule: 'a plain number is neither reserved nor stable',
+    file: 'client/transport/frame.ts',
+    from: 'missingDetailError(answer, waiter) ?? ',
+    to: '',
+    test: ['client/reading/reader.test.ts', 'rejects a plain number in place of a stable one'],
   }),
   mutant('client-read-trusts-one-clock', {
     rule: "a reader's wait ends only when all of its clocks say so",
@@ -525,11 +525,11 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     test: ['client/reading/reader.test.ts', 'switches to the new owner after WATCH_SILENCE_MAX_MS without a heartbeat'],
   }),
   mutant('client-read-needs-watch', {
-    rule: 'readers work with servers of release 0.1.0',
+    rule: 'readers poll an owner that refuses their stream',
     file: 'client/transport/watched-owner.ts',
     from: 'void this.#pollAll();',
     to: 'this.close();',
-    test: ['client/reading/reader.test.ts', 'polls a server of 0.1.0'],
+    test: ['client/reading/reader.test.ts', 'polls an owner that refuses the stream'],
   }),
   mutant('client-idle-stream-holds-the-process', {
     rule: 'idle connections do not keep a process alive',

@@ -19,13 +19,6 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
       'writes again if the verdict is unknown and the local clock has reached the timeout',
     ],
   }),
-  mutant('client-write-verdict-on-another-number', {
-    rule: 'a verdict counts only for the number that was stored',
-    file: 'client/transport/operations.ts',
-    from: 'storedSeq !== undefined && seq !== storedSeq',
-    to: 'false',
-    test: ['client/counter.test.ts', 'ignores an inTime verdict for a different number'],
-  }),
   mutant('client-write-counts-from-the-reply', {
     rule: 'the time counts from the first send',
     file: 'client/writing/writer.ts',
@@ -47,19 +40,12 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['client/counter.test.ts', 'does not store under an expired reservation'],
   }),
-  mutant('client-write-takes-a-newer-timeout', {
-    rule: 'a writer uses the write timeout that came with its number',
-    file: 'client/writing/writer.ts',
-    from: 'Math.min(DEFAULT_WRITE_TIMEOUT_MS,',
-    to: 'Math.max(DEFAULT_WRITE_TIMEOUT_MS,',
-    test: ['client/counter.test.ts', 'ignores a longer writeTimeoutMs in the routing table'],
-  }),
   mutant('client-write-plain-number-is-reserved', {
     rule: 'a number is reserved only if the reply says for how long',
-    file: 'client/transport/operations.ts',
-    from: 'detail.durationMs : undefined',
-    to: 'detail.durationMs : 10_000',
-    test: ['client/counter.test.ts', 'does not settle a number that is not reserved'],
+    file: 'client/transport/frame.ts',
+    from: 'intent.kind === OP_KIND.settle || detail',
+    to: 'intent.kind !== OP_KIND.stable || detail',
+    test: ['client/counter.test.ts', 'stores nothing under a number that is not reserved'],
   }),
   mutant('client-write-settles-an-error', {
     rule: 'an error of unknown outcome is never settled',

@@ -27,7 +27,7 @@ import type { Page } from './paging.js';
  * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is that of the
  * device's last page, and 0, `undefined` or `null` for a new device.
  *
- * Both methods fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
+ * sync() and follow() fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
  * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
  * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
  */
@@ -43,19 +43,8 @@ export interface Feed<Row, Id = string> {
    * for. It outlasts outages of seqsvr and of the database, and ends with its signal, `break` or the client.
    */
   follow(id: Id, cursor?: SeqLike | null, options?: Pick<SyncOptions, 'signal'>): AsyncIterableIterator<Page<Row>>;
-}
-
-/** A feed that its server can close when it begins to stop. */
-export interface ClosableFeed<Row, Id = string> extends Feed<Row, Id> {
   /** Fails all running and later syncs and follows with CLOSED. The client's writes go on. Idempotent. */
   close(): void;
-}
-
-/**
- * What SeqClient.feed() returns. Code that needs only sync() and follow() can take a Feed, which is easier to replace
- * in tests.
- */
-export interface SyncManyFeed<Row, Id = string> extends ClosableFeed<Row, Id> {
   /**
    * Does sync() without a wait for up to 10,000 ids, and makes no query for a counter that has not moved. It starts no
    * further read once it has `pageSize` rows or has read 100 ids, so call it again while `more` is true.
@@ -87,7 +76,7 @@ interface QueuedRead<Id> extends RowsRequest<Id> {
   readonly context: AsyncResource | undefined;
 }
 
-export class TableFeed<Row, Id> implements SyncManyFeed<Row, Id> {
+export class TableFeed<Row, Id> implements Feed<Row, Id> {
   readonly #core: ClientCore;
   readonly #options: FeedOptions<Row, Id>;
   readonly #parts: FeedParts<Row, Id>;

@@ -124,7 +124,7 @@ export class Reader {
   readonly #options: ReaderOptions;
   /**
    * The counters whose latest number was not stable yet, least recently used first. Without this memory, a caller that
-   * polls with a short wait would never advance while owners keep changing, hold a counter, or are of release 0.1.0.
+   * polls with a short wait would never advance while owners keep changing or hold a counter.
    */
   readonly #trackers = new Map<Target, StableTracker>();
   readonly #cursorChecks: CursorChecks;

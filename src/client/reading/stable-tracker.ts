@@ -157,8 +157,8 @@ export function withTracked(answer: StabilityResult, tracker: StableTracker, aft
 
 /**
  * Whether a record may have been committed between two answers. The highest settled number would not tell, because 101
- * may be settled after 102. An answer has no token if its owner is older than 0.3.0, or withholds it after a takeover
- * so that idle readers do not all read at once. A counter that had open numbers is not idle.
+ * may be settled after 102. An answer has no token if its owner withholds it after a takeover, so that idle readers
+ * do not all read at once. A counter that had open numbers is not idle.
  */
 export function isHint(
   last: Pick<StabilityResult, 'stable' | 'latest' | 'token'> | undefined,

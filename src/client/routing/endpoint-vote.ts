@@ -188,7 +188,7 @@ export class EndpointVote {
   }
 }
 
-/** Returns `undefined` if the reply has no whole table, or one of release 0.1.0. */
+/** Returns `undefined` if the reply has no whole table, or one without a cluster id. */
 function identityIn({ routing, sets }: GetRouteResponse): NodeIdentity | undefined {
   return routing && nodeIdentityOf(tableFromWire(routing), sets === undefined ? NO_SETS : setMapFromWire(sets));
 }

@@ -113,7 +113,7 @@ export class ReplyValidator {
    * it. A server that is behind `heardVersion` waits until it has caught up.
    *
    * `isChecked` is false until the node at the other end of a stream or call has shown its table. Such a request asks
-   * for the whole table, because older releases do not always reject a call for another cluster (allocation rule 34).
+   * for the whole table, so that the client itself verifies the node's cluster (allocation rule 34).
    */
   versions(isChecked: boolean): { readonly routingVersion: Version; readonly heardVersion: Version } {
     const { newestVersion } = this.#watermarks;
@@ -142,8 +142,6 @@ export class ReplyValidator {
     const isAboveFloor = isAbove(low, high, floorLow, floorHigh) || (isSame && count === 0) || answer.mayBeOld === true;
     if (!isCurrent || !isAboveFloor) return formerOwnerError(answer, isAboveFloor);
     const watermarks = key === undefined ? this.#watermarks : this.#keyWatermarks;
-    // Owners before release 0.4.0 repeat any number that a cancel has named, as a reservation with no time left.
-    if (detail?.kind === RESULT_KIND.reserved && detail.durationMs === 0) return undefined;
     // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
     if (answer.isExact || count > 0) watermarks.recordSeq(idLow, idHigh, answer.lastLow, answer.lastHigh);
     return undefined;

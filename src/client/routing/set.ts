@@ -323,7 +323,7 @@ export class SetConnection {
 
   /**
    * Takes the seeds of the set's entry. A confirmed entry also pins its cluster, and drops the connections to any
-   * other. An older entry does not, because its cluster may have been restored without a lineage.
+   * other. An unconfirmed one does not, because its cluster may have been restored without a lineage.
    */
   follow(entry: SetEntry): void {
     this.#seeds = entry.seeds;

@@ -200,8 +200,8 @@ export class RoutingCache {
     this.#index = new RoutingIndex(table);
     this.#isReplaced = false;
     this.#grid ??= toNumericGeometry(table.geometry);
-    this.#clusterId = table.clusterId ?? this.#clusterId;
-    this.#founding = identityOf(table) ?? this.#founding;
+    this.#clusterId = table.clusterId;
+    this.#founding = identityOf(table);
     return true;
   }
 
@@ -221,20 +221,12 @@ export class RoutingCache {
    * its bump may not cover the numbers that the first has allocated.
    */
   #requireCluster(table: RoutingTable): void {
+    const found = identityOf(table);
+    if (found === undefined)
+      throw misdirected('cluster', 'the node reports no cluster id: this client needs nodes of 0.11.0 or later');
     const expected = this.#clusterId;
     if (expected === undefined) return;
     const { founding } = this;
-    const found = identityOf(table);
-    if (found === undefined) {
-      // A table of release 0.1.0 names no cluster. Beside newer nodes it must have their generation.
-      const held = this.#isReplaced ? undefined : this.table;
-      const ahead = table.version.generation - this.version.generation;
-      if (founding?.foundingId === undefined && (held?.clusterId === undefined ? ahead >= 0 : ahead === 0)) return;
-      throw misdirected(
-        'cluster',
-        `the node belongs to another cluster of release 0.1.0, but this client expects ${expected}`,
-      );
-    }
     if (!isSameCluster(expected, found))
       throw misdirected(
         'cluster',

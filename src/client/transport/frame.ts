@@ -14,10 +14,7 @@ const TWO_32 = 2 ** 32;
 const INITIAL_CAPACITY = 16;
 /** A frame with more bytes of keys and reservation ids is full, because the next operation might not fit. */
 const TEXT_BYTES_FULL = TEXT_BYTES_PER_FRAME_MAX - KEY_BYTES_MAX - RESERVATION_ID_BYTES_MAX;
-/**
- * The size of an operation's `settleSeqs` and `cancels`. It counts as text, so that servers of release 0.2.0 accept the
- * frame.
- */
+/** The size of an operation's `settleSeqs` and `cancels`. It counts as text, to keep the frame within its limit. */
 const SETTLE_BYTES = 12;
 
 /** What distinguishes a reserve, settle or stable from a plain operation. */
@@ -123,7 +120,7 @@ export interface AnswerFields {
   newEpochsBefore?: number;
   /** `undefined` for a uid. */
   key?: string | undefined;
-  /** `undefined` for a plain answer, which is all that a server of release 0.1.0 gives. */
+  /** `undefined` for a plain answer. */
   detail?: AnswerDetail | undefined;
   /** Whether the number may be that of an earlier reservation, which neither floors nor order apply to. */
   mayBeOld?: boolean;
@@ -402,7 +399,7 @@ export class SentFrame {
       }
       answer.isExact = inexact === undefined || !inexact.has(index);
       if (this.hasIntents) readDetail(answer, reply, at, waiter);
-      const invalid = validator.validate(answer);
+      const invalid = missingDetailError(answer, waiter) ?? validator.validate(answer);
       if (invalid === undefined) waiter.answered(waiterIndex, answer.low, answer.high, answer.epoch, answer);
       else waiter.failed(waiterIndex, invalid);
     }
@@ -475,6 +472,12 @@ function readDetail(answer: AnswerFields, { details }: OpsReply, at: number, { i
   answer.mayBeOld = intent?.mayBeKnown === true;
   // The latest number of a stable may be an upper bound without being listed as inexact.
   answer.isExact = false;
+}
+
+/** A plain number in place of a reservation or a stable number would let readers miss records. */
+function missingDetailError({ detail }: AnswerFields, { intent }: FrameWaiter): SeqError | undefined {
+  if (intent === undefined || intent.kind === OP_KIND.settle || detail !== undefined) return undefined;
+  return protocolError('a plain number in reply to a reserve or a stable');
 }
 
 /** Returns the errors by operation. Equal refusals share one, because an error costs far more than an operation. */

@@ -1,7 +1,6 @@
 import { unreachable } from '../../base/assert.js';
 import type { Epoch, Seq } from '../../model/ids.js';
 import type { Allocation, Current, OperationOf, Result, StabilityResult } from '../../model/operation.js';
-import { stableAfterMsOf, type WriteTerms } from '../../model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallMethod } from '../metrics.js';
 import type { AnswerExtras, Intent } from './frame.js';
@@ -32,8 +31,7 @@ export type SettleOutcome = 'inTime' | 'late' | 'unknown';
 /** The answer to a reserve. */
 export interface Grant {
   readonly seq: bigint;
-  /** `undefined` if the number is not reserved, because the server does not know reservations. */
-  readonly reservedMs: number | undefined;
+  readonly reservedMs: number;
 }
 
 /** How an operation on one counter is written in a frame, and how its answer is read. */
@@ -71,7 +69,7 @@ export function reserveOp(id: string, mayBeKnown: boolean): FrameOp<Grant> {
 
 function readGrant(seq: bigint, _epoch: number, more: AnswerExtras | undefined): Grant {
   const detail = more?.detail;
-  return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : undefined };
+  return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : 0 };
 }
 
 export function settleOp({
@@ -87,31 +85,20 @@ export function settleOp({
   };
 }
 
-function readOutcome(
-  this: FrameOp<SettleOutcome>,
-  seq: bigint,
-  _epoch: number,
-  more: AnswerExtras | undefined,
-): SettleOutcome {
+function readOutcome(_seq: bigint, _epoch: number, more: AnswerExtras | undefined): SettleOutcome {
   const detail = more?.detail;
-  const storedSeq = this.intent?.seq;
-  // An owner of release 0.2.0 ignores the number. Its verdict may be on another one, which a retry has reserved.
-  if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
   if (detail?.kind === RESULT_KIND.inTime) return 'inTime';
   return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
 }
 
-/** `terms` returns the write terms of the counter's set at the time of the answer. */
-export function stabilityOp(terms: () => WriteTerms): FrameOp<StabilityResult> {
+export function stabilityOp(): FrameOp<StabilityResult> {
   const read: FrameOp<StabilityResult>['read'] = (latest, epoch, more) => {
     const detail = more?.detail;
-    const isTold = detail?.kind === RESULT_KIND.stable || detail?.kind === RESULT_KIND.stableUnknown;
     return {
       type: 'stability',
       stable: detail?.kind === RESULT_KIND.stable ? detail.stable : undefined,
       latest,
-      // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
-      latestStableInMs: isTold ? detail.durationMs : stableAfterMsOf(terms()),
+      latestStableInMs: detail?.durationMs ?? Number.POSITIVE_INFINITY,
       token: detail?.token === 0n ? undefined : detail?.token,
       epoch: epoch as Epoch,
     };
@@ -136,14 +123,8 @@ function readAllocation(this: FrameOp<Allocation>, first: bigint, epoch: number)
   return { type: 'allocation', first: first as Seq, last: last as Seq, epoch: epoch as Epoch };
 }
 
-/**
- * Returns the form of an operation that yields the owner's own result. `plainLastsMs` returns the writer's time for a
- * number of a server that does not know reservations.
- */
-export function resultOp(
-  operation: OperationOf<'next' | 'current' | 'reserve' | 'settle', unknown>,
-  plainLastsMs: () => number,
-): FrameOp<Result> {
+/** Returns the form of an operation that yields the owner's own result. */
+export function resultOp(operation: OperationOf<'next' | 'current' | 'reserve' | 'settle', unknown>): FrameOp<Result> {
   switch (operation.type) {
     case 'next':
       return (
@@ -155,7 +136,7 @@ export function resultOp(
       return {
         ...reserveOp(operation.id, true),
         read: (seq, epoch, more) => {
-          const lastsMs = readGrant(seq, epoch, more).reservedMs ?? plainLastsMs();
+          const lastsMs = readGrant(seq, epoch, more).reservedMs;
           return { type: 'reserved', seq, lastsMs, epoch: epoch as Epoch };
         },
       };

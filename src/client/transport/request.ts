@@ -44,7 +44,7 @@ export class SingleRequest<Value> implements Ops {
   #abort: SharedAbort | undefined;
   #resolve: Resolve<Value> | undefined;
 
-  /** Throws INVALID_ARGUMENT for a key unless the table has key slots, so that no older node is ever sent a key. */
+  /** Throws INVALID_ARGUMENT for a key unless the table has key slots. */
   constructor(cache: RoutingCache, target: LooseTarget, op: FrameOp<Value>, terms: CallTerms) {
     this.target = target;
     this.op = op;

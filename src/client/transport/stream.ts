@@ -34,7 +34,7 @@ export const FLUSH_THRESHOLD_OPS = 128;
  * does not follow another that is unanswered, and the queue fills meanwhile (Nagle's algorithm, RFC 896).
  */
 export const SMALL_FRAME_OPS = 32;
-/** The longest that a small frame holds back the next. Older servers do not acknowledge a frame that must wait. */
+/** The longest that a small frame holds back the next. */
 export const HOLD_MAX_MS = 20;
 /** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
 const SERVER_TIMEOUT_MS = 900;

@@ -71,8 +71,8 @@ interface WatchedOwnerOptions<Watch> {
 }
 
 /**
- * The subscriptions at one AllocSvr. They share a Watch stream, or are polled if the server refuses it, as release
- * 0.1.0 does. Without any, no timer runs, and the stream stays until the next heartbeat, for long polls to reuse.
+ * The subscriptions at one AllocSvr. They share a Watch stream, or are polled if the server refuses it.
+ * Without any, no timer runs, and the stream stays until the next heartbeat, for long polls to reuse.
  */
 export class WatchedOwner<Watch extends OwnerWatch> {
   readonly connection: SetConnection;
@@ -267,8 +267,8 @@ export class WatchedOwner<Watch extends OwnerWatch> {
 
   async #pollOne(watch: Watch, scope: CallScope): Promise<void> {
     const { subscriber } = watch;
-    const { attempts, cache } = this.#options.connection;
-    const op = stabilityOp(() => cache.table ?? {});
+    const { attempts } = this.#options.connection;
+    const op = stabilityOp();
     try {
       const stability = await attempts.run(this.address, { target: subscriber.target }, op, scope);
       this.#setAnswering(true);

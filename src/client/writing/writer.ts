@@ -4,7 +4,6 @@ import { messageOf, optional, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { longestMs } from '../../model/lease.js';
-import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
 import type { Calls } from '../calls.js';
 import type { DelayWarnings } from '../delay-warnings.js';
 import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
@@ -79,7 +78,6 @@ interface WriterOptions<Handle> {
   readonly random: Random;
   /** Aborted when the client is closed. */
   readonly closing: CancelSignal;
-  readonly termsOf: (target: Target) => WriteTerms;
   readonly onWarning?: ((message: string) => void) | undefined;
   readonly delays?: DelayWarnings;
   readonly isVisible?: ((record: StoredRecord) => unknown) | undefined;
@@ -192,7 +190,7 @@ export class Writer<Handle> {
     this.#busyCount += 1;
     try {
       const { seq, reservedMs } = await calls.one(target, reserveOp(id, given !== undefined), others);
-      const leftMs = (reservedMs ?? this.#plainLastsMs(target)) - longestMs(sentAt, clock.now());
+      const leftMs = reservedMs - longestMs(sentAt, clock.now());
       return { seq, id, lastsMs: Math.max(0, Math.floor(leftMs)) };
     } catch (error) {
       // Another attempt may be storing a record under an id that the caller supplied.
@@ -442,9 +440,9 @@ export class Writer<Handle> {
       for (const claim of round.claims) {
         const onGrant = ({ seq, reservedMs }: Grant): void => {
           claim.seq = seq;
-          claim.lastsMs = reservedMs ?? this.#plainLastsMs(claim.target);
-          claim.mayBeHeld = reservedMs !== undefined;
-          // The first cancel may have reached another owner, or one of release 0.2.0, which does not remember it.
+          claim.lastsMs = reservedMs;
+          claim.mayBeHeld = true;
+          // The first cancel may have reached another owner.
           if (round.isCancelled) void this.#cancelOne(round.id, claim);
           else if (waitingCount > 1)
             cancelTimer ??= clock.after(
@@ -522,18 +520,6 @@ export class Writer<Handle> {
     if (count === 0) this.#idPrefix = Buffer.from(this.#options.random.id128(), 'hex').toString('base64url', 4);
     return `${this.#idPrefix}${count}`;
   }
-
-  #plainLastsMs(target: Target): number {
-    return plainLastsMsOf(this.#options.termsOf(target));
-  }
-}
-
-/**
- * Returns the time for a number that is not reserved. Its server knows only the default write timeout. A longer one in
- * the table may have been committed after readers began to wait for this number.
- */
-export function plainLastsMsOf(terms: WriteTerms): number {
-  return Math.min(DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf(terms));
 }
 
 function claimOf(target: Target): WriteClaim {

@@ -1,13 +1,6 @@
 // A program written for release 0.10.0, which syncs many ids in one call. It is never changed to suit a later release.
 import { SeqClient as SameClient } from 'seqsvr';
-import {
-  type FeedCursors,
-  type IdFailure,
-  type IdPage,
-  SeqClient,
-  type SyncManyFeed,
-  type SyncManyResult,
-} from 'seqsvr/client';
+import { type FeedCursors, type IdFailure, type IdPage, SeqClient, type SyncManyResult } from 'seqsvr/client';
 import { MemorySeqServer } from 'seqsvr/testing';
 
 interface Message {
@@ -25,7 +18,7 @@ console.log(`same class: ${SameClient === SeqClient}`);
 
 async function failIndividually(): Promise<void> {
   for (const id of ['news', 'idle', 'broken']) await send(id);
-  const feed: SyncManyFeed<Message> = client.feed({ read });
+  const feed = client.feed<Message>({ read });
   const asObject = { news: '0', idle: '1', empty: 0, wrong: 'x', broken: 0n };
   const forms: FeedCursors[] = [asObject, new Map(Object.entries(asObject)), Object.entries(asObject)];
   for (const cursors of forms) {
@@ -57,7 +50,7 @@ async function pageThrough(): Promise<void> {
 /** An application's test double has only the methods that it knows. */
 async function useDouble(): Promise<void> {
   const page = { rows: [{ seq: 1 }], cursor: '1', more: false };
-  const double: SyncManyFeed<Message> = {
+  const double: ReturnType<typeof SeqClient.prototype.feed<Message>> = {
     sync: () => Promise.resolve(page),
     syncMany: () => Promise.resolve({ pages: [{ id: 'any', ...page }], errors: [], more: false }),
     async *follow() {

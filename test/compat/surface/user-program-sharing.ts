@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient as SameClient } from 'seqsvr';
-import { type ClosableFeed, type Feed, type RowsRequest, SeqClient, SeqError } from 'seqsvr/client';
+import { type Feed, type RowsRequest, SeqClient, SeqError } from 'seqsvr/client';
 import { MemorySeqServer } from 'seqsvr/testing';
 
 interface Message {
@@ -66,7 +66,7 @@ async function nameArguments(): Promise<void> {
 }
 
 async function close(): Promise<void> {
-  const feed: ClosableFeed<Message> = client.feed({ read, shared: true });
+  const feed = client.feed<Message>({ read, shared: true });
   await send('closed');
   const waiting = failureOf(feed.sync('closed', '1', { waitMs: 60_000 }));
   const follow = async (): Promise<void> => {
@@ -86,13 +86,13 @@ async function close(): Promise<void> {
 /** An application's test doubles have only the methods that it knows. */
 async function useDoubles(): Promise<void> {
   const page = { rows: [{ seq: 1 }], cursor: '1', more: false };
-  const plain: Feed<Message> = {
+  const plain: Pick<Feed<Message>, 'sync' | 'follow'> = {
     sync: () => Promise.resolve(page),
     async *follow() {
       yield page;
     },
   };
-  const closable: ClosableFeed<Message> = { ...plain, close: () => show('double', 'closed') };
+  const closable = { ...plain, close: () => show('double', 'closed') };
   show('double', await closable.sync('any'));
   closable.close();
 }

@@ -255,6 +255,8 @@ describe('client/client', () => {
     const server = await start();
     const client = await connect([silent.address, server.address]);
     expect(await client.next(1)).to.equal(1n);
+    // This ends the call that still waits for the silent seed's vote.
+    await open.shift()?.close();
     await expectIdle(() => client.next(1), client, clock);
   });
 

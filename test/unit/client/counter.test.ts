@@ -66,12 +66,9 @@ describe('client/counter', () => {
         2_000,
         [5n, 9n],
       ],
-      ['ignores an inTime verdict for a different number', [reserved(5n), verdict('inTime', 7n)], 2_100, [5n, 9n]],
       ['measures the timeout from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
       ['does not store under an expired reservation', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
       ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
-      ['allows 10 s for a number returned without a reservation', [{ seq: 5n }], 9_999, [5n]],
-      ['ignores a longer writeTimeoutMs in the routing table', [{ seq: 5n }], 10_000, [5n, 9n]],
     ];
     for (const [name, script, tookMs, expected] of rows) {
       it(name, async () => {
@@ -89,10 +86,10 @@ describe('client/counter', () => {
       expect(ids.map((id) => ids.indexOf(id))).to.deep.equal([0, 0, 0, 3, 3]);
     });
 
-    it('does not settle a number that is not reserved', async () => {
-      cluster.script = [{ seq: 5n }];
-      await write(0);
-      expect(kinds()).to.deep.equal([OP_KIND.reserve]);
+    it('stores nothing under a number that is not reserved', async () => {
+      cluster.script = [{ seq: 5n }, { seq: 5n }];
+      const write = cluster.client.uid(1).write(() => expect.fail('the record was stored'));
+      expect(await cluster.after(write)).to.include({ code: 'PROTOCOL' });
     });
 
     it('never settles after the write callback fails', async () => {

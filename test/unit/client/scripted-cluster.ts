@@ -27,7 +27,7 @@ export interface SeenOp {
   readonly at: number;
 }
 
-/** Without `kind`, this is what a server of release 0.1.0 answers. */
+/** Without `kind`, this is a plain number. */
 export interface Result {
   readonly seq: bigint;
   readonly kind?: number;

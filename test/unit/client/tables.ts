@@ -5,6 +5,7 @@ import type { RoutingTable } from '../../../src/model/routing.js';
 export function tableOf(version: number, owners: readonly string[], generation = 7): RoutingTable {
   const addresses = [...new Set(owners.filter((address) => address !== ''))];
   return {
+    clusterId: 'c'.repeat(32),
     version: { generation, value: version },
     geometry: { firstUid: 0n, lastUid: BigInt(owners.length * 100 - 1), uidsPerSection: 100 },
     allocs: addresses.map((address, index) => ({ id: parseAllocId(`alloc-${index}`), address, zone: '' })),

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
 import { sleep } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { SeqClientOptions } from '../../../src/client/client.js';
@@ -152,6 +153,9 @@ describe('SeqClient with an unavailable owner', () => {
       client.writeMany(members, () => undefined),
     );
     await cluster.after(Promise.all(writes), 50);
+    const { answer } = cluster;
+    cluster.answer = (op) =>
+      op.address === 'b:1' ? { seq: 2n, kind: RESULT_KIND.reserved, durationMs: 10_000 } : answer(op);
     expect(await cluster.after(client.writeMany([client.uid(100)], () => undefined))).to.be.an('array');
   }).timeout(30_000);
 

@@ -103,14 +103,9 @@ describe('client/reading/reader', () => {
       });
     });
 
-    it('waits the drift-adjusted write timeout with a server of 0.1.0', async () => {
-      cluster.hasWatch = false;
+    it('rejects a plain number in place of a stable one with PROTOCOL', async () => {
       cluster.answer = () => ({ seq: 1n });
-      const call = stable({ after: 0n });
-      expect([await cluster.after(call, STRETCHED_MS - 1), await cluster.after(call, 1)]).to.deep.equal([
-        'pending',
-        1n,
-      ]);
+      expect(await cluster.after(stable({ after: 0n }))).to.include({ code: 'PROTOCOL' });
     });
 
     it('advances over time with waitMs 0, unaffected by the cursor of another reader', async () => {
@@ -212,7 +207,7 @@ describe('client/reading/reader', () => {
       expect(ranges).to.deep.equal(['0-7', '7-8']);
     });
 
-    it('polls a server of 0.1.0, and watches again after its upgrade', async () => {
+    it('polls an owner that refuses the stream, and watches again once it accepts', async () => {
       cluster.hasWatch = false;
       cluster.answer = () => ({ seq: BigInt(cluster.ops.length) });
       const { ranges } = await follow(0n);

@@ -31,7 +31,7 @@ describe('a client bound to a cluster id, with a node that ignores identity head
       formerClusterIds: [OWN],
       foundingId: OTHER,
     },
-    'a node of 0.1.0': tableOf(1, ['a:1'], 99),
+    'a node without a cluster id': { ...own, clusterId: undefined },
   })) {
     it(`discards numbers that arrive with the table of ${what}`, async () => {
       cluster.script = [
@@ -40,23 +40,6 @@ describe('a client bound to a cluster id, with a node that ignores identity head
       ];
       expect(await cluster.after(cluster.client.next(7), 1_000)).to.equal(5_001n);
       expect(cluster.client.status().routingVersion).to.deep.equal(own.version);
-    });
-  }
-
-  for (const [generation, expected] of [
-    [7, 1n],
-    [99, 5_001n],
-  ] as const) {
-    const title =
-      `${expected === 1n ? 'accepts' : 'discards'} a number from a 0.1.0 node of generation ${generation} ` +
-      "if the client's table has generation 7";
-    it(title, async () => {
-      cluster.table = { ...own, foundingId: undefined };
-      cluster.script = [
-        { seq: 1n, epoch: 5n, routing: tableOf(5, ['a:1'], generation) },
-        { seq: 5_001n, epoch: 5n },
-      ];
-      expect(await cluster.after(cluster.client.next(7), 1_000)).to.equal(expected);
     });
   }
 

@@ -23,9 +23,8 @@ const UID = parseUid(5);
 
 describe('client/attempt', () => {
   it('sends the version of its table, and none while it has none', async () => {
-    const fixture = new Fixture({ seqs: [1n] });
+    const fixture = new Fixture({ seqs: [1n], routing: tableToWire(tableOf(3, ['a:1'])) });
     await fixture.attempts.run('a:1', { target: UID }, rangeOp(1), SCOPE);
-    fixture.cache.apply(tableOf(3, ['a:1']));
     // Another uid: the same number twice for one would not be believed.
     await fixture.attempts.run('a:1', { target: parseUid(6) }, rangeOp(1), SCOPE);
     expect(fixture.requests.map((request) => request.routingVersion)).to.deep.equal([

@@ -217,7 +217,7 @@ describe('client/writing/writer', () => {
       expect([stored, sentOf('cancel').at(-1)]).to.deep.equal([[[3n, 4n]], 'cancel 101 #2']);
     });
 
-    it('keeps a frame of settles, with room for floors, within what a server of release 0.2.0 accepts', async () => {
+    it('keeps a frame of settles, with room for floors, within 64 KiB', async () => {
       const uids = Array.from({ length: 1_300 }, (_, at) => at % 100);
       const id = 'x'.repeat(29);
       const calls = uids.map((uid) => client.uid(uid).settle(id, { seq: 1n, cancel: true }));
@@ -239,7 +239,6 @@ describe('client/writing/writer', () => {
         clock,
         random: new SeededRandom(1),
         closing: new Canceller(),
-        termsOf: () => ({}),
       });
       const keys = Array.from({ length: 1_000 }, (_, at) => String(at));
       const writes = Array.from({ length: 21 }, () =>
