@@ -131,4 +131,3 @@ nav:
           - test/clients/README.md
           - test/bench/README.md
           - test/sim/corpus/README.md
-      - Moved pages: docs/services.md

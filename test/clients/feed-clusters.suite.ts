@@ -6,7 +6,7 @@ import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js'
 import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
 import { type Backend, type Cursors, Scene } from '../harness/feed/scene.js';
 import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.js';
-import { isAtLeast, releasedOrSkip, RELEASES } from '../harness/releases/released.js';
+import { PREVIOUS_RELEASE, releasedOrSkip } from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';
 import { scaled } from '../harness/slowdown.js';
 import { until } from '../harness/until.js';
@@ -52,11 +52,10 @@ describe('syncMany', function () {
     await runScenarios(started, started.allocNames.find((name) => name !== active)!);
   });
 
-  for (const release of RELEASES.filter((one) => isAtLeast(one, '0.8.0')))
-    it(`keeps its rules in every language on a node of ${release.version}`, async function () {
-      const { main } = await releasedOrSkip(this, release);
-      await runScenarios(await start({ ...ONE_NODE, program: main }), 'alloc-1');
-    });
+  it(`keeps its rules in every language on a node of ${PREVIOUS_RELEASE.version}`, async function () {
+    const { main } = await releasedOrSkip(this, PREVIOUS_RELEASE);
+    await runScenarios(await start({ ...ONE_NODE, program: main }), 'alloc-1');
+  });
 
   it('serves the other ids in every language while an owner is down, and its ids afterwards', async () => {
     const options = { stores: 1, allocs: 2, gateways: 1, storeConfig: { lease: LONG_LEASE } };

@@ -12,17 +12,11 @@ import { failedOf } from '../harness/history/history-figures.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { projectRoot } from '../harness/project-root.js';
 import { markViolations } from '../harness/violation.js';
-import { changesOf, differences, readsOf, type Step } from './commands.js';
+import { CHANGES, differences, READS, type Step } from './commands.js';
 import { figure } from '../harness/figure.js';
-import {
-  clientOf,
-  describeEachRelease,
-  hasKeys,
-  type Release,
-  type Released,
-  releasedOrSkip,
-} from '../harness/releases/released.js';
+import { clientOf, describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { loadVersion } from '../harness/releases/version.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
@@ -44,7 +38,7 @@ interface Side {
 
 for (const isReleased of [false, true]) {
   const [nodes, tools] = isReleased ? ['the released program', 'this one'] : ['this program', 'the released one'];
-  describeEachRelease(`nodes of ${nodes} with clients and tools of ${tools}`, function (release) {
+  describePreviousRelease(`nodes of ${nodes} with clients and tools of ${tools}`, function (release) {
     this.timeout(120_000);
     let side: Side;
     let shapes: Readonly<Record<string, Shape>>;
@@ -54,8 +48,8 @@ for (const isReleased of [false, true]) {
 
     before(async function () {
       const released = await releasedOrSkip(this, release);
-      side = await sideOf(released, release, isReleased);
-      ({ shapes } = await Seqctl.of(released.root, release));
+      side = await sideOf(released, isReleased);
+      ({ shapes } = await loadVersion(released.root));
       cluster = await TestCluster.prepare({ program: side.program, allocs: 2, storeConfig: { geometry: GEOMETRY } });
       const [port] = await freePorts(1);
       admin = `127.0.0.1:${port}`;
@@ -74,7 +68,7 @@ for (const isReleased of [false, true]) {
       await cluster?.dispose({ keep: hasFailed });
     });
 
-    if (!isReleased && hasKeys(release)) {
+    if (!isReleased) {
       it('returns the stable number immediately after a planned move, below an open write', async () => {
         await using client = await side.client.SeqClient.connect({ endpoints: cluster.endpoints });
         const counter = client.uid(READER_UID);
@@ -134,26 +128,23 @@ for (const isReleased of [false, true]) {
 
     it('returns matching results to both versions of seqctl for every read-only command', async function () {
       const problems: string[] = [];
-      const steps = readsOf(release);
-      for (const step of steps) {
+      for (const step of READS) {
         const [own, foreign] = [await run(side.own, step), await run(side.foreign, step)];
         problems.push(...differences(step, { own, foreign, shapes }));
       }
-      figure(this, `${steps.length} commands, ${problems.length} differences`);
+      figure(this, `${READS.length} commands, ${problems.length} differences`);
       expect(problems).to.deep.equal([]);
     });
 
     it("executes every mutating command of the other version's seqctl", async function () {
       const problems: string[] = [];
-      const steps = changesOf(release);
-      for (const step of steps) problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));
-      figure(this, `${steps.length} commands, ${problems.length} differences`);
+      for (const step of CHANGES)
+        problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));
+      figure(this, `${CHANGES.length} commands, ${problems.length} differences`);
       expect(problems).to.deep.equal([]);
       // Whoever saves it, the file has the whole state, which the program of the nodes can read.
       expect((await side.own.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
-      // 0.1.0 cannot read the key slots of a new cluster.
-      if (hasKeys(release))
-        expect((await side.foreign.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
+      expect((await side.foreign.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
     });
 
     function run(seqctl: Seqctl, { line, isLocal }: Step) {
@@ -163,8 +154,8 @@ for (const isReleased of [false, true]) {
   });
 }
 
-async function sideOf(released: Released, release: Release, isReleased: boolean): Promise<Side> {
-  const [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
+async function sideOf(released: Released, isReleased: boolean): Promise<Side> {
+  const [old, current] = [await Seqctl.of(released.root), await Seqctl.of(projectRoot)];
   if (isReleased) return { program: released.main, client: currentClient, foreign: current, own: old };
   return { program: PROGRAM, client: await clientOf(released), foreign: old, own: current };
 }

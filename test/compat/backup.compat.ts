@@ -2,18 +2,10 @@ import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
-import {
-  describeEachRelease,
-  hasKeys,
-  hasOwnCeilings,
-  isAtLeast,
-  releasedOrSkip,
-} from '../harness/releases/released.js';
+import { describePreviousRelease, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
 import { violation } from '../harness/violation.js';
 import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
@@ -22,13 +14,9 @@ const HOME = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const OTHER = { firstUid: 1_200, lastUid: 2_399, uidsPerSection: 100 };
 const SMALL = { stores: 1, allocs: 1 };
 const BUMP = 1_000_000n;
-const WAIT_LIMIT_MS = 60_000;
 
-/**
- * The backup host keeps its old seqctl while the cluster is upgraded, rises, and uses what the new level adds to the
- * state.
- */
-describeEachRelease('backups by the released seqctl at the newest cluster level', function (release) {
+/** The backup host and alloc-2 keep the released program while the other nodes are upgraded. */
+describePreviousRelease('backups by the released seqctl before the cluster level rises', function (release) {
   this.timeout(120_000);
   this.bail(true);
   const clusters: TestCluster[] = [];
@@ -39,10 +27,10 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
 
   before(async function () {
     const released = await releasedOrSkip(this, release);
-    [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
+    [old, current] = [await Seqctl.of(released.root), await Seqctl.of(projectRoot)];
     cluster = await TestCluster.start({
       ...SMALL,
-      allocs: hasKeys(release) ? 2 : 1,
+      allocs: 2,
       program: released.main,
       storeConfig: { geometry: HOME },
     });
@@ -50,24 +38,18 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     await cluster.stopAll();
     for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, PROGRAM);
     await cluster.startAll();
-    // This one keeps the released program. If that knows no own ceilings, it sleeps while the level rises.
-    if (hasKeys(release) && !hasOwnCeilings(release)) cluster.signal('alloc-2', 'SIGSTOP');
     const other = await TestCluster.start({ ...SMALL, storeConfig: { geometry: OTHER, keySlots: 0 } });
     clusters.push(other);
     writeFileSync(cluster.path('counters.csv'), 'uid,seq\n7,70000\n');
-    await until('the level rises', WAIT_LIMIT_MS, () =>
-      current.ok('cluster level raise --yes --timeout 30s', cluster.storeEndpoints),
-    );
     const lines = [
       `set add west --home east --seeds ${other.storeEndpoints} --yes`,
       `import --from csv --file ${cluster.path('counters.csv')} --yes`,
-      // This lowering outlasts the test. Release 0.1.0 cannot read a backup with a write timeout.
-      ...(hasKeys(release)
-        ? ['lease set --write-timeout 1h --yes', 'lease set --write-timeout 5s --allow-lower --yes']
-        : []),
+      // This lowering outlasts the test.
+      'lease set --write-timeout 1h --yes',
+      'lease set --write-timeout 5s --allow-lower --yes',
     ];
     for (const line of lines) await current.ok(line, cluster.storeEndpoints);
-    expect((await cluster.storeStatus('store-1')).level).to.equal(NEWEST_LEVEL);
+    expect((await cluster.storeStatus('store-1')).level).to.equal(release.level);
   });
 
   afterEach(function () {
@@ -78,35 +60,15 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     for (const one of clusters) await one.dispose();
   });
 
-  if (hasOwnCeilings(release)) {
-    it("a released AllocSvr honours a key's own ceiling when it takes over after a crash", async () => {
-      await current.ok('alloc drain alloc-2', cluster.storeEndpoints);
-      await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
-      await client.key('large').advance(LARGE_SEQ);
-      await cluster.kill('alloc-1');
-      await current.ok('alloc resume alloc-2', cluster.storeEndpoints);
-      await expectOwnCeilings(client, ['large']);
-      await cluster.start('alloc-1');
-    });
-  } else if (hasKeys(release)) {
-    it("refuses the lease of a returning released AllocSvr, and keeps a key's own ceiling", async () => {
-      await using client = await SeqClient.connect({ endpoints: [cluster.addressOf('alloc-1')], timeoutMs: 20_000 });
-      await client.key('large').advance(LARGE_SEQ);
-      await cluster.kill('alloc-1');
-      cluster.signal('alloc-2', 'SIGCONT');
-      await until(
-        'its renewal is refused',
-        WAIT_LIMIT_MS,
-        () => /"renewalFailed".*has risen to level/.test(cluster.lastLines('alloc-2', 100)) || undefined,
-      );
-      expect((await cluster.allocStatus('alloc-2')).isServing, 'it would start the key below its ceiling').to.equal(
-        false,
-      );
-      await cluster.kill('alloc-2');
-      await cluster.start('alloc-1');
-      await expectOwnCeilings(client, ['large']);
-    });
-  }
+  it("a released AllocSvr honours a key's own ceiling when it takes over after a crash", async () => {
+    await current.ok('alloc drain alloc-2', cluster.storeEndpoints);
+    await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
+    await client.key('large').advance(LARGE_SEQ);
+    await cluster.kill('alloc-1');
+    await current.ok('alloc resume alloc-2', cluster.storeEndpoints);
+    await expectOwnCeilings(client, ['large']);
+    await cluster.start('alloc-1');
+  });
 
   it('saves, schedules, lists and verifies backups, and reports none as damaged', async () => {
     const [file, folder] = [cluster.path('saved.snap'), cluster.path('backups')];
@@ -124,23 +86,17 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     const restored = await restoreBy(current, 'auto');
     const { sets } = await current.ok('set list', restored.storeEndpoints);
     expect((sets as { readonly name: string }[]).map(({ name }) => name)).to.deep.equal(['east', 'west']);
-    if (!hasKeys(release)) return;
-    // A backup in the formats of 0.2.0 cannot hold the lowering, so it keeps the longer timeout.
-    expect(await current.ok('lease show', restored.storeEndpoints)).to.nested.include(
-      isAtLeast(release, '0.3.0')
-        ? { writeTimeoutMs: 5_000, 'lowering.fromMs': 3_600_000 }
-        : { writeTimeoutMs: 3_600_000 },
-    );
+    expect(await current.ok('lease show', restored.storeEndpoints)).to.nested.include({
+      writeTimeoutMs: 5_000,
+      'lowering.fromMs': 3_600_000,
+    });
   });
 
-  if (hasKeys(release)) {
-    it("restores the backup with the released seqctl, also above a key's own ceiling", async () => {
-      const { endpoints } = await restoreBy(old, String(BUMP));
-      if (!hasOwnCeilings(release)) return;
-      await using client = await SeqClient.connect({ endpoints, timeoutMs: 20_000 });
-      await expectOwnCeilings(client, ['large'], BUMP);
-    });
-  }
+  it("restores the backup with the released seqctl, also above a key's own ceiling", async () => {
+    const { endpoints } = await restoreBy(old, String(BUMP));
+    await using client = await SeqClient.connect({ endpoints, timeoutMs: 20_000 });
+    await expectOwnCeilings(client, ['large'], BUMP);
+  });
 
   /** Restores the saved backup as a new cluster, and checks that it continues above the numbers of the first one. */
   async function restoreBy(seqctl: Seqctl, bump: string): Promise<TestCluster> {
@@ -163,7 +119,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
 
   async function numbersOf({ endpoints }: TestCluster): Promise<readonly bigint[]> {
     await using client = await SeqClient.connect({ endpoints, timeoutMs: 20_000 });
-    const keys = hasKeys(release) ? ['inbox/ada', 'large'] : [];
+    const keys = ['inbox/ada', 'large'];
     return await Promise.all([client.next(7n), ...keys.map((key) => client.key(key).next())]);
   }
 });

@@ -1,6 +1,5 @@
 import type { Shape } from '../harness/interfaces/json-shapes.js';
 import { mismatches } from '../harness/interfaces/shape.js';
-import { hasKeys, isAtLeast, type Release } from '../harness/releases/released.js';
 import type { Told } from '../harness/releases/seqctl.js';
 
 /** A command line of seqctl, tried by one version on nodes of the other. */
@@ -15,7 +14,7 @@ export interface Step {
   readonly isLocal?: true;
 }
 
-const READS: readonly Step[] = [
+export const READS: readonly Step[] = [
   { line: 'seq current 42', kind: 'CurrentSequence' },
   { line: 'cluster status', kind: 'ClusterStatus' },
   { line: 'cluster info', kind: 'ClusterInfo' },
@@ -48,10 +47,15 @@ const READS: readonly Step[] = [
     (page): Step => ({ line: `debug show ${page} --admin ADMIN`, kind: 'DebugPages', isLocal: true }),
   ),
   { line: 'debug loglevel --admin ADMIN', kind: 'LogLevels', isLocal: true },
+  { line: 'seq current --key inbox/ada', kind: 'CurrentSequence' },
+  { line: 'keys show', kind: 'KeySlots' },
+  { line: 'cluster can-stop store-2 --wait', kind: 'CanStop' },
+  { line: 'cluster can-stop store-1 store-2', codes: [5], kind: 'CanStop' },
+  { line: 'route explain --key inbox/ada', kind: 'KeyRouteExplanation' },
 ];
 
 /** In this order, on one cluster. */
-const CHANGES: readonly Step[] = [
+export const CHANGES: readonly Step[] = [
   { line: 'seq next 42', kind: 'Sequence' },
   { line: 'seq next 42 -n 5', kind: 'Sequence' },
   { line: 'seq tail 42 -n 1', kind: 'CurrentSequence' },
@@ -83,56 +87,17 @@ const CHANGES: readonly Step[] = [
   { line: 'debug loglevel debug --for 10m --admin ADMIN', kind: 'LogLevels', isLocal: true },
   { line: 'debug profile --for 100ms --out FOLDER/a.cpuprofile --admin ADMIN', kind: 'DebugRecord', isLocal: true },
   { line: 'debug bundle --out FOLDER/debug.tar.gz', kind: 'DebugBundle' },
-];
-
-/** What 0.2.0 added to READS. */
-const READS_SINCE_KEYS: readonly Step[] = [
-  { line: 'seq current --key inbox/ada', kind: 'CurrentSequence' },
-  { line: 'keys show', kind: 'KeySlots' },
-];
-
-/** What 0.2.0 added to CHANGES. */
-const CHANGES_SINCE_KEYS: readonly Step[] = [
   { line: 'seq next --key inbox/ada -n 5', kind: 'Sequence' },
   { line: 'keys enable --yes', kind: 'KeySlots' },
   { line: 'lease set --write-timeout 20s --yes', kind: 'Lease' },
   { line: 'cluster level hold --reason test', kind: 'ClusterLevel' },
   { line: 'cluster level release', kind: 'ClusterLevel' },
-];
-
-/** What 0.3.0 added to READS. */
-const READS_SINCE_0_3: readonly Step[] = [
-  { line: 'cluster can-stop store-2 --wait', kind: 'CanStop' },
-  { line: 'cluster can-stop store-1 store-2', codes: [5], kind: 'CanStop' },
-  { line: 'route explain --key inbox/ada', kind: 'KeyRouteExplanation' },
-];
-
-/** What 0.3.0 added to CHANGES. */
-const CHANGES_SINCE_0_3: readonly Step[] = [
   { line: 'seq next-many 42 43', kind: 'SequenceBatch' },
   { line: 'seq advance --key large --to 1000000000000', kind: 'AdvancedSequence' },
   { line: 'seq reserve --key inbox/bob --id a', kind: 'Reservation' },
   { line: 'seq settle --key inbox/bob --id a', kind: 'Settlement' },
   { line: 'lease set --write-timeout 15s --allow-lower --yes', kind: 'Lease' },
 ];
-
-/** The command lines of a release that change nothing. */
-export function readsOf(release: Release): readonly Step[] {
-  return [
-    ...READS,
-    ...(hasKeys(release) ? READS_SINCE_KEYS : []),
-    ...(isAtLeast(release, '0.3.0') ? READS_SINCE_0_3 : []),
-  ];
-}
-
-/** The command lines of a release that change a cluster, in the order in which they run. */
-export function changesOf(release: Release): readonly Step[] {
-  return [
-    ...CHANGES,
-    ...(hasKeys(release) ? CHANGES_SINCE_KEYS : []),
-    ...(isAtLeast(release, '0.3.0') ? CHANGES_SINCE_0_3 : []),
-  ];
-}
 
 /** Fields that say something else a moment later: of these only the type is compared. */
 const OF_THE_MOMENT = new Set([

@@ -1,20 +1,25 @@
-import { renameSync } from 'node:fs';
+import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
+import * as currentClient from '../../src/client/client.js';
+import { messageOf } from '../../src/base/errors.js';
 import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.js';
+import { lastSeqsOf, since } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import {
+  MIGRATED_LEVEL,
+  clientOf,
   describeEachRelease,
   hasKeys,
   hasOwnCeilings,
+  PREVIOUS_RELEASE,
+  type Release,
   type Released,
   releasedOrSkip,
 } from '../harness/releases/released.js';
@@ -30,22 +35,27 @@ const GEOMETRY = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPe
 /** So few that the log of a used store begins with a snapshot, and numbers so few at a time that it soon does. */
 const KEEP_LOG_ENTRIES = 20;
 const RAISE_BY = 20;
-/** Two are enough to move sections, and every node is started five times. */
+/** Two are enough to move sections. */
 const ALLOCS = 2;
-const CLIENTS = 2;
 const KEYS = ['inbox/ada', 'caf\u00e9', '0'];
 /** Each gets a ceiling of its own, from the version that it names. */
 const LARGE_KEYS = { released: 'large/released', current: 'large/current' };
 const ALL_CALLED_LIMIT_MS = 20_000;
 const COMPACTED_LIMIT_MS = 30_000;
 const REMOVED_LIMIT_MS = 30_000;
+const REFUSED_LIMIT_MS = 30_000;
+
+for (const ending of ['a clean stop', 'kill -9'] as const) {
+  describeEachRelease(`data of the released program after ${ending}`, function (release) {
+    defineStory.call(this, release, ending);
+  });
+}
 
 /**
- * One story on real processes: a cluster of the released program is used, this program opens its data and goes on, the
- * released one takes them back, and so on. One history of all calls from start to end shows whatever is handed out
- * twice or out of order.
+ * One story on real processes: a cluster of the released program is used and ends, and this program opens its data and
+ * goes on. One history of all calls from start to end shows whatever is handed out twice or out of order.
  */
-describeEachRelease('data of the released program', function (release) {
+function defineStory(this: Mocha.Suite, release: Release, ending: 'a clean stop' | 'kill -9'): void {
   this.timeout(120_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
@@ -56,6 +66,8 @@ describeEachRelease('data of the released program', function (release) {
   let released: Released;
   let old: Seqctl;
   let current: Seqctl;
+  /** The client of the program that the nodes run. */
+  let library: typeof currentClient;
   let cluster: TestCluster;
   let load: CallLoad | undefined;
   let last = new Map<bigint, bigint>();
@@ -67,8 +79,9 @@ describeEachRelease('data of the released program', function (release) {
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    old = await Seqctl.of(released.root, release);
+    old = await Seqctl.of(released.root);
     current = await Seqctl.of(projectRoot);
+    library = await clientOf(released);
     cluster = await TestCluster.start({
       program: released.main,
       allocs: ALLOCS,
@@ -110,66 +123,69 @@ describeEachRelease('data of the released program', function (release) {
     figure(this, `${decisions.length} decisions; the logs begin at entry ${starts.join(', ')}`);
   });
 
-  it('opens all data after a clean stop, and no counter jumps', async function () {
-    await stopCleanly();
-    await startAs(PROGRAM);
-    figure(this, await goOnByOne());
-    await expectTheSame(current);
-  });
+  if (ending === 'a clean stop') {
+    it('opens all data after a clean stop, and no counter jumps', async function () {
+      await stopCleanly();
+      await startAs(PROGRAM);
+      figure(this, await goOnByOne());
+      await expectTheSame(current);
+      await expectLevel();
+    });
+  }
 
-  it('rolls back to the released version, and no counter jumps', async function () {
-    await enlarge(LARGE_KEYS.current);
-    await operate({ cluster, seqctl: current, geometry: GEOMETRY });
-    await current.ok(`snapshot save ${cluster.path('new.snap')}`, cluster.storeEndpoints);
-    expect((await old.ok(`snapshot verify ${cluster.path('new.snap')}`))['verdict']).to.equal('OK');
-    await remember(current);
-    await stopCleanly();
-    await startAs(released.main);
-    figure(this, await goOnByOne());
-    await expectTheSame(old);
-    if (hasOwnCeilings(release)) {
+  if (ending === 'a clean stop' && release === PREVIOUS_RELEASE) {
+    it('rolls back to the released version, and no counter jumps', async function () {
+      await enlarge(LARGE_KEYS.current);
+      await operate({ cluster, seqctl: current, geometry: GEOMETRY });
+      await current.ok(`snapshot save ${cluster.path('new.snap')}`, cluster.storeEndpoints);
+      expect((await old.ok(`snapshot verify ${cluster.path('new.snap')}`))['verdict']).to.equal('OK');
+      await remember(current);
+      await stopCleanly();
+      await startAs(released.main);
+      figure(this, await goOnByOne());
+      await expectTheSame(old);
       for (const key of Object.values(LARGE_KEYS)) {
         const { leader } = await old.ok(`route explain --key ${key}`, cluster.storeEndpoints);
         expect(leader, key).to.include({ hasOwnCeiling: true });
       }
-    }
-  });
+    });
+  }
 
-  it('opens all data after kill -9 of every node under load', async function () {
-    await remember(old);
-    const fromNs = history.nowNs();
-    await cluster.killAll();
-    await startAs(PROGRAM);
-    const restartedNs = history.nowNs();
-    await untilAllCalled(restartedNs);
-    await countKeys(cluster, 'above');
-    await checkLarge(cluster, Object.values(LARGE_KEYS));
-    const failed = failedOf(since(history.operations, fromNs));
-    figure(this, `${Math.round((restartedNs - fromNs) / 1e6)} ms without the cluster, ${failed.length} calls failed`);
-    await expectTheSame(current);
-  });
+  if (ending === 'kill -9') {
+    it('opens all data after kill -9 of every node under load', async () => {
+      await cluster.killAll();
+      if (release.level < MIGRATED_LEVEL) await expectTooOld(cluster.storeNames[0]!, cluster.allocNames[0]!);
+      await startAs(PROGRAM);
+      await load!.close();
+      await startLoad(cluster);
+      await countKeys(cluster, 'above');
+      await checkLarge(cluster, [LARGE_KEYS.released]);
+      await expectTheSame(current);
+      await expectLevel();
+    });
 
-  it('restores a released snapshot into a new cluster, above every number', async function () {
-    await load!.close();
-    await cluster.killAll();
-    const restored = await TestCluster.prepare({ allocs: ALLOCS, storeConfig: { geometry: GEOMETRY } });
-    clusters.push(restored);
-    const folder = restored.path('restored');
-    const config = restored.configOf('store-1');
-    const restore = `snapshot restore ${cluster.path('old.snap')} --config ${config} --data-dir ${folder}`;
-    const { bump } = await current.ok(`${restore} --bump auto --confirm ${restored.clusterId}`);
-    for (const name of restored.storeNames) renameSync(join(folder, name), restored.dataDirOf(name));
-    await restored.startAll();
-    await startLoad(restored);
-    await countKeys(restored, 'above');
-    await checkLarge(restored, [LARGE_KEYS.released], BigInt(String(bump)));
-    const { policy, pinned } = await viewOf(current, restored.storeEndpoints);
-    expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([
-      view.policy,
-      view.pinned.map(({ section }) => section),
-    ]);
-    figure(this, `raised by ${String(bump)}`);
-  });
+    it('restores a released snapshot into a new cluster, above every number', async function () {
+      await load!.close();
+      await cluster.killAll();
+      const restored = await TestCluster.prepare({ allocs: ALLOCS, storeConfig: { geometry: GEOMETRY } });
+      clusters.push(restored);
+      const folder = restored.path('restored');
+      const config = restored.configOf('store-1');
+      const restore = `snapshot restore ${cluster.path('old.snap')} --config ${config} --data-dir ${folder}`;
+      const { bump } = await current.ok(`${restore} --bump auto --confirm ${restored.clusterId}`);
+      for (const name of restored.storeNames) renameSync(join(folder, name), restored.dataDirOf(name));
+      await restored.startAll();
+      await startLoad(restored);
+      await countKeys(restored, 'above');
+      await checkLarge(restored, [LARGE_KEYS.released], BigInt(String(bump)));
+      const { policy, pinned } = await viewOf(current, restored.storeEndpoints);
+      expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([
+        view.policy,
+        view.pinned.map(({ section }) => section),
+      ]);
+      figure(this, `raised by ${String(bump)}`);
+    });
+  }
 
   it('returned unique, ordered numbers throughout', async function () {
     await load!.close();
@@ -178,8 +194,29 @@ describeEachRelease('data of the released program', function (release) {
     expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
+  /** Older data is migrated, but no further than necessary. */
+  async function expectLevel(): Promise<void> {
+    const { level } = await cluster.storeStatus(await cluster.leader());
+    expect(level).to.equal(Math.max(release.level, MIGRATED_LEVEL));
+  }
+
+  /** Starts the other stores with this program, and these nodes with the released one. Afterwards nothing runs. */
+  async function expectTooOld(store: string, alloc: string): Promise<void> {
+    const upgraded = cluster.storeNames.filter((name) => name !== store);
+    for (const name of upgraded) cluster.useProgram(name, PROGRAM);
+    await Promise.all(upgraded.map((name) => cluster.start(name)));
+    for (const name of [store, alloc]) {
+      const start = await cluster.start(name).then(() => '', messageOf);
+      await until(`${name} is refused`, REFUSED_LIMIT_MS, () => {
+        const logs = [name, ...upgraded].map((node) => readFileSync(cluster.logOf(node), 'utf8'));
+        return [start, ...logs].some((text) => text.includes(`${name} is too old to run beside`)) || undefined;
+      });
+    }
+    await cluster.killAll();
+  }
+
   async function countKeys(on: TestCluster, growth: 'by one' | 'above'): Promise<void> {
-    await using client = await SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
+    await using client = await library.SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
     const numbers = await Promise.all(lastOfKeys.map((_, at) => client.key(KEYS[at]!).next()));
     const what = `keys that stood at ${lastOfKeys.join(', ')}`;
     const repeated = numbers.filter((seq, at) => seq <= lastOfKeys[at]!);
@@ -190,20 +227,24 @@ describeEachRelease('data of the released program', function (release) {
 
   async function enlarge(key: string): Promise<void> {
     if (!hasOwnCeilings(release)) return;
-    await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
+    await using client = await library.SeqClient.connect({
+      endpoints: cluster.endpoints,
+      timeoutMs: ALL_CALLED_LIMIT_MS,
+    });
     await client.key(key).advance(LARGE_SEQ);
   }
 
   async function checkLarge(on: TestCluster, keys: readonly string[], bump?: bigint): Promise<void> {
     if (!hasOwnCeilings(release)) return;
-    await using client = await SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
+    await using client = await library.SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
     await expectOwnCeilings(client, keys, bump);
   }
 
   /** Resolves once every uid was called. */
   async function startLoad(on: TestCluster): Promise<void> {
     const fromNs = history.nowNs();
-    load = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints: on.endpoints, uids, history, clients: CLIENTS });
+    const clients = { first: library, second: library };
+    load = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints: on.endpoints, uids, history, clients });
     await untilAllCalled(fromNs);
   }
 
@@ -225,6 +266,7 @@ describeEachRelease('data of the released program', function (release) {
 
   async function startAs(program: string): Promise<void> {
     for (const name of [...cluster.storeNames, ...cluster.allocNames]) cluster.useProgram(name, program);
+    library = program === PROGRAM ? currentClient : await clientOf(released);
     await cluster.startAll();
   }
 
@@ -253,4 +295,4 @@ describeEachRelease('data of the released program', function (release) {
     const kept = decisions.slice(decisions.findIndex(({ number }) => number === after[0]?.number));
     expect(after.slice(0, kept.length)).to.deep.equal(kept);
   }
-});
+}

@@ -2,15 +2,18 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
+import * as currentClient from '../../src/client/client.js';
 import { startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { until } from '../harness/until.js';
-import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
+import {
+  clientOf,
+  describeEachRelease,
+  hasKeys,
+  PREVIOUS_RELEASE,
+  type Released,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
 import { expectSeq } from '../harness/expect-seq.js';
 
 const UIDS = [0n, 42n, 4_294_967_295n];
@@ -30,9 +33,11 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
     if (parent !== undefined) rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
   });
 
-  it('upgrades and rolls back, and no counter jumps', async function () {
+  it('opens in this version, and no counter jumps', async function () {
     const numbers: (readonly bigint[])[] = [];
-    for (const program of [released.main, PROGRAM, released.main]) {
+    const rollback = release === PREVIOUS_RELEASE ? [released.main] : [];
+    for (const program of [released.main, PROGRAM, ...rollback]) {
+      const { SeqClient } = program === PROGRAM ? currentClient : await clientOf(released);
       const cluster = await startDevCluster({
         folder: join(parent, 'data'),
         program,
@@ -40,12 +45,9 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
       });
       try {
         await using client = await SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
-        const counters = [
-          ...UIDS.map((uid) => client.uid(uid)),
-          ...(hasKeys(release) ? [client.key('invoice-2026')] : []),
-        ];
+        const keys = hasKeys(release) ? [client.key('invoice-2026')] : [];
         for (let call = 0; call < CALLS; call += 1)
-          numbers.push(await Promise.all(counters.map((counter) => counter.next())));
+          numbers.push(await Promise.all([...UIDS.map((uid) => client.next(uid)), ...keys.map((key) => key.next())]));
       } finally {
         await cluster.stop();
       }
@@ -60,23 +62,13 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
 
   if (hasKeys(release)) return;
 
-  it('enables keys automatically once the cluster level is raised', async () => {
+  it('enables keys automatically', async () => {
     const folder = join(parent, 'keys');
     const flags = ['--stores', '1', '--allocs', '1'];
     await (await startDevCluster({ folder, program: released.main, flags })).stop();
     const cluster = await startDevCluster({ folder, flags });
     try {
-      const seqctl = await Seqctl.of(projectRoot);
-      expect(await seqctl.ok('seq next --key invoice-2026', cluster.address).catch(messageOf)).to.include(
-        'seqctl keys enable',
-      );
-      await seqctl.ok('cluster level raise --yes', cluster.address);
-      await until(
-        'keys are enabled',
-        30_000,
-        async () => (await seqctl.ok('keys show', cluster.address))['state'] === 'enabled' || undefined,
-      );
-      await using client = await SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
+      await using client = await currentClient.SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
       expect(await client.key('invoice-2026').next()).to.equal(1n);
     } finally {
       await cluster.stop();

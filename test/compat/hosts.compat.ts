@@ -13,6 +13,7 @@ import { projectRoot } from '../harness/project-root.js';
 import {
   describeEachRelease,
   isAtLeast,
+  PREVIOUS_RELEASE,
   type Release,
   type Released,
   releasedOrSkip,
@@ -22,6 +23,8 @@ import { violation } from '../harness/violation.js';
 
 /** How far the admin ports of a bundle lie above the port of `serve`. Its other ports are the same. */
 const ADMIN_OFFSETS = [101, 121];
+const MACHINES = [1, 2, 3];
+const CURRENT = { root: projectRoot, main: PROGRAM };
 
 describeEachRelease('serve directories and host bundles', defineSuite, (release) => isAtLeast(release, '0.5.0'));
 
@@ -48,64 +51,90 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     rmSync(folder, { recursive: true });
   });
 
-  it('opens a serve directory after an upgrade, a rollback and kill -9', async () => {
-    for (const program of [released.main, PROGRAM, released.main]) {
+  it('opens a serve directory after a clean stop, and no counter jumps', async () => {
+    for (const program of [released.main, PROGRAM]) {
       await serve(program);
       expectSeq(await increment(), (lastSeq += 1n));
       await eventually('the node reports that it is active', expectActive);
     }
+  });
+
+  it('opens a serve directory after kill -9', async () => {
+    await serve(released.main);
+    lastSeq = await increment();
     await running.get(1)!.stop('SIGKILL');
     running.delete(1);
     await serve(PROGRAM);
     expect((await increment()) > lastSeq, violation('a number was repeated after kill -9')).to.equal(true);
   });
 
-  it('rolls a serve directory back after a jump, healthy and without a gap', async () => {
-    await serve(PROGRAM);
-    await increment();
-    await running.get(1)!.stop('SIGKILL');
-    running.delete(1);
-    await new LastRunFile(pathOn(1, 'data/store-1')).write(Date.now() - 86_400_000);
-    await serve(PROGRAM);
-    lastSeq = await increment();
-    expect(Number(lastSeq)).to.be.above(864_000);
-    await serve(released.main);
-    expectSeq(await increment(), lastSeq + 1n);
-    await seqctl(released.main, `cluster status --endpoints ${addressOf(1)}`);
+  it('runs released bundles and their data', async () => {
+    await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
+    await Promise.all(MACHINES.map((machine) => startBundle(machine, released.main)));
+    lastSeq = BigInt(await next(released.main));
+    await Promise.all(MACHINES.map(stop));
+    running.clear();
+    await Promise.all(MACHINES.map((machine) => startBundle(machine, PROGRAM)));
+    await expectAbove('a number was repeated after the upgrade');
   });
 
-  it('creates a cluster from released bundles, and runs them with either version', async () => {
-    const machines = [1, 2, 3];
-    await init(released, `--hosts ${machines.map(addressOf).join()}`);
-    await Promise.all(machines.map((machine) => startBundle(machine, PROGRAM)));
-    await expectNext();
-    for (const program of [released.main, PROGRAM]) {
-      for (const machine of machines) {
-        await seqctl(PROGRAM, `cluster can-stop store-${machine} alloc-${machine} --wait --timeout 1m`);
-        await startBundle(machine, program);
-      }
-      await expectNext();
-    }
-  });
-
-  it('grows an adopted node from a released nodes folder, with the bundles of both versions', async () => {
+  it('grows an adopted node from a released nodes folder', async () => {
     await adopt(released);
-    await add(2, released);
-    for (const machine of [1, 2]) await startBundle(machine, PROGRAM);
-    await add(3, { root: projectRoot, main: PROGRAM });
-    await seqctl(PROGRAM, 'cluster can-stop store-1 --wait --timeout 1m');
-    await startBundle(3, released.main);
+    await startBundle(1, PROGRAM);
+    for (const machine of [2, 3]) await add(machine, CURRENT);
     await seqctl(PROGRAM, 'cluster can-stop store-1 --wait --timeout 1m');
     await stop(1);
-    // Two stores have no quorum while one restarts, so the counter may have jumped.
-    expect(BigInt(await next()) > lastSeq, violation('a number was repeated after growing')).to.equal(true);
+    await expectAbove('a number was repeated after growing');
   });
 
-  it('adopts a released serve directory with the current init, and rolls back', async () => {
-    await adopt({ root: projectRoot, main: PROGRAM });
+  it('adopts a released serve directory with the current init', async () => {
+    await adopt(CURRENT);
+    if (release !== PREVIOUS_RELEASE) return;
     await startBundle(1, released.main);
     await expectNext();
   });
+
+  if (release === PREVIOUS_RELEASE) {
+    it('rolls a serve directory back after a jump, healthy and without a gap', async () => {
+      await serve(PROGRAM);
+      await increment();
+      await running.get(1)!.stop('SIGKILL');
+      running.delete(1);
+      await new LastRunFile(pathOn(1, 'data/store-1')).write(Date.now() - 86_400_000);
+      await serve(PROGRAM);
+      lastSeq = await increment();
+      expect(Number(lastSeq)).to.be.above(864_000);
+      await serve(released.main);
+      expectSeq(await increment(), lastSeq + 1n);
+      await seqctl(released.main, `cluster status --endpoints ${addressOf(1)}`);
+    });
+
+    it('upgrades released bundles one machine at a time, and rolls them back', async () => {
+      await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
+      await Promise.all(MACHINES.map((machine) => startBundle(machine, released.main)));
+      await expectNext();
+      for (const program of [PROGRAM, released.main]) {
+        for (const machine of MACHINES) {
+          await seqctl(PROGRAM, `cluster can-stop store-${machine} alloc-${machine} --wait --timeout 1m`);
+          await startBundle(machine, program);
+        }
+        await expectNext();
+      }
+    });
+
+    it('grows an adopted node with the bundles of both versions', async () => {
+      await adopt(released);
+      await add(2, released);
+      for (const machine of [1, 2]) await startBundle(machine, PROGRAM);
+      await add(3, CURRENT);
+      await seqctl(PROGRAM, 'cluster can-stop store-1 --wait --timeout 1m');
+      await startBundle(3, released.main);
+      await seqctl(PROGRAM, 'cluster can-stop store-1 --wait --timeout 1m');
+      await stop(1);
+      // Two stores have no quorum while one restarts, so the counter may have jumped.
+      await expectAbove('a number was repeated after growing');
+    });
+  }
 
   /** Makes a `serve` node of the release the first machine of a cluster, with the commands of `version`. */
   async function adopt(version: Released): Promise<void> {
@@ -114,7 +143,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     const { clusterId } = JSON.parse(readFileSync(pathOn(1, 'data/store-1/identity.json'), 'utf8'));
     await init(version, `--hosts ${addressOf(1)} --adopt ${clusterId}`);
     await startBundle(1, version.main);
-    await expectNext();
+    expectSeq(BigInt(await next(version.main)), (lastSeq += 1n));
   }
 
   async function init({ root, main }: Released, flags: string): Promise<void> {
@@ -189,8 +218,12 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     expectSeq(BigInt(await next()), (lastSeq += 1n));
   }
 
-  function next(): Promise<string> {
-    return seqctl(PROGRAM, 'seq next --key orders --timeout 1m');
+  async function expectAbove(fault: string): Promise<void> {
+    expect(BigInt(await next()) > lastSeq, violation(fault)).to.equal(true);
+  }
+
+  function next(program = PROGRAM): Promise<string> {
+    return seqctl(program, 'seq next --key orders --timeout 1m');
   }
 
   /** Runs in the operator's home, which has the `nodes` folder and the context. */

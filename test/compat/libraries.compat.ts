@@ -11,13 +11,7 @@ import { PROGRAM } from '../harness/cluster/node-process.js';
 import { type Command, run } from '../harness/processes/run.js';
 import { need } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
-import {
-  describeEachRelease,
-  isAtLeast,
-  type Release,
-  type Released,
-  releasedOrSkip,
-} from '../harness/releases/released.js';
+import { describePreviousRelease, type Release, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { scaled } from '../harness/slowdown.js';
 import { pause } from '../harness/until.js';
 import { LANGUAGES } from './programs/languages.js';
@@ -28,9 +22,7 @@ const CASE_LIMIT_MS = 1_200_000;
 const RUN_LIMIT_MS = 300_000;
 const UIDS_PER_RUN = 10;
 
-describeEachRelease('a program written for the released libraries', defineSuite, (release) =>
-  isAtLeast(release, '0.4.0'),
-);
+describePreviousRelease('a program written for the released libraries', defineSuite);
 
 function defineSuite(this: Mocha.Suite, release: Release): void {
   this.timeout(CASE_LIMIT_MS);
@@ -59,8 +51,8 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   for (const { name, tool, startMs = 0, build } of LANGUAGES) {
     it(`in ${name} builds and runs with either library and the other version's server`, async function () {
       need(this, tool);
-      const withOld = await build(released.root, join(folder, `${name}-released`), release);
-      const withNew = await build(projectRoot, join(folder, `${name}-current`), release);
+      const withOld = await build(released.root, join(folder, `${name}-released`));
+      const withNew = await build(projectRoot, join(folder, `${name}-current`));
       const pairs = [
         ['released library, current server', withOld, newServer],
         ['current library, current server', withNew, newServer],

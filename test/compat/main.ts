@@ -4,23 +4,16 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { projectRoot } from '../harness/project-root.js';
-import {
-  ALL_MIXED_VARIABLE,
-  RELEASE_VARIABLE,
-  releasedProgram,
-  RELEASES,
-  sourceOf,
-} from '../harness/releases/released.js';
+import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
 
-const USAGE = `npm run compat -- [--release VERSION] [--files NAME,...] [--only TEXT | --short] [--all-mixed] \
-[--sections N]
+const USAGE = `npm run compat -- [--release VERSION] [--files NAME,...] [--only TEXT | --short] [--sections N]
 
-Runs this program beside each release: its data, clients, commands and nodes. Ends with a table of the cases.
+Opens the stored data of every release, and runs the clients, scripts and nodes of the newest one beside this program.
+Ends with a table of the cases.
   --release    all cases of one of ${RELEASES.map(({ version }) => version).join(', ')}. Default: every release
   --files      only the files test/compat/NAME.compat.ts
   --only       the cases whose names have this text in them. Default: all
   --short      what the CI gate runs: surface, data and upgrade, of the newest release unless --release names another
-  --all-mixed  mixed clusters and rolling upgrades for every release, not only the newest of each cluster level
   --sections   how many the cluster has that is upgraded, at least 3. Default: 300; the default geometry has 42950
   --help       this`;
 
@@ -31,7 +24,6 @@ async function main(args: readonly string[]): Promise<number> {
   const options = {
     release: { type: 'string' },
     files: { type: 'string' },
-    'all-mixed': { type: 'boolean', default: false },
     only: { type: 'string' },
     short: { type: 'boolean', default: false },
     sections: { type: 'string' },
@@ -62,7 +54,6 @@ async function main(args: readonly string[]): Promise<number> {
     ...process.env,
     SEQSVR_COMPAT_SECTIONS: values.sections,
     [RELEASE_VARIABLE]: chosen,
-    [ALL_MIXED_VARIABLE]: `${values['all-mixed'] || chosen !== undefined}`,
   };
   const only = values.only === undefined ? [] : ['--fgrep', values.only];
   const files = (names ?? (values.short ? SHORT_FILES : ['*'])).map(builtFileOf);

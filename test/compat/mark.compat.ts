@@ -3,7 +3,13 @@ import { expect } from 'chai';
 import { Database, FENCE_FOLDER, insert, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.js';
 import type { Product, SqlPool } from '../harness/processes/sql-pool.js';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
-import { describeEachRelease, isAtLeast, type Release, releasedOrSkip } from '../harness/releases/released.js';
+import {
+  describeEachRelease,
+  isAtLeast,
+  PREVIOUS_RELEASE,
+  type Release,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';
 
 const CASE_LIMIT_MS = 120_000;
@@ -48,10 +54,12 @@ function defineSuite(product: Product, release: Release): void {
     await protectWith(FENCE_FOLDER);
     if (!isPostgres) await admin.query('GRANT EXECUTE ON PROCEDURE seqsvr_mark_try_raise_inboxes TO app');
     await expectFences(app, { from: 100, to: 200 });
-    await protectWith(releasedFolder);
-    await expectFences(app, { from: 200, to: 300 });
-    await protectWith(FENCE_FOLDER);
-    await expectFences(app, { from: 300, to: 400 });
+    if (release === PREVIOUS_RELEASE) {
+      await protectWith(releasedFolder);
+      await expectFences(app, { from: 200, to: 300 });
+      await protectWith(FENCE_FOLDER);
+      await expectFences(app, { from: 300, to: 400 });
+    }
     expect(await outcomeOf(admin.query("UPDATE messages SET body = 'late' WHERE seq = 1"))).to.equal('40001');
   });
 

@@ -13,7 +13,7 @@ import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeMixedCluster, hasOwnCeilings, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
 import { markViolations, violation } from '../harness/violation.js';
 import { LARGE_SEQ } from './own-ceilings.js';
@@ -51,7 +51,7 @@ const KINDS = [
  * StoreSvrs of both versions in one group, each leading for a while: whatever one writes, the others must apply as it
  * does.
  */
-describeMixedCluster('a group of stores of both versions', function (release) {
+describePreviousRelease('a group of stores of both versions', function (release) {
   this.timeout(120_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));
@@ -65,7 +65,7 @@ describeMixedCluster('a group of stores of both versions', function (release) {
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    old = await Seqctl.of(released.root, release);
+    old = await Seqctl.of(released.root);
     current = await Seqctl.of(projectRoot);
     cluster = await TestCluster.prepare({ allocs: 2, storeConfig: { geometry: GEOMETRY, raiseBy: RAISE_BY } });
     for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, released.main);
@@ -147,7 +147,7 @@ describeMixedCluster('a group of stores of both versions', function (release) {
     const client = await SeqClient.connect({ endpoints: cluster.endpoints });
     try {
       // Each leader also replicates an own ceiling.
-      if (hasOwnCeilings(release)) await client.key(`large/${await cluster.leader()}`).advance(LARGE_SEQ);
+      await client.key(`large/${await cluster.leader()}`).advance(LARGE_SEQ);
       for (let raised = 0; raised < count; raised += 1) {
         const uid = BigInt((raised % SECTIONS) * UIDS_PER_SECTION + 1);
         const { seq } = await client.current(uid);

@@ -6,14 +6,14 @@ import { parse, parseAllDocuments } from 'yaml';
 import { figure } from '../harness/figure.js';
 import { need, run } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
-import { describeEachRelease, isAtLeast, type Release, releasedOrSkip } from '../harness/releases/released.js';
-import { BASE, changesOf, type Values } from './surface/chart-values.js';
+import { describePreviousRelease, type Release, releasedOrSkip } from '../harness/releases/released.js';
+import { BASE, CHANGES, type Values } from './surface/chart-values.js';
 
 const CHART = join('deploy', 'helm', 'seqsvr');
 /** The checksum of the config files changes with every key that a later release adds. */
 const CHECKSUM = 'checksum/config';
 
-describeEachRelease('a values file for the released chart', defineSuite, (release) => isAtLeast(release, '0.3.0'));
+describePreviousRelease('a values file for the released chart', defineSuite);
 
 /**
  * The effect of some values is what they add to the rendered objects, and what they take away. Whatever no value
@@ -38,16 +38,16 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     const before = leavesOf(defaultsOf(root));
     figure(this, `${before.length} values`);
     expect(leavesOf(defaultsOf(projectRoot))).to.include.deep.members(before);
-    const changed = changesOf(release).flatMap(([, files]) => files.flatMap((values) => leavesOf(values)));
+    const changed = Object.values(CHANGES).flatMap((values) => leavesOf(values));
     const untried = before.filter(([path]) => !changed.some(([other]) => `${other}.`.startsWith(`${path}.`)));
     expect(untried, 'values that no case sets').to.deep.equal([]);
   });
 
-  for (const [what, values] of changesOf(release)) {
+  for (const [what, values] of Object.entries(CHANGES)) {
     it(`keeps the effect of its values: ${what}`, function () {
       need(this, 'helm');
       base ??= render(root, []);
-      const [before, now] = [new Set(render(root, values)), new Set(render(projectRoot, values))];
+      const [before, now] = [new Set(render(root, [values])), new Set(render(projectRoot, [values]))];
       const added = [...before].filter((fact) => !base?.includes(fact) || fact.endsWith(' exists'));
       const removed = base.filter((fact) => !before.has(fact));
       figure(this, `${added.length} facts hold, ${removed.length} are gone`);

@@ -16,43 +16,42 @@ import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, isAtLeast, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { expectOnlyIntended } from './breaks.js';
 import { installClientPackage, manifestOf } from './surface/client-package.js';
 import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.js';
 
 const run = promisify(execFile);
 
-/** The frozen programs in `surface`, each with the release that it was written for. */
-const PROGRAMS = [
-  { name: 'user-program', since: '0.1.0' },
-  { name: 'user-program-keys', since: '0.2.0' },
-  { name: 'user-program-callbacks', since: '0.4.0', brokenIn: '0.5.0' },
-  { name: 'user-program-scopes', since: '0.6.0' },
-  { name: 'user-program-transactions', since: '0.7.0' },
-  { name: 'user-program-feeds', since: '0.8.0' },
-  { name: 'user-program-sharing', since: '0.9.0' },
-  { name: 'user-program-many', since: '0.10.0' },
-  { name: 'user-program-batches', since: '0.3.0' },
-];
+/** The frozen programs in `surface`. */
+const PROGRAMS = ['', '-keys', '-callbacks', '-scopes', '-transactions', '-feeds', '-sharing', '-many', '-batches'].map(
+  (suffix) => `user-program${suffix}`,
+);
 /** The last of them, with the client from the package `seqsvr-client`. */
 const LIGHT_PROGRAM = 'light';
 /** Arguments for the exported types that cannot be named without any. */
 const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
+  Awaitable: '<object>',
   Begin: '<object>',
   ClosableFeed: '<object>',
+  ErrorHandler: '<string>',
   Feed: '<object>',
   FeedOptions: '<object>',
+  IdCursor: '<string>',
   IdPage: '<object>',
   Page: '<object>',
+  RangeOf: '<never>',
   SyncManyFeed: '<object>',
   SyncManyResult: '<object>',
+  WatchOf: '<never>',
+  WatchOptionsOf: '<never>',
   Work: '<object, string>',
 };
 
 /** Ways to break programs, each by a change of the released declarations that the comparison must notice. */
-const BREAKS: readonly (Edit & { readonly what: string })[] = [
-  { what: 'a method that is gone', file: 'src/client/testing', from: 'heal(): void;', to: '' },
+const PLANTED: readonly (Edit & { readonly what: string })[] = [
+  { what: 'a method that is gone', file: 'src/testing/server', from: 'heal(): void;', to: '' },
   {
     what: 'a parameter that takes less',
     file: 'src/client/client',
@@ -72,7 +71,7 @@ const BREAKS: readonly (Edit & { readonly what: string })[] = [
     from: 'readonly baseMs?:',
     to: 'readonly baseMs:',
   },
-  { what: 'a field that is gone', file: 'src/client/auditor', from: 'readonly earlier: Given;', to: '' },
+  { what: 'a field that is gone', file: 'src/client/order-checker', from: 'readonly earlier: Given;', to: '' },
   {
     what: 'a field that may be absent now',
     file: 'src/client/client',
@@ -100,14 +99,8 @@ const BREAKS: readonly (Edit & { readonly what: string })[] = [
   },
 ];
 
-describeEachRelease('a program for the released client', function (release) {
+describePreviousRelease('a program for the released client', function (release) {
   this.timeout(60_000);
-  /** BREAKS edits the declarations of 0.1.0. */
-  const breaks = release.version === '0.1.0' ? BREAKS : [];
-  const programs = PROGRAMS.filter(
-    ({ since, brokenIn }) => isAtLeast(release, since) && release.version !== brokenIn,
-  ).map(({ name }) => name);
-  const hasClientPackage = isAtLeast(release, '0.3.0');
   let released: Released;
   let folder: string;
   /** What the compiler says of everything in the folder, a line each. */
@@ -122,8 +115,8 @@ describeEachRelease('a program for the released client', function (release) {
     const installed = await Promise.all([install('released', released.root), install('today', projectRoot)]);
     const checks = [
       compare('now', { before: released.root, now: projectRoot }),
-      ...breaks.map((edit, at) => compare(`break-${at}`, { before: released.root, now: released.root, edit })),
-      ...(hasClientPackage ? [compare('light', { before: packageIn('released'), now: packageIn('today') })] : []),
+      ...PLANTED.map((edit, at) => compare(`break-${at}`, { before: released.root, now: released.root, edit })),
+      compare('light', { before: packageIn('released'), now: packageIn('today') }),
     ];
     complaints = compile([...installed.flat(), ...checks]);
   });
@@ -139,11 +132,9 @@ describeEachRelease('a program for the released client', function (release) {
     symlinkSync(root, join(folder, project, 'node_modules', 'seqsvr'));
     const sourceOf = (name: string) =>
       readFileSync(join(projectRoot, 'test', 'compat', 'surface', `${name}.ts`), 'utf8');
-    const sources = new Map(programs.map((name) => [name, sourceOf(name)]));
-    if (hasClientPackage) {
-      await installClientPackage(root, packageIn(project));
-      sources.set(LIGHT_PROGRAM, sourceOf(programs.at(-1)!).replaceAll(/'seqsvr(?:\/client)?'/g, "'seqsvr-client'"));
-    }
+    const sources = new Map(PROGRAMS.map((name) => [name, sourceOf(name)]));
+    await installClientPackage(root, packageIn(project));
+    sources.set(LIGHT_PROGRAM, sourceOf(PROGRAMS.at(-1)!).replaceAll(/'seqsvr(?:\/client)?'/g, "'seqsvr-client'"));
     for (const [name, source] of sources) writeFileSync(join(folder, project, `${name}.ts`), source);
     return [...sources.keys()].map((name) => `${project}/${name}.ts`);
   }
@@ -198,6 +189,11 @@ describeEachRelease('a program for the released client', function (release) {
   }
 
   const complaintsAt = (file: string): string[] => complaints.filter((line) => line.startsWith(file));
+  /** The complaints without their positions, which change with every export. */
+  const findingsAt = (file: string): string[] =>
+    complaintsAt(file).map((line) =>
+      line.replace(/.*no exported member (?:named )?'(\w+)'.*/, '$1 is gone').replace(/\(\d+,\d+\)/, ''),
+    );
 
   it('still compiles', () => {
     expect(complaintsAt('released/')).to.deep.equal([]);
@@ -216,38 +212,34 @@ describeEachRelease('a program for the released client', function (release) {
 
   it('prints the same output with the current package as with the released one', async function () {
     const out = join(folder, 'certificates');
-    const seqctl = await Seqctl.of(released.root, release);
+    const seqctl = await Seqctl.of(released.root);
     await seqctl.ok(`cert create-ca --out ${out}`);
     const ca = `--ca-cert ${join(out, 'ca.crt')} --ca-key ${join(out, 'ca.key')}`;
     await seqctl.ok(`cert create-client --role client --name client ${ca} --out ${out}`);
-    await Promise.all(programs.map((program) => expectSameOutput(program, out)));
-    figure(this, `${programs.length} programs`);
+    await Promise.all(PROGRAMS.map((program) => expectSameOutput(program, out)));
+    figure(this, `${PROGRAMS.length} programs`);
   });
 
   it('keeps all exported types compatible', function () {
     const names = entriesOf(released.root).flatMap((entry) => exportedTypes(join(released.root, 'dist'), entry));
     figure(this, `${names.length} types`);
     expect(names).to.include.members(['SeqClient', 'SeqErrorOptions', 'UidLike', 'MemorySeqFault', 'SetMap']);
-    expect(complaintsAt('now').join('\n')).to.equal('');
+    expectOnlyIntended('types', findingsAt('now'));
   });
 
-  if (hasClientPackage) {
-    it('keeps the files, exports, types and behaviour of seqsvr-client', async function () {
-      const [before, now] = await Promise.all(['released', 'today'].map((project) => contentsOf(packageIn(project))));
-      figure(this, `${before?.length} files, entries and names`);
-      expect(before).to.include.members(['file LICENSE', 'entry . types', 'name RolledBack']);
-      expect(now).to.include.members(before!);
-      expect(complaintsAt('light').join('\n')).to.equal('');
-      await expectSameOutput(LIGHT_PROGRAM);
-    });
-  }
-
-  if (breaks.length === 0) return;
+  it('keeps the files, exports, types and behaviour of seqsvr-client', async function () {
+    const [before, now] = await Promise.all(['released', 'today'].map((project) => contentsOf(packageIn(project))));
+    figure(this, `${before?.length} files, entries and names`);
+    expect(before).to.include.members(['file LICENSE', 'entry . types', 'name RolledBack']);
+    expect(now).to.include.members(before!);
+    expectOnlyIntended('packageTypes', findingsAt('light'));
+    await expectSameOutput(LIGHT_PROGRAM);
+  });
 
   it('detects each planted breaking change in the type declarations', function () {
-    figure(this, `${BREAKS.length} kinds`);
+    figure(this, `${PLANTED.length} kinds`);
     expect(
-      BREAKS.filter((_edit, at) => complaintsAt(`break-${at}.ts`).length === 0).map(({ what }) => what),
+      PLANTED.filter((_edit, at) => complaintsAt(`break-${at}.ts`).length === 0).map(({ what }) => what),
     ).to.deep.equal([]);
   });
 });

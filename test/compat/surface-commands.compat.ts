@@ -8,7 +8,8 @@ import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { expectOnlyIntended } from './breaks.js';
 import { type HelpPage, lostSince, readHelp } from './surface/help-page.js';
 import { lostFields } from './surface/shapes.js';
 import { runTranscript } from './surface/transcript.js';
@@ -16,23 +17,8 @@ import { loadVersion, type Version } from '../harness/releases/version.js';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;
-/** Defaults of 0.1.0 that docs/reference/compatibility.md lists as corrected. */
-const CORRECTED_DEFAULTS = [`cert create-client: --days is no longer 'default: "90"'`];
-/**
- * Fields that a result about a key or a key section lacks. No command line of the release asks for such a result, and
- * its transcript checks live that results about uids still have them.
- */
-const ABSENT_FOR_KEYS = [
-  'Sequence.uid',
-  'CurrentSequence.uid',
-  'Section.section.firstUid',
-  'Section.section.lastUid',
-  'Bench.violations[].uid',
-  'PerformanceCheck.bench.violations[].uid',
-  'Import.behind[].uid',
-].map((field) => `${field} was uint64, and is uint64?`);
 
-describeEachRelease('a script for the released commands', function (release) {
+describePreviousRelease('a script for the released commands', function (release) {
   this.timeout(60_000);
   let released: Released;
   let old: Version;
@@ -40,7 +26,7 @@ describeEachRelease('a script for the released commands', function (release) {
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    old = await loadVersion(released.root, release);
+    old = await loadVersion(released.root);
     today = await loadVersion(projectRoot);
   });
 
@@ -72,15 +58,14 @@ describeEachRelease('a script for the released commands', function (release) {
     }
     figure(this, `${paths.length} commands, ${flagCount} flags`);
     expect(flagCount).to.be.greaterThan(900);
-    expect(lost).to.deep.equal(release.version === '0.1.0' ? CORRECTED_DEFAULTS : []);
+    expectOnlyIntended('commands', lost);
   });
 
   it('still gets every released field in the JSON of every command', function () {
     const kinds = Object.keys(old.shapes);
     figure(this, `${kinds.length} kinds`);
-    expect(kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind))).to.deep.equal(
-      hasKeys(release) ? [] : ABSENT_FOR_KEYS,
-    );
+    const lost = kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind));
+    expectOnlyIntended('json', lost);
   });
 
   it('gets the same exit codes from a node that cannot start', async function () {
@@ -114,9 +99,9 @@ describeEachRelease('a script for the released commands', function (release) {
     this.timeout(TRANSCRIPT_LIMIT_MS);
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
     try {
-      const { passedCount, failures } = runTranscript(released.root, release, folder);
+      const { passedCount, failures } = runTranscript(released.root, folder);
       figure(this, `${passedCount} command lines`);
-      expect(failures).to.deep.equal([]);
+      expectOnlyIntended('transcript', failures);
       expect(passedCount).to.be.greaterThan(120);
     } finally {
       rmSync(folder, { recursive: true });

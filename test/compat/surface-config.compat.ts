@@ -5,11 +5,11 @@ import { expect } from 'chai';
 import { stringify } from 'yaml';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import {
   atTheEdges,
   type FullConfig,
-  fullConfigsOf,
+  FULL_CONFIGS,
   oneByOne,
   pathsOf,
   withDoubtfulValues,
@@ -18,15 +18,8 @@ import { loadVersion, type Version } from '../harness/releases/version.js';
 
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
 
-/**
- * Keys whose default was wrong: a clock that chrony corrects could break the order. They count when a cluster is
- * founded, and one that exists keeps what it has; how often a lease is renewed follows from how long it is.
- */
-const CORRECTED_DEFAULTS = ['lease', 'drift', 'renewEvery'];
-
-describeEachRelease('a config file of the released program', function (release) {
+describePreviousRelease('a config file of the released program', function (release) {
   this.timeout(60_000);
-  const fullConfigs = fullConfigsOf(release);
   let released: Released;
   let old: Version;
   let today: Version;
@@ -34,7 +27,7 @@ describeEachRelease('a config file of the released program', function (release) 
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    old = await loadVersion(released.root, release);
+    old = await loadVersion(released.root);
     today = await loadVersion(projectRoot);
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
   });
@@ -54,17 +47,14 @@ describeEachRelease('a config file of the released program', function (release) 
     return Object.fromEntries(settings.map(({ key, value, origin }) => [key, [value, origin]]));
   }
 
-  /** Checks every file as operators do, and that each means what it meant, but for what a corrected default says. */
+  /** Checks every file as operators do, and that each means what it meant. */
   async function expectSame(files: readonly string[]): Promise<void> {
     for (const path of new Set(files.map(dirname))) {
       const { code, talk } = await today.run('config', 'check', path);
       expect(code, talk).to.equal(0);
     }
     for (const file of files) {
-      const before = Object.entries(await settingsIn(old, file)).filter(
-        ([key, [, origin]]) => origin !== 'default' || release.version !== '0.1.0' || !CORRECTED_DEFAULTS.includes(key),
-      );
-      expect(await settingsIn(today, file), file).to.deep.include(Object.fromEntries(before));
+      expect(await settingsIn(today, file), file).to.deep.include(await settingsIn(old, file));
     }
   }
 
@@ -124,14 +114,14 @@ describeEachRelease('a config file of the released program', function (release) 
   });
 
   it('accepts every released key', async function () {
-    const files = fullConfigs.map((config, at) => {
+    const files = FULL_CONFIGS.map((config, at) => {
       const file = join(folder, `full-${at}.yaml`);
       writeFileSync(file, stringify(config));
       return file;
     });
     for (const role of Object.keys(old.configSchemas) as FullConfig['role'][]) {
       const paths = pathsOf(old.configKeysOf(old.configSchemas[role]));
-      const used = fullConfigs.filter((config) => config.role === role).flatMap((config) => usedIn(config));
+      const used = FULL_CONFIGS.filter((config) => config.role === role).flatMap((config) => usedIn(config));
       expect(used, role).to.include.members(paths);
       figure(this, `${role} ${paths.length}`);
     }
@@ -142,7 +132,7 @@ describeEachRelease('a config file of the released program', function (release) 
     const problemsBy = ({ examineConfig }: Version, config: object): readonly unknown[] =>
       examineConfig(stringify(config), 'x.yaml').problems;
     let count = 0;
-    for (const full of fullConfigs) {
+    for (const full of FULL_CONFIGS) {
       const keys = old.configKeysOf(old.configSchemas[full.role]);
       for (const { what, config } of [...atTheEdges(full, keys), ...oneByOne(full, keys)]) {
         // Rules that tie keys together refuse some of them, then as now.
@@ -159,7 +149,7 @@ describeEachRelease('a config file of the released program', function (release) 
     const file = join(folder, 'doubtful.conf');
     const accepted: string[] = [];
     const refused: string[] = [];
-    for (const full of fullConfigs) {
+    for (const full of FULL_CONFIGS) {
       const keys = old.configKeysOf(old.configSchemas[full.role]);
       for (const { what, text } of withDoubtfulValues(full, keys)) {
         if (old.examineConfig(text, file).problems.length > 0) continue;

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -10,9 +10,10 @@ import { faultsOf } from '../harness/interfaces/json-schema.js';
 import { readPage } from '../harness/interfaces/metrics-page.js';
 import { figure } from '../harness/figure.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { describeEachRelease, isAtLeast, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
 import { until } from '../harness/until.js';
+import { expectOnlyIntended } from './breaks.js';
 import { addressOf, ask, type Cluster, type Port, type Ports, startCluster } from './surface/cluster.js';
 import { defineGatewayCases } from './surface/gateway-cases.js';
 import { connectRedis } from './surface/redis-commands.js';
@@ -27,14 +28,13 @@ const PAGES = [...GATEWAY_PAGES, '/debug/status', '/debug/sections'];
 type Nodes = Omit<Cluster, 'stop'>;
 
 /** Each version has a cluster, and its gateway stands before the cluster of the OTHER version. */
-describeEachRelease('the monitoring and protocol interfaces of the released nodes', function (release) {
+describePreviousRelease('the monitoring and protocol interfaces of the released nodes', function (release) {
   this.timeout(60_000);
-  const hasGateways = isAtLeast(release, '0.3.0');
   const roles = [
     { what: 'the stores', adminOf: ({ stores }: Nodes) => stores, seriesMin: 150, pages: PAGES },
     { what: 'an AllocSvr', adminOf: ({ alloc }: Nodes) => [alloc.admin], seriesMin: 150, pages: PAGES },
     { what: 'a gateway', adminOf: ({ gateway }: Nodes) => [gateway.admin], seriesMin: 100, pages: GATEWAY_PAGES },
-  ].slice(0, hasGateways ? undefined : -1);
+  ];
   const clusters: Cluster[] = [];
   let released: Released;
   let folder: string;
@@ -45,9 +45,8 @@ describeEachRelease('the monitoring and protocol interfaces of the released node
     released = await releasedOrSkip(this, release);
     this.timeout(START_LIMIT_MS);
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
-    const seqctl = await Seqctl.of(released.root, release);
-    const start = async (name: string, [program, other]: readonly [string, string]): Promise<Cluster> => {
-      const gatewayProgram = hasGateways ? other : undefined;
+    const seqctl = await Seqctl.of(released.root);
+    const start = async (name: string, [program, gatewayProgram]: readonly [string, string]): Promise<Cluster> => {
       const cluster = await startCluster(join(folder, name), { seqctl, program, gatewayProgram });
       clusters.push(cluster);
       return cluster;
@@ -57,7 +56,7 @@ describeEachRelease('the monitoring and protocol interfaces of the released node
     old = { ...older, gateway: newer.gateway };
     today = { ...newer, gateway: older.gateway };
     await Promise.all([old.alloc, today.alloc].map(use));
-    if (hasGateways) await Promise.all([old.gateway, today.gateway].map(use));
+    await Promise.all([old.gateway, today.gateway].map(use));
   });
   after(async () => {
     await Promise.all(clusters.map(({ stop }) => stop()));
@@ -78,12 +77,12 @@ describeEachRelease('the monitoring and protocol interfaces of the released node
     await client.advance(1n, 50n);
     for (const path of ['/v1/uids/1', '/v1/uids/x']) await ask(http, { path });
     await ask(http, { method: 'POST', path: '/v1/uids/1:next', body: {} });
-    if (!hasGateways) return;
     const connection = connectRedis(redis);
     await Promise.all(connection.pipeline(['INCR a', 'QUIT']));
   }
 
   it('keeps every released metric, with its type and its series', async function () {
+    const lost: string[] = [];
     for (const { what, adminOf, seriesMin } of roles) {
       const [before = [], now = []] = await Promise.all([old, today].map((nodes) => seriesOf(adminOf(nodes))));
       figure(this, `${before.length} series of ${what}`);
@@ -93,11 +92,9 @@ describeEachRelease('the monitoring and protocol interfaces of the released node
           'gauge seqsvr_raft_peer_lag_entries{peer=""}',
           'gauge seqsvr_certificate_left_seconds{certificate="listen"}',
         ]);
-      expect(
-        before.filter((one) => !now.includes(one)),
-        what,
-      ).to.deep.equal([]);
+      lost.push(...before.filter((one) => !now.includes(one)).map((one) => `${what}: ${one}`));
     }
+    expectOnlyIntended('metrics', lost);
   });
 
   it('exports every metric that released alerts, rules and dashboards use', async function () {
@@ -129,7 +126,7 @@ describeEachRelease('the monitoring and protocol interfaces of the released node
     const { schemas } = described.components;
     const requests = requestsOf(described);
     figure(this, `${requests.length} requests`);
-    for (const { http } of hasGateways ? [today.alloc, today.gateway, old.gateway] : [today.alloc]) {
+    for (const { http } of [today.alloc, today.gateway, old.gateway]) {
       for (const { what, question, schema } of requests) {
         const { status, text } = await ask(http, question);
         expect([status, faultsOf(JSON.parse(text), schema, schemas)], `${what}: ${text}`).to.deep.equal([200, []]);
@@ -155,18 +152,20 @@ describeEachRelease('the monitoring and protocol interfaces of the released node
     }
   });
 
-  if (hasGateways) defineGatewayCases(release, () => ({ released, old, today }));
+  defineGatewayCases(() => ({ released, old, today }));
 
   it('keeps every documented log event, with its fields', function () {
     const before = eventsIn(released.root);
     const now = eventsIn(projectRoot);
     figure(this, `${before.size} events`);
     expect(before.size).to.be.greaterThan(80);
-    for (const [event, { level, fields }] of before) {
-      expect(now.get(event)?.fields, event).to.include.members(fields);
-      // What was shown by default still is.
-      if (level !== 'debug') expect(now.get(event)?.level, event).not.to.equal('debug');
-    }
+    const lost = [...before].flatMap(([event, { level, fields }]) => {
+      const kept = now.get(event);
+      if (kept === undefined) return [`${event} is gone`];
+      const hidden = level !== 'debug' && kept.level === 'debug' ? [`${event} is no longer logged by default`] : [];
+      return [...hidden, ...fields.filter((one) => !kept.fields.includes(one)).map((one) => `${event}.${one} is gone`)];
+    });
+    expectOnlyIntended('events', lost);
   });
 
   it('keeps every service, method, message and field of the gRPC protocol', () => {
@@ -225,7 +224,7 @@ interface LogEvent {
 
 /** Every event that the manual lists, by component and name. */
 function eventsIn(root: string): ReadonlyMap<string, LogEvent> {
-  const page = ['docs/reference/events.md', 'docs/events.md'].map((path) => join(root, path)).find(existsSync)!;
+  const page = join(root, 'docs/reference/events.md');
   const parts = readFileSync(page, 'utf8').split(/^## .*: component `(\w+)`$/m);
   const events = parts.flatMap((rows, at): [string, LogEvent][] =>
     [...rows.matchAll(/^\| `(\w+)` \| (\w+) \| .* \| (.*) \|$/gm)].map(([, event = '', level = '', fields = '']) => [

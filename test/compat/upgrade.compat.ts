@@ -13,8 +13,7 @@ import { figure } from '../harness/figure.js';
 import { FollowLoad, OPEN_WRITES } from '../harness/load/follow-load.js';
 import {
   clientOf,
-  describeMixedCluster,
-  hasKeys,
+  describePreviousRelease,
   isOfLowerLevel,
   type Released,
   releasedOrSkip,
@@ -47,7 +46,7 @@ interface Level {
  * One story on one cluster, by the steps of docs/operations/upgrade.md.
  * Clients of both versions call on the same uids all the time.
  */
-describeMixedCluster('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
+describePreviousRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
   this.timeout(1_800_000);
   this.bail(true);
   /**
@@ -77,11 +76,11 @@ describeMixedCluster('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under loa
     const uids = Array.from({ length: count }, (_, at) =>
       BigInt(Math.floor((at * SECTIONS) / count) * UIDS_PER_SECTION),
     );
-    const keys = keysAsUids(hasKeys(release) ? BUSY_KEYS : 0);
+    const keys = keysAsUids(BUSY_KEYS);
     const options = { clients: { released: releasedClient, this: thisClient }, endpoints: cluster.endpoints };
     load = await CallLoad.start({ ...options, pattern: EVERY_CLIENT, uids: [...uids, ...keys], history });
     await load.whileResting(() => load.sweep(quietUids));
-    if (hasKeys(release)) readers = await FollowLoad.start({ ...options, usage: OPEN_WRITES });
+    readers = await FollowLoad.start({ ...options, usage: OPEN_WRITES });
     await pause(QUIET_MS);
   });
 
@@ -101,26 +100,21 @@ describeMixedCluster('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under loa
     await measured(this, async () => {
       await replaceStores(newer);
       if (isOfLowerLevel(release)) await expectHeldBack(cluster.allocNames);
-      // A key that 0.1.0 does not know.
-      for (const name of cluster.allocNames)
-        cluster.editConfig(name, (file) => ({ ...file, cluster: cluster.clusterId }));
       await drainAndReplaceAllocs(newer);
       await seqctl(newer, 'cluster', 'version');
     });
     expect((await level()).level).to.equal(release.level);
-    // A large key gets a ceiling of its own only at a level at which the released stores can read it.
-    if (hasKeys(release)) await withLargeKey((key) => key.advance(LARGE_SEQ));
+    await withLargeKey((key) => key.advance(LARGE_SEQ));
     await seqctl(newer, 'cluster', 'level', 'hold', '--reason', 'a week of trial');
   });
 
   it('rolls back before the level rises, without a failed call or a jump', async function () {
     await measured(this, async () => {
-      for (const name of cluster.allocNames) cluster.editConfig(name, (file) => ({ ...file, cluster: undefined }));
       await drainAndReplaceAllocs(older);
       await replaceStores(older);
       await seqctl(older, 'cluster', 'version');
     });
-    if (hasKeys(release)) expectSeq(await withLargeKey((key) => key.next()), LARGE_SEQ + 1n);
+    expectSeq(await withLargeKey((key) => key.next()), LARGE_SEQ + 1n);
   });
 
   if (isOfLowerLevel(release)) {
@@ -141,23 +135,21 @@ describeMixedCluster('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under loa
           /ended with 2: .*(use the version that wrote it|start a newer one)/s,
         );
         expect(await refusalOf('alloc-1')).to.match(
-          /ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs /s,
+          /ended with 6: .*the cluster has risen to level \d+, and alloc-1 knows /s,
         );
       });
     });
   }
 
-  if (hasKeys(release)) {
-    it('kept writes open across every restart, and no follower missed a record', async function () {
-      const { recordCount, rollbackCount, failures, missed } = await readers!.finish();
-      figure(
-        this,
-        `${recordCount} writes, ${rollbackCount} rolled back, ${failures.length} failures, ${missed.length} missed`,
-      );
-      expect([failures.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
-      expect(rollbackCount).to.be.within(1, recordCount - 1);
-    });
-  }
+  it('kept writes open across every restart, and no follower missed a record', async function () {
+    const { recordCount, rollbackCount, failures, missed } = await readers!.finish();
+    figure(
+      this,
+      `${recordCount} writes, ${rollbackCount} rolled back, ${failures.length} failures, ${missed.length} missed`,
+    );
+    expect([failures.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
+    expect(rollbackCount).to.be.within(1, recordCount - 1);
+  });
 
   it('returned unique, ordered numbers, and no store diverged or was quarantined', async function () {
     await load.close();

@@ -1,18 +1,11 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { describeEachRelease, hasKeys, releasedOrSkip } from '../harness/releases/released.js';
+import { describePreviousRelease, releasedOrSkip } from '../harness/releases/released.js';
 import { drainAndReplaceAllocs, follow, replaceStores, type Roll, rollOut } from '../harness/cluster/rolling.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { scaled } from '../harness/slowdown.js';
 import { RESTART, rollOutTypo, underLoad } from './procedures.js';
-
-/**
- * An AllocSvr of 0.2.0 does not hand over its open writes, so readers wait for the default write timeout with its
- * margins, and a second.
- */
-const OLD_READER_DELAY_MAX_MS = 12_000 + scaled(1_000);
 
 /** `npm run test:procedures`. Every node has default settings. */
 describe("the manual's procedures under load", function () {
@@ -76,41 +69,36 @@ describe("the manual's procedures under load", function () {
   });
 });
 
-describeEachRelease(
-  "the manual's procedures under load",
-  function (release) {
-    this.timeout(600_000);
-    const limits = release.version === '0.2.0' ? { readerDelayMaxMs: OLD_READER_DELAY_MAX_MS } : {};
-    let older: Roll | undefined;
-    let hasFailed = false;
+describePreviousRelease("the manual's procedures under load", function (release) {
+  this.timeout(600_000);
+  let older: Roll | undefined;
+  let hasFailed = false;
 
-    before(async function () {
-      const { main } = await releasedOrSkip(this, release);
-      older = { cluster: await TestCluster.start({ program: main }), program: main };
-    });
+  before(async function () {
+    const { main } = await releasedOrSkip(this, release);
+    older = { cluster: await TestCluster.start({ program: main }), program: main };
+  });
 
-    afterEach(function () {
-      hasFailed ||= this.currentTest?.state === 'failed';
-    });
+  afterEach(function () {
+    hasFailed ||= this.currentTest?.state === 'failed';
+  });
 
-    after(() => older?.cluster.dispose({ keep: hasFailed }));
+  after(() => older?.cluster.dispose({ keep: hasFailed }));
 
-    const procedure = (title: string, act: (roll: Roll) => Promise<void>): void =>
-      void it(title, () => underLoad(older!, () => act(older!), limits));
+  const procedure = (title: string, act: (roll: Roll) => Promise<void>): void =>
+    void it(title, () => underLoad(older!, () => act(older!)));
 
-    procedure('stops at the first AllocSvr with a bad config', (roll) => rollOutTypo(roll, ['alloc-1', 'alloc-2']));
+  procedure('stops at the first AllocSvr with a bad config', (roll) => rollOutTypo(roll, ['alloc-1', 'alloc-2']));
 
-    procedure('upgrades and rolls back', async (roll) => {
-      await replaceStores({ ...roll, program: PROGRAM });
-      await drainAndReplaceAllocs({ ...roll, program: PROGRAM });
-      await drainAndReplaceAllocs(roll);
-      await replaceStores(roll);
-    });
+  procedure('upgrades and rolls back', async (roll) => {
+    await replaceStores({ ...roll, program: PROGRAM });
+    await drainAndReplaceAllocs({ ...roll, program: PROGRAM });
+    await drainAndReplaceAllocs(roll);
+    await replaceStores(roll);
+  });
 
-    procedure('removes an AllocSvr', (roll) => removeAlloc(roll, 'alloc-3'));
-  },
-  hasKeys,
-);
+  procedure('removes an AllocSvr', (roll) => removeAlloc(roll, 'alloc-3'));
+});
 
 /** Afterwards nobody waits for it. */
 async function removeAlloc(roll: Roll, name: string): Promise<void> {

@@ -21,7 +21,7 @@ import {
   untilReady,
   WAIT_LIMIT_MS,
 } from './operator.js';
-import { LAST_RELEASE, RELEASE_0_3 } from './settings.js';
+import { PREVIOUS_RELEASE } from '../harness/releases/released.js';
 
 const STORES_FIRST = ['store', 'store', 'store', 'alloc', 'alloc', 'alloc'];
 const BALANCER_ADDRESS = '10.20.0.1';
@@ -260,23 +260,18 @@ describe('chart:', function () {
 describe('another installation of the chart:', function () {
   this.timeout(CASE_LIMIT_MS);
 
-  for (const [release, spread] of [
-    [RELEASE_0_3, '=required'],
-    [LAST_RELEASE, '=machines'],
-  ] as const) {
-    it(`upgrades from ${release.version} with one command`, async function () {
-      const cluster = await emptyCluster();
-      const released = await provide(this, cluster, release);
-      const install = procedureOf('Install').replace('deploy/helm', `${released}/helm`).replace('=machines', spread);
-      await cluster.run(install.replace('--wait', ''));
-      await untilReady(cluster, 6);
-      await cluster.run(`${procedureOf('Connect an application')}\nseqctl cluster can-stop seqsvr-store-0 --wait`);
-      expect(tagsOf(cluster)).to.deep.equal([release.version]);
-      const caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], tls: applicationTls(cluster) } as const;
-      await undisturbed(this, cluster, caller, () => cluster.run(procedureOf('Upgrade', { VERSION: 'next' })));
-      expect(tagsOf(cluster)).to.deep.equal(['next']);
-    });
-  }
+  it(`upgrades from ${PREVIOUS_RELEASE.version} with one command`, async function () {
+    const cluster = await emptyCluster();
+    const released = await provide(this, cluster, PREVIOUS_RELEASE);
+    const install = procedureOf('Install').replace('deploy/helm', `${released}/helm`);
+    await cluster.run(install.replace('--wait', ''));
+    await untilReady(cluster, 6);
+    await cluster.run(`${procedureOf('Connect an application')}\nseqctl cluster can-stop seqsvr-store-0 --wait`);
+    expect(tagsOf(cluster)).to.deep.equal([PREVIOUS_RELEASE.version]);
+    const caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], tls: applicationTls(cluster) } as const;
+    await undisturbed(this, cluster, caller, () => cluster.run(procedureOf('Upgrade', { VERSION: 'next' })));
+    expect(tagsOf(cluster)).to.deep.equal(['next']);
+  });
 
   it('works on machines without zones, and is removed within 90 s although a store is down', async () => {
     const cluster = await emptyCluster();

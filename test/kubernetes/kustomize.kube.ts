@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse, stringify } from 'yaml';
-import type { Release } from '../harness/releases/released.js';
+import { PREVIOUS_RELEASE } from '../harness/releases/released.js';
 import { pause, until } from '../harness/until.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
@@ -18,10 +18,8 @@ import {
   untilReady,
   WAIT_LIMIT_MS,
 } from './operator.js';
-import { LAST_RELEASE, RELEASE_0_2, RELEASE_0_3 } from './settings.js';
 
-/** AllocSvrs of 0.2.0 do not hand over their open writes, so readers wait for the write timeout after a move. */
-const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], readerDelayMaxMs: 30_000 };
+const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'] };
 const SEQCTL = 'kubectl exec deployment/seqctl -- seqctl';
 const STRATEGIES = "kubectl get statefulsets --output 'jsonpath={.items[*].spec.updateStrategy.type}'";
 
@@ -34,32 +32,28 @@ describe('kustomize:', function () {
     await cluster.run('kubectl config set-context --current --namespace seqsvr');
   });
 
-  it(`upgrades ${RELEASE_0_2.version} by an apply that prunes, and rolls back`, async function () {
-    const old = await install(this, RELEASE_0_2, 'kubectl apply');
+  it(`upgrades ${PREVIOUS_RELEASE.version} by an apply that prunes, and rolls back`, async function () {
+    const old = await install(this, 'kubectl apply');
     const pruning = (folder: string): string =>
       procedureOf('With kustomize', { OVERLAY: folder }).replace(
         '"$OVERLAY"',
         '"$OVERLAY" --prune --all --prune-allowlist core/v1/ConfigMap',
       );
     await undisturbed(this, cluster, CALLER, () => cluster.run(pruning('deploy/k8s/base')));
-    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(RELEASE_0_2.version);
-    // AllocSvrs before 0.4.0 do not wait for DNS caches.
-    cluster.dnsCacheMs = 0;
+    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(PREVIOUS_RELEASE.version);
     await undisturbed(this, cluster, CALLER, () => cluster.run(pruning(old)));
     const { stdout } = await cluster.attempt(`${SEQCTL} cluster version`);
     expect(
-      stdout.split('\n').filter((line) => /^(store|alloc)-/.test(line) && line.includes(RELEASE_0_2.version)),
+      stdout.split('\n').filter((line) => /^(store|alloc)-/.test(line) && line.includes(PREVIOUS_RELEASE.version)),
     ).to.have.length(6);
   });
 
-  for (const release of [RELEASE_0_3, LAST_RELEASE]) {
-    it(`upgrades ${release.version} by a server-side apply followed by rollout.sh`, async function () {
-      await install(this, release, 'kubectl apply --server-side');
-      const upgrade = 'kubectl apply --server-side -k deploy/k8s/base; deploy/rollout.sh seqsvr';
-      await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, () => cluster.run(upgrade));
-      expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(release.version);
-    });
-  }
+  it(`upgrades ${PREVIOUS_RELEASE.version} by a server-side apply followed by rollout.sh`, async function () {
+    await install(this, 'kubectl apply --server-side');
+    const upgrade = 'kubectl apply --server-side -k deploy/k8s/base; deploy/rollout.sh seqsvr';
+    await undisturbed(this, cluster, CALLER, () => cluster.run(upgrade));
+    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(PREVIOUS_RELEASE.version);
+  });
 
   it('runs the overlay with TLS, and its backup', async () => {
     await cluster.run(
@@ -79,7 +73,7 @@ describe('kustomize:', function () {
     const config = parse(readFileSync(file, 'utf8'));
     const [{ address: advertise, peerAddress: peerAdvertise }, ...members] = config.members;
     writeFileSync(file, stringify({ ...config, nodeId: undefined, join: true, advertise, peerAdvertise, members }));
-    await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, async () => {
+    await undisturbed(this, cluster, CALLER, async () => {
       await cluster.run('kubectl delete pvc/data-store-0 pod/store-0');
       await until('the empty store runs', WAIT_LIMIT_MS, () => runningStores(cluster).length === 3 || undefined);
       const repair = procedureOf('A lost volume with kustomize', { OVERLAY: 'joining' });
@@ -104,14 +98,13 @@ describe('kustomize:', function () {
     expect(await until('the store exits', WAIT_LIMIT_MS, () => store.exitCode)).to.equal(0);
   });
 
-  for (const [name, release, flags] of [
-    ['dev', RELEASE_0_2, ''],
-    ['prod', RELEASE_0_2, '--server-side'],
-    ['tls', RELEASE_0_2, ''],
-    ['prod', RELEASE_0_3, ''],
+  for (const [name, flags] of [
+    ['dev', ''],
+    ['prod', '--server-side'],
+    ['tls', ''],
   ] as const) {
-    it(`applies the overlay ${name} over that of ${release.version} ${flags}`.trim(), async function () {
-      const released = await provide(this, cluster, release);
+    it(`applies the overlay ${name} over that of ${PREVIOUS_RELEASE.version} ${flags}`.trim(), async function () {
+      const released = await provide(this, cluster, PREVIOUS_RELEASE);
       // No pod needs to run, and the Prometheus operator's kind is unknown here.
       const apply = (folder: string): string =>
         `kubectl kustomize '${folder}/k8s/overlays/${name}' | awk ` +
@@ -134,10 +127,10 @@ describe('kustomize:', function () {
     });
   }
 
-  /** Applies the base of a release, and returns the overlay once it serves. */
-  async function install(context: Mocha.Context, release: Release, apply: string): Promise<string> {
-    const resources = [`../${await provide(context, cluster, release)}/k8s/base`];
-    const old = overlay('old', { resources, images: [{ name: 'seqsvr', newTag: release.version }] });
+  /** Applies the base of the previous release, and returns the overlay once it serves. */
+  async function install(context: Mocha.Context, apply: string): Promise<string> {
+    const resources = [`../${await provide(context, cluster, PREVIOUS_RELEASE)}/k8s/base`];
+    const old = overlay('old', { resources, images: [{ name: 'seqsvr', newTag: PREVIOUS_RELEASE.version }] });
     await cluster.run(`${apply} -k ${old}`);
     await untilReady(cluster, 6);
     // Answers from before the pods existed have then expired.

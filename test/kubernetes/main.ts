@@ -5,12 +5,12 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { passedCasesOf } from '../harness/passed-cases.js';
-import { releasedProgram, sourceOf } from '../harness/releases/released.js';
+import { PREVIOUS_RELEASE, releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import { parseShard } from '../harness/shard.js';
 import { exitCodeOf } from './cluster/container.js';
-import { LOGS_VARIABLE, RELEASE_0_2, RELEASE_0_3, LAST_RELEASE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.js';
+import { LOGS_VARIABLE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.js';
 // The suite's namespace has no loopback address at first, so it takes the measurement from here.
 import '../harness/slowdown.js';
 
@@ -64,8 +64,7 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   // The build needs a registry, which the suite cannot reach.
-  if (!values.short)
-    for (const release of [RELEASE_0_2, RELEASE_0_3, LAST_RELEASE]) await releasedProgram(sourceOf(release));
+  if (!values.short) await releasedProgram(sourceOf(PREVIOUS_RELEASE));
 
   const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
   const texts = values.short ? SHORT_CASES : values.only;

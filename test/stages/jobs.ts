@@ -1,5 +1,5 @@
 // Builds the kinds of job that both the release and the soak have.
-import { isAtLeast, isNewestOfLevel, type Release } from '../harness/releases/released.js';
+import { isAtLeast, PREVIOUS_RELEASE, type Release } from '../harness/releases/released.js';
 import { type FileJob, files, type Job, script, type ScriptJob } from './stage.js';
 
 /** The minutes of a job, and the cores that it uses. */
@@ -53,24 +53,27 @@ export function simulation(
   );
 }
 
-/** The files of `npm run compat` that open a release's stored data. */
-export const DATA_FILES = 'data,dev,keys';
+/** The files of `npm run compat` that open a release's data directories and snapshots. */
+export const DATA_FILES = 'data,dev,keys,snapshots';
 
 export function compatJobs(release: Release): { readonly serial: Job[]; readonly waiting: Waiting[] } {
   const jobOf = (names: string): Job =>
     script(`compat --release ${release.version} --files ${names}`, {
       paths: names.split(',').map((name) => `compat/${name}.compat.ts`),
     });
+  const isPrevious = release === PREVIOUS_RELEASE;
   return {
     serial: timed(jobOf, {
-      'surface-client,surface-nodes': 1,
-      [DATA_FILES]: 1,
-      ...(isNewestOfLevel(release) && { 'mixed,upgrade': 2 }),
+      [DATA_FILES]: 1.3,
+      ...(isPrevious && { 'surface-client,surface-nodes': 1, 'mixed,upgrade': 2 }),
     }),
     waiting: waiting(jobOf, {
-      'surface-chart,surface-commands,surface-config': [2, 0.8],
-      'across,backup,hosts,mark': [4, 1],
-      ...(isAtLeast(release, '0.4.0') && { libraries: [5.5, 1] }),
+      ...(isAtLeast(release, '0.5.0') && { 'hosts,mark': [2.5, 1] }),
+      ...(isPrevious && {
+        'surface-chart,surface-commands,surface-config': [2, 0.8],
+        'across,backup': [1.5, 1],
+        libraries: [5.5, 1],
+      }),
     }),
   };
 }

@@ -1,16 +1,5 @@
-import { hasKeys, RELEASES } from '../harness/releases/released.js';
-import {
-  clientsJob,
-  compatJobs,
-  guardsJob,
-  JEPSEN_SEED,
-  liveJob,
-  proceduresJob,
-  shards,
-  simulation,
-  timed,
-  waiting,
-} from './jobs.js';
+import { RELEASES } from '../harness/releases/released.js';
+import { clientsJob, compatJobs, guardsJob, JEPSEN_SEED, liveJob, shards, simulation, timed, waiting } from './jobs.js';
 import { RELEASE } from './release-stages.js';
 import { files, filterJobs, jobsOf, script, type Stage } from './stage.js';
 
@@ -62,14 +51,6 @@ const STAGES: readonly Stage[] = [
     waiting: OLDER_COMPAT.flatMap((jobs) => jobs.waiting),
   },
   {
-    name: 'procedures',
-    usesBundle: true,
-    serial: OLDER_RELEASES.filter(hasKeys).map(({ version }) => ({
-      ...proceduresJob(`--fgrep ${version}:`),
-      minutes: 1.3,
-    })),
-  },
-  {
     name: 'clients',
     usesBundle: true,
     serial: timed(clientsJob, {
@@ -94,7 +75,7 @@ const STAGES: readonly Stage[] = [
   { name: 'stores', usesBundle: true, serial: timed(clientsJob, { 'store-sends': 4 }) },
   {
     name: 'kubernetes',
-    waiting: shards('test:kubernetes', 14, {
+    waiting: shards('test:kubernetes', 12, {
       paths: ['kubernetes/chart.kube.ts', 'kubernetes/kustomize.kube.ts'],
       isResumable: true,
       minutes: 5,

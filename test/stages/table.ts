@@ -11,6 +11,7 @@ const TEXT_UNITS = [
     ...['docs', 'docs-commands', 'version', 'layers', 'line-width', 'console/overview'].map((name) => `unit/${name}`),
     'harness/layers',
     'harness/interfaces/shape',
+    'compat/unit/breaks',
     'compat/unit/formats',
     'mutants/unit/',
     'stages/',

@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
 import { EXCERPT } from '../harness/blocks.js';
-import { hasCommit, RELEASES } from '../harness/releases/released.js';
+import { hasCommit, PREVIOUS_RELEASE } from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';
 
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
@@ -32,7 +32,7 @@ const WRITTEN = PAGES.filter((page) => !GENERATED.has(page));
 const RELEASED_PATHS = [
   'OPERATIONS.md',
   'SECURITY.md',
-  ...['client', 'history-format', 'migration', 'runbooks', 'services'].map((name) => `docs/${name}.md`),
+  ...['client', 'history-format', 'migration', 'runbooks'].map((name) => `docs/${name}.md`),
 ];
 
 describe('documents', () => {
@@ -110,11 +110,11 @@ describe('documents', () => {
     expect(MANUAL).to.include.members(RELEASED_PATHS);
   });
 
-  it('keeps the anchors whose links a release prints, and no other HTML anchor', async function () {
+  it('keeps the anchors whose links the previous release prints, and no other HTML anchor', async function () {
     this.timeout(60_000);
-    for (const { version, commit } of RELEASES)
-      if (!(await hasCommit('.', commit))) skip(this, `this clone lacks the history of ${version}`);
-    const printed = new Set(RELEASES.flatMap(({ commit }) => linksPrintedBy(commit)));
+    const { version, commit } = PREVIOUS_RELEASE;
+    if (!(await hasCommit('.', commit))) skip(this, `this clone lacks the history of ${version}`);
+    const printed = new Set(linksPrintedBy(commit));
     expect(printed).to.include('docs/runbooks.md#seqsvrnoleader');
 
     const working = PAGES.flatMap((page) => headingsOf(page).map((anchor) => `${page}#${anchor}`));
@@ -128,8 +128,7 @@ describe('documents', () => {
 
   it('has every page in the index', () => {
     const links = [...textOf('docs/README.md').matchAll(/\]\(([^)#]+)/g)].map(([, path]) => join('docs', path!));
-    // docs/services.md only points to its successor.
-    expect(MANUAL.filter((page) => !links.includes(page))).to.have.members(['docs/README.md', 'docs/services.md']);
+    expect(MANUAL.filter((page) => !links.includes(page))).to.have.members(['docs/README.md']);
   });
 
   it('has every example in the index of examples', () => {

@@ -1,8 +1,7 @@
-import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, delimiter, join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
-import { isAtLeast, type Release } from '../../harness/releases/released.js';
 
 const PROGRAMS = join(projectRoot, 'test', 'compat', 'programs');
 /** The version that an application had installed at the time of release 0.4.0. */
@@ -17,8 +16,8 @@ export interface Language {
   readonly tool: string;
   /** How long a program keeps a fast machine busy before its first answer, if that is long. */
   readonly startMs?: number;
-  /** Builds the programs for `release` in the new `folder` with the library of `checkout`. Returns their commands. */
-  readonly build: (checkout: string, folder: string, release: Release) => Promise<Command[]>;
+  /** Builds the programs in the new `folder` with the library of `checkout`. Returns their commands. */
+  readonly build: (checkout: string, folder: string) => Promise<Command[]>;
 }
 
 /** Each program gets its library through the language's package manager, under the released name. */
@@ -28,48 +27,46 @@ export const LANGUAGES: readonly Language[] = [
   { name: 'Java', tool: 'mvn', startMs: 1_000, build: buildJava },
 ];
 
-/** The frozen programs, each with the release that it was written for. Go has no program for callbacks. */
+/** The frozen programs. Go has no program for callbacks. */
 const FROZEN = [
-  { since: '0.4.0', go: 'program', python: 'program.py', java: 'Program' },
-  { since: '0.4.0', brokenIn: '0.5.0', python: 'callbacks.py', java: 'Callback' },
-  { since: '0.5.0', go: 'program/failover', python: 'failover.py', java: 'Failover' },
-  { since: '0.6.0', go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
-  { since: '0.7.0', go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
-  { since: '0.8.0', go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
-  { since: '0.9.0', go: 'program/sharing', python: 'sharing.py', java: 'Sharing' },
-  { since: '0.10.0', go: 'program/many', python: 'many.py', java: 'Many' },
+  { go: 'program', python: 'program.py', java: 'Program' },
+  { python: 'callbacks.py', java: 'Callback' },
+  { go: 'program/failover', python: 'failover.py', java: 'Failover' },
+  { go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
+  { go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
+  { go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
+  { go: 'program/sharing', python: 'sharing.py', java: 'Sharing' },
+  { go: 'program/many', python: 'many.py', java: 'Many' },
 ];
 
-function programsOf(release: Release, language: 'go' | 'python' | 'java'): string[] {
-  const working = FROZEN.filter(({ since, brokenIn }) => isAtLeast(release, since) && release.version !== brokenIn);
-  return working.flatMap((program) => program[language] ?? []);
+function programsOf(language: 'go' | 'python' | 'java'): string[] {
+  return FROZEN.flatMap((program) => program[language] ?? []);
 }
 
-async function buildGo(checkout: string, folder: string, release: Release): Promise<Command[]> {
+async function buildGo(checkout: string, folder: string): Promise<Command[]> {
   cpSync(join(PROGRAMS, 'go'), folder, { recursive: true });
   const go = (...args: string[]) => run(['go', ...args], { cwd: folder, env: QUICK_GO });
   await go('mod', 'init', 'program');
   await go('mod', 'edit', '-require', 'seqsvr@v0.0.0', '-replace', `seqsvr=${join(checkout, 'clients', 'go')}`);
   await go('mod', 'tidy');
-  const packages = programsOf(release, 'go');
+  const packages = programsOf('go');
   await go('vet', ...packages);
   await go('build', '-o', 'bin/', ...packages);
   return packages.map((name) => [join(folder, 'bin', basename(name))]);
 }
 
-async function buildPython(checkout: string, folder: string, release: Release): Promise<Command[]> {
+async function buildPython(checkout: string, folder: string): Promise<Command[]> {
   const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
   await run(['python3', '-m', 'pip', 'install', ...flags, REDIS_PY, join(checkout, 'clients', 'python')]);
-  const files = programsOf(release, 'python');
+  const files = programsOf('python');
   return files.map((file) => ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', file)]);
 }
 
 /** Builds library and program as two modules, so that nothing is installed in the user's Maven repository. */
-async function buildJava(checkout: string, folder: string, release: Release): Promise<Command[]> {
+async function buildJava(checkout: string, folder: string): Promise<Command[]> {
   const [library, program] = [join(folder, 'library'), join(folder, 'program')];
   cpSync(join(checkout, 'clients', 'java'), library, { recursive: true });
   cpSync(join(PROGRAMS, 'java'), program, { recursive: true });
-  for (const { since, java } of FROZEN) if (!isAtLeast(release, since)) rmSync(join(program, `${java}.java`));
   writeFileSync(
     join(folder, 'pom.xml'),
     `<project>
@@ -83,6 +80,6 @@ async function buildJava(checkout: string, folder: string, release: Release): Pr
   const env = { MAVEN_OPTS: [process.env['MAVEN_OPTS'] ?? '', ...QUICK_JVM].join(' ') };
   await run(['mvn', ...flags, 'compile', MAVEN_CLASS_PATH], { cwd: folder, env });
   const classPath = [join(program, 'target', 'classes'), readFileSync(join(program, 'jars'), 'utf8').trim()];
-  const classes = programsOf(release, 'java');
+  const classes = programsOf('java');
   return classes.map((name) => ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), name]);
 }

@@ -1,5 +1,3 @@
-import { isAtLeast, type Release } from '../../harness/releases/released.js';
-
 /** Settings of the chart, as in a values file. */
 export type Values = Readonly<Record<string, unknown>>;
 
@@ -12,7 +10,12 @@ export const BASE: Values = {
 };
 
 function placementOf(name: string): Values {
-  return { nodeSelector: { pool: name }, tolerations: [{ key: name, operator: 'Exists' }] };
+  return {
+    nodeSelector: { pool: name },
+    tolerations: [{ key: name, operator: 'Exists' }],
+    podAnnotations: { team: name },
+    podLabels: { tier: name },
+  };
 }
 
 function nodeOf(name: string): Values {
@@ -21,12 +24,11 @@ function nodeOf(name: string): Values {
     spread: 'required',
     resources: { requests: { cpu: '3', memory: '3Gi' }, limits: { memory: '5Gi' } },
     priorityClassName: `${name}-first`,
-    podAnnotations: { team: name },
   };
 }
 
-/** Changes of BASE. Between them they set every value of 0.3.0, each where no other value hides its effect. */
-const CHANGES: Readonly<Record<string, Values>> = {
+/** Changes of BASE. Between them they set every released value, each where no other value hides its effect. */
+export const CHANGES: Readonly<Record<string, Values>> = {
   'sizes, places and names': {
     clusterId: '7a2e4c6f8091b3d5e7f9a1c3b5d70246',
     image: {
@@ -36,10 +38,12 @@ const CHANGES: Readonly<Record<string, Values>> = {
       pullSecrets: [{ name: 'login' }],
     },
     clusterDomain: 'east.example',
+    updateStrategy: 'OnDelete',
     store: {
       ...nodeOf('stores'),
       replicas: 5,
       initialReplicas: 3,
+      terminationGracePeriodSeconds: 600,
       join: [1],
       config: { lease: '5s' },
       storage: { size: '20Gi', className: 'fast' },
@@ -48,7 +52,7 @@ const CHANGES: Readonly<Record<string, Values>> = {
     gateway: {
       ...nodeOf('gateways'),
       replicas: 3,
-      service: { type: 'LoadBalancer', annotations: { internal: 'yes' } },
+      service: { type: 'LoadBalancer', annotations: { internal: 'yes' }, externalTrafficPolicy: 'Local' },
       hosts: ['ids.example.net', '203.0.113.7'],
       advertise: 'front.example.net:7091',
       config: { limits: { operationsPerSecond: 100 } },
@@ -57,6 +61,7 @@ const CHANGES: Readonly<Record<string, Values>> = {
     tls: {
       issuers: { callers: { kind: 'ClusterIssuer', name: 'callers' }, peers: { name: 'peers', group: 'example.net' } },
       tokensSecret: 'tokens',
+      trustBundles: { callers: 'caller-roots', peers: 'peer-roots' },
     },
     seqctl: { ...placementOf('tools'), imageTag: 'newer', mountBackups: true },
     backup: { ...placementOf('backups'), schedule: '5 4 * * *', keep: 7, storage: { size: '9Gi', className: 'cold' } },
@@ -69,7 +74,8 @@ const CHANGES: Readonly<Record<string, Values>> = {
     monitoring: { set: 'east', interval: '1m', labels: { prometheus: 'main' } },
   },
   'own Secrets, an own claim and maintenance': {
-    store: { maintenance: true },
+    openShift: true,
+    store: { maintenance: true, spread: 'machines' },
     tls: {
       mode: 'secret',
       secrets: { store: 'a', 'store-peer': 'b', alloc: 'c', gateway: 'd', admin: 'e', monitor: 'f' },
@@ -85,33 +91,3 @@ const CHANGES: Readonly<Record<string, Values>> = {
     monitoring: { enabled: false },
   },
 };
-
-/** The values that 0.4.0 added, by the change that they extend. */
-const CHANGES_SINCE_0_4: Readonly<Record<string, Values>> = {
-  'sizes, places and names': {
-    updateStrategy: 'OnDelete',
-    store: { podLabels: { tier: 'stores' } },
-    alloc: { podLabels: { tier: 'allocs' } },
-    gateway: { podLabels: { tier: 'gateways' }, service: { externalTrafficPolicy: 'Local' } },
-    tls: { trustBundles: { callers: 'caller-roots', peers: 'peer-roots' } },
-    seqctl: { podLabels: { tier: 'tools' }, podAnnotations: { team: 'tools' } },
-    backup: { podLabels: { tier: 'backups' }, podAnnotations: { team: 'backups' } },
-  },
-  'own Secrets, an own claim and maintenance': { openShift: true, store: { spread: 'machines' } },
-};
-
-const CHANGES_SINCE_0_5: Readonly<Record<string, Values>> = {
-  'sizes, places and names': { store: { terminationGracePeriodSeconds: 600 } },
-};
-
-/** The changes that set every value of a release. Each is a list of values files, which Helm merges. */
-export function changesOf(release: Release): (readonly [what: string, files: readonly Values[]])[] {
-  const added = [
-    isAtLeast(release, '0.4.0') ? CHANGES_SINCE_0_4 : {},
-    isAtLeast(release, '0.5.0') ? CHANGES_SINCE_0_5 : {},
-  ];
-  return Object.entries(CHANGES).map(([what, values]) => [
-    what,
-    [values, ...added.map((changes) => changes[what] ?? {})],
-  ]);
-}

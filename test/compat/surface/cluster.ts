@@ -55,8 +55,8 @@ export interface ClusterOptions {
   readonly seqctl: Seqctl;
   /** The main.js of the stores and the AllocSvr. */
   readonly program: string;
-  /** The main.js of the gateway. Without it, no gateway runs and the Redis port stays closed, as before 0.3.0. */
-  readonly gatewayProgram: string | undefined;
+  /** The main.js of the gateway. */
+  readonly gatewayProgram: string;
 }
 
 /** Starts a cluster with what `init` writes into the new folder `folder`. Resolves once all nodes serve. */
@@ -84,14 +84,11 @@ export async function startCluster(folder: string, options: ClusterOptions): Pro
   const peerPorts = new Map(listen.map((port, at) => [port + PEER_PORT_OFFSET, peers[at]!]));
   for (const [at, name] of STORES.entries())
     setPorts(join(out, `${name}.yaml`), { peerPorts, added: { adminListen: portOf(admin[at]) } });
-  const redis = gatewayProgram === undefined ? {} : { redisListen: alloc.redis };
-  const added = { adminListen: alloc.admin, httpListen: alloc.http, ...redis };
+  const added = { adminListen: alloc.admin, httpListen: alloc.http, redisListen: alloc.redis };
   setPorts(join(out, `${ALLOC}.yaml`), { peerPorts, added });
   const programs = new Map([...STORES, ALLOC].map((name) => [name, program]));
-  if (gatewayProgram !== undefined) {
-    await writeGateway(out, { seqctl, ports: gateway, endpoint: alloc.grpc });
-    programs.set(GATEWAY, gatewayProgram);
-  }
+  await writeGateway(out, { seqctl, ports: gateway, endpoint: alloc.grpc });
+  programs.set(GATEWAY, gatewayProgram);
   return { stores: admin.map((port) => portOf(port)), alloc, gateway, stop: await start(folder, programs) };
 }
 

@@ -1,6 +1,5 @@
 import { stringify } from 'yaml';
 import type { ConfigKey } from '../../../src/config/keys.js';
-import { hasKeys, isAtLeast, type Release } from '../../harness/releases/released.js';
 
 /** Below everything that a value may be at its least: an election of 3ms lets a lease be 50ms. */
 const STORE = {
@@ -17,6 +16,8 @@ const STORE = {
   lease: '9s',
   drift: '2%',
   leaseMargin: '200ms',
+  keySlots: 1_024,
+  writeTimeout: '20s',
   raiseBy: 7,
   keepLogEntries: 8,
   awaitAllocs: 9,
@@ -73,21 +74,12 @@ export interface FullConfig {
 }
 
 /** Files with every key that the release knows, each with a value that is not its default where it can have one. */
-export function fullConfigsOf(release: Release): readonly FullConfig[] {
-  const store = hasKeys(release) ? { ...STORE, keySlots: 1_024, writeTimeout: '20s' } : STORE;
-  const alloc = hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC;
-  const since04 = isAtLeast(release, '0.4.0') ? { redisIgnoreExpire: true } : {};
-  return [
-    { ...store, nodeId: 1, ...(isAtLeast(release, '0.5.0') ? { standbys: ['alloc-1', 'alloc-2'] } : {}) },
-    { ...store, join: true },
-    ...(isAtLeast(release, '0.3.0')
-      ? [
-          { ...alloc, redisListen: GATEWAY.redisListen, ...since04 },
-          { ...GATEWAY, ...since04 },
-        ]
-      : [alloc]),
-  ];
-}
+export const FULL_CONFIGS: readonly FullConfig[] = [
+  { ...STORE, nodeId: 1, standbys: ['alloc-1', 'alloc-2'] },
+  { ...STORE, join: true },
+  { ...ALLOC, cluster: STORE.cluster, redisListen: GATEWAY.redisListen, redisIgnoreExpire: true },
+  { ...GATEWAY, redisIgnoreExpire: true },
+];
 
 /** Values as YAML text, by key type, that are probably mistakes. A release may have accepted them all the same. */
 const DOUBTFUL: Readonly<Record<string, readonly string[]>> = {

@@ -4,11 +4,11 @@ import { expect } from 'chai';
 import * as thisClient from '../../../src/client/client.js';
 import { figure } from '../../harness/figure.js';
 import { ReplyError } from '../../harness/interfaces/resp.js';
-import { clientOf, isAtLeast, type Release, type Released } from '../../harness/releases/released.js';
+import { clientOf, type Released } from '../../harness/releases/released.js';
 import { expectSeq } from '../../harness/expect-seq.js';
 import { addressOf, type Cluster, type Port } from './cluster.js';
 import { callEveryMethod, seqServiceOf } from './grpc-calls.js';
-import { commandsOf, connectRedis, converse, REFUSED } from './redis-commands.js';
+import { COMMANDS, connectRedis, converse, REFUSED } from './redis-commands.js';
 import { checkSubscription } from './subscriptions.js';
 
 const STABLE_LIMIT_MS = 30_000;
@@ -25,8 +25,8 @@ export interface Versions {
 }
 
 /** Adds the cases of Redis' protocol and of the gateways' gRPC port to the suite that runs these nodes. */
-export function defineGatewayCases(release: Release, versionsOf: () => Versions): void {
-  const commands = commandsOf(release);
+export function defineGatewayCases(versionsOf: () => Versions): void {
+  const commands = COMMANDS;
   let lastUid = 0;
   const unusedUid = (): number => (lastUid += UIDS_PER_USE);
 
@@ -58,20 +58,18 @@ export function defineGatewayCases(release: Release, versionsOf: () => Versions)
     for (const ports of mixedPairs(versionsOf())) await passTickets({ ...ports, uid: unusedUid() });
   });
 
-  if (isAtLeast(release, '0.4.0')) {
-    it('returns the same numbers when SEQ.RESERVE ID is resent to the other version', async () => {
-      await Promise.all(mixedPairs(versionsOf()).map((ports) => resendReserve({ ...ports, uid: unusedUid() })));
-    });
+  it('returns the same numbers when SEQ.RESERVE ID is resent to the other version', async () => {
+    await Promise.all(mixedPairs(versionsOf()).map((ports) => resendReserve({ ...ports, uid: unusedUid() })));
+  });
 
-    it('sends subscribers the same replies and messages, in RESP2 and RESP3', async () => {
-      const { old, today } = versionsOf();
-      const checks = [old.alloc, today.alloc, old.gateway, today.gateway].flatMap(({ redis }) => [
-        checkSubscription(redis, { protocol: 2, kind: 'key', name: `inbox:${unusedUid()}` }),
-        checkSubscription(redis, { protocol: 3, kind: 'uid', name: String(unusedUid()) }),
-      ]);
-      await Promise.all(checks);
-    });
-  }
+  it('sends subscribers the same replies and messages, in RESP2 and RESP3', async () => {
+    const { old, today } = versionsOf();
+    const checks = [old.alloc, today.alloc, old.gateway, today.gateway].flatMap(({ redis }) => [
+      checkSubscription(redis, { protocol: 2, kind: 'key', name: `inbox:${unusedUid()}` }),
+      checkSubscription(redis, { protocol: 3, kind: 'uid', name: String(unusedUid()) }),
+    ]);
+    await Promise.all(checks);
+  });
 
   it('returns the same response to every unary gRPC method at gateways of both versions', async function () {
     const { released, old, today } = versionsOf();

@@ -1,13 +1,25 @@
 import { connect } from 'node:tls';
 import { ReplyError, RespClient, type Value } from '../../harness/interfaces/resp.js';
-import { isAtLeast, type Release } from '../../harness/releases/released.js';
 import type { Port } from './cluster.js';
 
 /**
- * One conversation, in this order. `$key` and `$uid` are counters that take plain numbers, `$inbox` and `$user` are
- * counters that have readers, and `$ticket` is the ticket that was given last.
+ * One conversation, in this order. `$key` and `$uid` are counters that take plain numbers, `$inbox`, `$chat` and
+ * `$user` are counters that have readers, and `$ticket` is the ticket that was given last.
  */
-const COMMANDS: readonly string[] = [
+export const COMMANDS: readonly string[] = [
+  'ROLE',
+  'SEQ.RESERVE ID first_write-1 KEY $chat',
+  'SEQ.RESERVE ID first_write-1 KEY $chat',
+  'SEQ.SETTLE $ticket 1',
+  'SEQ.STABLE BLOCK 30000 KEY $chat 0',
+  `SEQ.RESERVE ID ${'a'.repeat(128)} KEY $chat`,
+  'SEQ.CANCEL $ticket',
+  'SEQ.RESERVE ID a.b KEY $chat',
+  'UNSUBSCRIBE',
+  'SEQ.RESERVE ID given-up KEY $chat',
+  'SEQ.CANCEL ID given-up KEY $chat',
+  'SEQ.STABLE BLOCK 30000 KEY $chat 2',
+  'SEQ.CANCEL ID never-sent KEY $chat',
   'PING',
   'PING hello',
   'ECHO hello',
@@ -71,36 +83,6 @@ const COMMANDS: readonly string[] = [
   'CLIENT GETNAME',
   'QUIT',
 ];
-
-/** What 0.4.0 added. `$chat` is a further counter with readers. */
-const COMMANDS_SINCE_0_4: readonly string[] = [
-  'ROLE',
-  'SEQ.RESERVE ID first_write-1 KEY $chat',
-  'SEQ.RESERVE ID first_write-1 KEY $chat',
-  'SEQ.SETTLE $ticket 1',
-  'SEQ.STABLE BLOCK 30000 KEY $chat 0',
-  `SEQ.RESERVE ID ${'a'.repeat(128)} KEY $chat`,
-  'SEQ.CANCEL $ticket',
-  'SEQ.RESERVE ID a.b KEY $chat',
-  'UNSUBSCRIBE',
-];
-
-/** What 0.5.0 added. It continues with `$chat`. */
-const COMMANDS_SINCE_0_5: readonly string[] = [
-  'SEQ.RESERVE ID given-up KEY $chat',
-  'SEQ.CANCEL ID given-up KEY $chat',
-  'SEQ.STABLE BLOCK 30000 KEY $chat 2',
-  'SEQ.CANCEL ID never-sent KEY $chat',
-];
-
-/** The conversation with all commands that the release has, except SUBSCRIBE, which has more than one reply. */
-export function commandsOf(release: Release): readonly string[] {
-  return [
-    ...(isAtLeast(release, '0.4.0') ? COMMANDS_SINCE_0_4 : []),
-    ...(isAtLeast(release, '0.5.0') ? COMMANDS_SINCE_0_5 : []),
-    ...COMMANDS,
-  ];
-}
 
 /** Commands that must stay errors, whatever their words: each would repeat numbers or mislead its caller. */
 export const REFUSED: readonly string[] = [

@@ -2,7 +2,6 @@ import { spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { projectRoot } from '../../harness/project-root.js';
-import type { Release } from '../../harness/releases/released.js';
 
 /**
  * Tests of the released transcript that hold what is promised: each command line with its exit code and its JSON. What
@@ -13,9 +12,6 @@ const PROMISED = 'seqctl |ends with 130|has exit code 3|is healthy|is degraded';
 const TALK_CHECK = /^ +if \(says !== undefined\) .*\n/m;
 /** The check that rejects added fields in JSON. A later release may add fields. */
 const ADDED_FIELDS_CHECK = /^ +\.\.\.unknown\.map.*\n/m;
-/** Up to 0.4.0, this dry run succeeded although the real command exits with 2. */
-const WRONG_VERDICT = "'member promote store-2 --dry-run', kind: 'DryRun'";
-const CORRECT_VERDICT = "'member promote store-2 --dry-run', codes: [2]";
 /** Modules that the transcript runs. They come from this build. */
 const UNDER_TEST = ['cli/main.js', 'cli/program.js', 'client/client.js'];
 export interface TranscriptRun {
@@ -27,7 +23,7 @@ export interface TranscriptRun {
 /**
  * Runs the transcript of the release in `root`, as it was written, with the program of this build. `folder` is empty.
  */
-export function runTranscript(root: string, release: Release, folder: string): TranscriptRun {
+export function runTranscript(root: string, folder: string): TranscriptRun {
   const tests = join(folder, 'dist', 'test');
   cpSync(join(root, 'test'), tests, { recursive: true });
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
@@ -40,16 +36,15 @@ export function runTranscript(root: string, release: Release, folder: string): T
     symlinkSync(join(UNDER_TEST.includes(name) ? projectRoot : root, path), join(folder, path));
   }
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
-  const file = join(tests, release.transcript, 'transcript.test.ts');
+  const file = join(tests, 'cli', 'transcript.test.ts');
   removeCheck(file, TALK_CHECK);
-  writeFileSync(file, readFileSync(file, 'utf8').replace(WRONG_VERDICT, CORRECT_VERDICT));
-  removeCheck(join(tests, release.shapeFolder ?? release.transcript, 'shape.ts'), ADDED_FIELDS_CHECK);
+  removeCheck(join(tests, 'harness', 'interfaces', 'shape.ts'), ADDED_FIELDS_CHECK);
   const report = join(folder, 'report.json');
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
   const reporter = ['--reporter', 'json', '--reporter-option', `output=${report}`];
   const { stderr } = spawnSync(process.execPath, ['--import', 'tsx', mocha, file, '--grep', PROMISED, ...reporter], {
     cwd: folder,
-    // Since 0.10.0, the released harness reads this variable too, but its folder has only the modules.
+    // The released harness reads this variable too, but its folder has only the modules.
     env: { ...process.env, SEQSVR_TEST_BUNDLE: 'false' },
     encoding: 'utf8',
     stdio: ['ignore', 'ignore', 'pipe'],

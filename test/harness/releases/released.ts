@@ -14,121 +14,43 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { isDeepStrictEqual, promisify } from 'node:util';
 import type * as Client from '../../../src/client/client.js';
-import { CEILINGS_LEVEL } from '../../../src/model/ceilings.js';
-import { KEYS_LEVEL, NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
+import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import { isAlive } from '../processes/is-alive.js';
 import { projectRoot } from '../project-root.js';
 import { skip } from '../skip.js';
 
-/** A released version. Programs, scripts, configs and data made for it keep working. */
+/** A released version. Its stored data opens in every later one. */
 export interface Release {
   readonly version: string;
   readonly commit: string;
   /** The highest cluster level that it supports. */
   readonly level: number;
-  /** The modules below `dist` that export what `version.ts` needs. */
-  readonly modules: readonly string[];
-  /** The folder of its command transcript, below `test`. */
-  readonly transcript: string;
-  /** The folder of the `shape.ts` that the transcript imports, if it is not the transcript's own folder. */
-  readonly shapeFolder?: string;
 }
-
-const SOURCES_SINCE_0_2 = [
-  'src/cli/command-tree',
-  'src/config/config',
-  'src/config/schema',
-  'src/config/keys',
-  'src/cli/program',
-];
 
 /** Oldest first. */
 export const RELEASES: readonly Release[] = [
-  {
-    version: '0.1.0',
-    commit: '81356cf852ded814018c8caf56ed5aebbbc98aff',
-    level: 0,
-    modules: ['command-tree', 'json-shapes', 'config', 'config-keys', 'program'].map((name) => `src/cli/${name}`),
-    transcript: 'transcript',
-  },
-  {
-    version: '0.2.0',
-    commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584',
-    level: 2,
-    modules: [...SOURCES_SINCE_0_2, 'test/cli/json-shapes'],
-    transcript: 'cli',
-  },
-  {
-    version: '0.3.0',
-    commit: '88a4836fa192c2d713762111715ec886ce73a3c6',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/cli/json-shapes'],
-    transcript: 'cli',
-  },
-  {
-    version: '0.4.0',
-    commit: '760c0857ca9e72bb133a5b3d094dddec85b296ea',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
-  {
-    version: '0.5.0',
-    commit: 'a84846636b7e86f680d9b12f00c5530fba710432',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
-  {
-    version: '0.6.0',
-    commit: 'f94ccecec26170d913a5e84b45c5766ef2225ef8',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
-  {
-    version: '0.7.0',
-    commit: '9b74658456496c8a8057dffa54ca442f4be2ce47',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
-  {
-    version: '0.8.0',
-    commit: 'b5b846d9e615303d14c8a85b21674f3a66a7a9b1',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
-  {
-    version: '0.9.0',
-    commit: '1dc35b99b5ca34252017c216562bfd202ef96004',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes', 'test/harness/interfaces/commands'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
-  {
-    version: '0.10.0',
-    commit: '304daec06469d1cbac929ff55e084d582a373d5d',
-    level: 3,
-    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes', 'test/harness/interfaces/commands'],
-    transcript: 'cli',
-    shapeFolder: 'harness/interfaces',
-  },
+  { version: '0.1.0', commit: '81356cf852ded814018c8caf56ed5aebbbc98aff', level: 0 },
+  { version: '0.2.0', commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584', level: 2 },
+  { version: '0.3.0', commit: '88a4836fa192c2d713762111715ec886ce73a3c6', level: 3 },
+  { version: '0.4.0', commit: '760c0857ca9e72bb133a5b3d094dddec85b296ea', level: 3 },
+  { version: '0.5.0', commit: 'a84846636b7e86f680d9b12f00c5530fba710432', level: 3 },
+  { version: '0.6.0', commit: 'f94ccecec26170d913a5e84b45c5766ef2225ef8', level: 3 },
+  { version: '0.7.0', commit: '9b74658456496c8a8057dffa54ca442f4be2ce47', level: 3 },
+  { version: '0.8.0', commit: 'b5b846d9e615303d14c8a85b21674f3a66a7a9b1', level: 3 },
+  { version: '0.9.0', commit: '1dc35b99b5ca34252017c216562bfd202ef96004', level: 3 },
+  { version: '0.10.0', commit: '304daec06469d1cbac929ff55e084d582a373d5d', level: 3 },
+  { version: '0.11.0', commit: '1d7477a1021d125b0214c8fe72d2dc09e588861a', level: 3 },
 ];
 
-export const NEWEST_RELEASE = RELEASES.at(-1)!.version;
+/** The release whose programs and scripts must keep working, and from which a rolling upgrade is supported. */
+export const PREVIOUS_RELEASE = RELEASES.at(-1)!;
+export const NEWEST_RELEASE = PREVIOUS_RELEASE.version;
+
+/** Data of a lower cluster level is raised to exactly this one, and nodes that do not support it are refused. */
+export const MIGRATED_LEVEL = 3;
 
 /** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
 export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
-/** If this variable is `true`, the mixed-version suites run for every chosen release. */
-export const ALL_MIXED_VARIABLE = 'SEQSVR_COMPAT_ALL_MIXED';
 
 /** The time limit for installing and compiling a release. It allows for a slow registry. */
 const BUILD_LIMIT_MS = 600_000;
@@ -186,27 +108,19 @@ export function describeEachRelease(
   }
 }
 
-/** Defines a suite that runs nodes of two versions together, by default only for the newest release of each level. */
-export function describeMixedCluster(title: string, define: (this: Mocha.Suite, release: Release) => void): void {
-  describeEachRelease(
-    title,
-    define,
-    (release) => process.env[ALL_MIXED_VARIABLE] === 'true' || isNewestOfLevel(release),
-  );
-}
-
-export function isNewestOfLevel(release: Release): boolean {
-  return release === RELEASES.findLast(({ level }) => level === release.level);
+/** Defines a suite for the previous release, unless another one is chosen. */
+export function describePreviousRelease(title: string, define: (this: Mocha.Suite, release: Release) => void): void {
+  describeEachRelease(title, define, (release) => release === PREVIOUS_RELEASE);
 }
 
 /** Whether the release has keys, `write` and `follow`. */
 export function hasKeys({ level }: Release): boolean {
-  return level >= KEYS_LEVEL;
+  return level >= 2;
 }
 
 /** Whether the release gives a large key a ceiling of its own. */
 export function hasOwnCeilings({ level }: Release): boolean {
-  return level >= CEILINGS_LEVEL;
+  return level >= 3;
 }
 
 /** Whether the release is the one of that version, or a later one. */

@@ -1,30 +1,23 @@
-import type { Shape } from '../interfaces/json-shapes.js';
-import type { Release } from './released.js';
-import { loadVersion, type Version } from './version.js';
+import { loadSeqctl, type Version } from './version.js';
 
 /** The exit code and output of a command. */
 export type Told = Awaited<ReturnType<Version['run']>>;
 
 /** Runs the seqctl code of one version inside this process, to avoid starting Node for each command. */
 export class Seqctl {
-  readonly #version: Version;
+  readonly #run: Version['run'];
 
-  private constructor(version: Version) {
-    this.#version = version;
+  private constructor(run: Version['run']) {
+    this.#run = run;
   }
 
-  /** `root` is a built checkout of `release`, or of this project if `release` is absent. */
-  static async of(root: string, release?: Release): Promise<Seqctl> {
-    return new Seqctl(await loadVersion(root, release));
-  }
-
-  /** The shapes of this version's JSON output, by kind. */
-  get shapes(): Readonly<Record<string, Shape>> {
-    return this.#version.shapes;
+  /** `root` is a built checkout of a release or of this project. */
+  static async of(root: string): Promise<Seqctl> {
+    return new Seqctl(await loadSeqctl(root));
   }
 
   run(args: readonly string[], endpoints?: string): Promise<Told> {
-    return this.#version.run(...args, ...(endpoints === undefined ? [] : ['--endpoints', endpoints]), '-o', 'json');
+    return this.#run(...args, ...(endpoints === undefined ? [] : ['--endpoints', endpoints]), '-o', 'json');
   }
 
   /** Runs a command and returns its parsed JSON output. Throws if the command fails. */

@@ -6,7 +6,6 @@ import type { examineConfig } from '../../../src/config/config.js';
 import type { keysOf } from '../../../src/config/keys.js';
 import type { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
 import type { JSON_SHAPES } from '../interfaces/json-shapes.js';
-import type { Release } from './released.js';
 
 interface Said {
   readonly code: number;
@@ -32,7 +31,6 @@ const MODULES = [
   'src/config/config',
   'src/config/schema',
   'src/config/keys',
-  'src/cli/program',
 ];
 
 interface Exports {
@@ -41,29 +39,37 @@ interface Exports {
   readonly CONFIG_SCHEMAS: typeof CONFIG_SCHEMAS;
   readonly examineConfig: typeof examineConfig;
   readonly keysOf: typeof keysOf;
-  readonly runProgram: typeof runProgram;
 }
 
-/** Loads the version that is built in `root`. That is `release`, or this project if `release` is absent. */
-export async function loadVersion(root: string, release?: Release): Promise<Version> {
-  const paths = (release?.modules ?? MODULES).map((name) => pathToFileURL(join(root, 'dist', `${name}.js`)).href);
-  const program: Exports = Object.assign({}, ...(await Promise.all(paths.map((path) => import(path)))));
+/** Loads the version that is built in `root`: this project or the previous release. */
+export async function loadVersion(root: string): Promise<Version> {
+  const program: Exports = Object.assign({}, ...(await Promise.all(MODULES.map((name) => importFrom(root, name)))));
   return {
     commands: program.COMMANDS,
     shapes: program.JSON_SHAPES,
     examineConfig: program.examineConfig,
     configSchemas: program.CONFIG_SCHEMAS,
     configKeysOf: program.keysOf,
-    run: async (...args) => {
-      let out = '';
-      let talk = '';
-      const output = {
-        out: (text: string) => void (out += text),
-        talk: (words: string) => void (talk += `${words}\n`),
-      };
-      const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
-      const code = await program.runProgram(args, { name: 'seqctl', output, terminal });
-      return { code, out, talk };
-    },
+    run: await loadSeqctl(root),
   };
+}
+
+/** Loads only the command line, which every release has in the same module. */
+export async function loadSeqctl(root: string): Promise<Version['run']> {
+  const program = (await importFrom(root, 'src/cli/program')) as { readonly runProgram: typeof runProgram };
+  return async (...args) => {
+    let out = '';
+    let talk = '';
+    const output = {
+      out: (text: string) => void (out += text),
+      talk: (words: string) => void (talk += `${words}\n`),
+    };
+    const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
+    const code = await program.runProgram(args, { name: 'seqctl', output, terminal });
+    return { code, out, talk };
+  };
+}
+
+function importFrom(root: string, name: string): Promise<unknown> {
+  return import(pathToFileURL(join(root, 'dist', `${name}.js`)).href);
 }

@@ -57,14 +57,21 @@ describe('the table of stages', () => {
     expect(lines).to.include.members(scopes.map((scope) => `model --scope ${scope}`));
   });
 
-  it('checks API, commands and data of every release, and mixed clusters of the newest at each level', () => {
+  it('checks the data of every release, and the programs of the newest one', () => {
     const versions = RELEASES.map(({ version }) => version);
-    const newest = ['0.1.0', '0.2.0', versions.at(-1)!];
-    // The libraries began with 0.4.0.
-    const expected: Record<string, string[]> = { mixed: newest, upgrade: newest, libraries: versions.slice(3) };
+    // Host bundles and marks began with 0.5.0 or later.
+    const [hosts, mark] = [versions.slice(4), versions.slice(4)];
+    const expected: Record<string, string[]> = {
+      data: versions,
+      dev: versions,
+      keys: versions,
+      snapshots: versions,
+      hosts,
+      mark,
+    };
     for (const file of files.filter((each) => each.endsWith('.compat.ts'))) {
       const tested = jobs.filter((job) => job.paths?.includes(file)).map(({ name }) => name.split(' ')[2]);
-      expect(tested, file).to.have.members(expected[basename(file, '.compat.ts')] ?? versions);
+      expect(tested, file).to.have.members(expected[basename(file, '.compat.ts')] ?? versions.slice(-1));
     }
   });
 
@@ -83,7 +90,8 @@ describe('the table of stages', () => {
       .map(([, version]) => version)
       .filter((each) => RELEASES.some(({ version }) => version === each));
     expect(firstWriters).to.include('0.1.0');
-    for (const version of firstWriters) expect(names).to.include(`compat --release ${version} --files data,dev,keys`);
+    for (const version of firstWriters)
+      expect(names).to.include(`compat --release ${version} --files data,dev,keys,snapshots`);
   });
 
   it('estimates the minutes of every job of the release and the soak', () => {

@@ -1,0 +1,44 @@
+import { expect } from 'chai';
+
+/** The comparisons with the previous release that report their differences to expectOnlyIntended(). */
+export const CHECKS = ['types', 'packageTypes', 'commands', 'json', 'transcript', 'metrics', 'events'] as const;
+export type Check = (typeof CHECKS)[number];
+
+/** A change that breaks some program written for the previous release, on purpose. */
+export interface Break {
+  /** Words from its entry under "Upgrade steps" in the newest section of CHANGELOG.md. */
+  readonly step: string;
+  /** The differences that it causes, exactly as each check reports them. */
+  readonly findings: Readonly<Partial<Record<Check, readonly string[]>>>;
+}
+
+const FEED_TYPES = ['ClosableFeed is gone', 'SyncManyFeed is gone'];
+
+/** Every intended break since the previous release. Empty this list when a release is added to RELEASES. */
+export const BREAKS: readonly Break[] = [
+  {
+    step: 'replace the types `ClosableFeed` and `SyncManyFeed`',
+    findings: { types: FEED_TYPES, packageTypes: FEED_TYPES },
+  },
+  {
+    step: 'replace `seqsvr_alloc_advances_total`',
+    findings: { metrics: ['an AllocSvr: counter seqsvr_alloc_advances_total'] },
+  },
+  {
+    step: 'add `--combined`',
+    findings: { events: ['process.combinedImplied is gone', 'process.configIgnored is gone'] },
+  },
+  {
+    step: 'give applications `SEQSVR_URL`',
+    findings: { events: ['process.portFromVariable is gone', 'process.portVariableDoubted is gone'] },
+  },
+];
+
+/** Fails if a check has found a difference that no break lists, or has not found one that is listed. */
+export function expectOnlyIntended(check: Check, found: readonly string[], breaks = BREAKS): void {
+  const intended = breaks.flatMap(({ findings }) => findings[check] ?? []);
+  const unintended = found.filter((finding) => !intended.includes(finding));
+  const stale = intended.filter((finding) => !found.includes(finding));
+  const advice = `restore the behaviour, or correct the findings of '${check}' in test/compat/breaks.ts`;
+  expect({ unintended, stale }, advice).to.deep.equal({ unintended: [], stale: [] });
+}
