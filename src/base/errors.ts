@@ -268,3 +268,15 @@ export function show(value: unknown): string {
     .replaceAll(/\p{C}/gu, (char) => ESCAPES[char] ?? `\\u{${char.codePointAt(0)?.toString(16)}}`);
   return visible.length > 80 ? `${visible.slice(0, 77)}...` : visible;
 }
+
+/**
+ * Runs a best-effort file operation. Returns `undefined` if a system call fails, as on a full disk or deleted folder.
+ */
+export function ignoreSystemErrors<Value>(use: () => Value): Value | undefined {
+  try {
+    return use();
+  } catch (error) {
+    if (error instanceof Error && 'syscall' in error) return undefined;
+    throw error;
+  }
+}

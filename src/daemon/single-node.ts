@@ -1,3 +1,4 @@
+import { dirname } from 'node:path';
 import type { AllocConfig, GatewayConfig, StoreConfig } from '../config/config.js';
 import { GrpcGateway } from '../gateway/grpc/server.js';
 import type { StoreNode } from '../store/node.js';
@@ -6,6 +7,7 @@ import { withAdmin } from './admin.js';
 import { type AllocContext, startBehindGateways } from './alloc.js';
 import { serveCombined } from './combined.js';
 import { budgetHostOf, gatewayPortsOf, withGateways } from './gateways.js';
+import { withLocalToken } from './local-token.js';
 import { OldDataGuard } from './old-data.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, withSecurity } from './security.js';
@@ -36,8 +38,13 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   const { clock, fail: onBug } = context;
   const { gateway } = config;
   const outer = nodeSecurity(gateway, context);
-  const { transport, peerTransport } = nodeSecurity(config.store, context);
-  const security = { ...outer, transport, peerTransport };
+  const localToken = gateway.tls === undefined ? undefined : context.random.id128();
+  const transport = withLocalToken(nodeSecurity(config.store, context).transport, {
+    folder: dirname(config.store.dataDir),
+    addresses: [config.store.listen, config.store.peerListen, config.alloc.listen],
+    token: localToken,
+  });
+  const security = { ...outer, transport, peerTransport: transport };
 
   let grpc: GrpcGateway | undefined;
   const shared = { version: programVersion(), clock, alarms: outer.alarms, certificatesLeft: outer.certificatesLeft };
@@ -49,7 +56,14 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   const startAlloc = (own: AllocContext) => {
     const host = { context: own, security, telemetry: alloc };
     const localStore = { id: config.store.name, address: config.store.listen };
-    const grpcOptions = { address: gateway.listen, localStore, wire: outer.transport, onBug, ...budgetHostOf(host) };
+    const grpcOptions = {
+      address: gateway.listen,
+      localStore,
+      localToken,
+      wire: outer.transport,
+      onBug,
+      ...budgetHostOf(host),
+    };
     const openGrpc = async () => (grpc = await GrpcGateway.start({ ...grpcOptions, whyNotStarted: own.whyNotStarted }));
     const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
     return withGateways({ ports, context }, async (opened) => {

@@ -10,7 +10,7 @@ import {
   truncateSync,
 } from 'node:fs';
 import { type Clock, sleep } from '../base/clock.js';
-import { messageOf, SeqError } from '../base/errors.js';
+import { messageOf, SeqError, ignoreSystemErrors } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { type Incarnation, parseIncarnation } from '../model/ids.js';
@@ -338,16 +338,4 @@ export function rotateLog(file: string, bytesMax = LOG_BYTES_MAX): void {
     ignoreSystemErrors(() => copyFileSync(file, `${file}.1`));
     truncateSync(file);
   });
-}
-
-/**
- * Runs a best-effort file operation. Returns `undefined` if a system call fails, as on a full disk or deleted folder.
- */
-export function ignoreSystemErrors<Value>(use: () => Value): Value | undefined {
-  try {
-    return use();
-  } catch (error) {
-    if (error instanceof Error && 'syscall' in error) return undefined;
-    throw error;
-  }
 }

@@ -1,10 +1,19 @@
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+  copyFileSync,
+  statSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { Client, credentials, Metadata } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { systemClock as clock } from '../../src/base/clock.js';
+import { systemClock as clock, systemClock } from '../../src/base/clock.js';
 import { refusalOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
@@ -25,6 +34,10 @@ import { untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
 import { scaled } from '../harness/slowdown.js';
+import { EXIT } from '../../src/daemon/exit.js';
+import { once } from 'node:events';
+import { GrpcChannel } from '../../src/rpc/client/channel.js';
+import { PeerServiceService } from '../../src/rpc/gen/seqsvr/v1/raft.js';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 /** How long `docker stop` waits by default before it kills a container. */
@@ -191,6 +204,40 @@ describe('seqsvr serve', function () {
     const flags = Object.keys(tls).flatMap((name) => [`--${name}`, join(folder, `client-${name}`)]);
     await seqctl('cluster', 'status', '--endpoints', at(0), ...flags);
     await seqctl('snapshot', 'save', join(folder, 'seq.snap'), '--endpoints', at(0), ...flags);
+  });
+
+  it('with TLS, opens its loopback ports only to a user who can read its data directory', async () => {
+    const files = { ca: ca.cert, ...(await leaf({ role: 'gateway', name: 'node' })) };
+    for (const [name, pem] of Object.entries(files)) writeFileSync(join(folder, name), pem);
+    const tlsFlags = Object.keys(files).flatMap((name) => [`--tls-${name}`, join(folder, name)]);
+    const exitOf = async (args: readonly string[], dataDir: string): Promise<unknown> =>
+      new ServedNode([...args, '--timeout', '10s'], { env: { SEQSVR_DATA: dataDir } }).ended();
+    const commands = [
+      ['snapshot', 'schedule', '--once', '--dir', folder, '--endpoints', at(store)],
+      ['route', 'show', '--endpoints', at(store)],
+      ['seq', 'advance', '42', '--to', '5000', '--endpoints', at(21)],
+    ];
+    const tokenFile = join(data, 'local-token');
+
+    const first = await serve(tlsFlags);
+    for (const args of commands) expect(await exitOf(args, folder), args.join(' ')).to.equal(EXIT.denied);
+    const peer = new GrpcChannel({ address: at(11), clock: systemClock });
+    cleanups.push(() => peer.close());
+    const [refusal] = await once(peer.duplexStream(PeerServiceService.deliver), 'error');
+    expect(peer.errorOf(refusal).code).to.equal('UNAUTHENTICATED');
+    for (const args of commands) expect(await exitOf(args, data), args.join(' ')).to.equal(0);
+    if (process.platform !== 'win32') expect(statSync(tokenFile).mode & 0o777).to.equal(0o600);
+    copyFileSync(tokenFile, join(folder, 'local-token'));
+    await first.stop();
+
+    const second = await serve(tlsFlags);
+    expect(await exitOf(commands[1]!, folder), 'the token of an earlier start').to.equal(EXIT.denied);
+    await second.stop();
+    expect(first.stderr + second.stderr).to.not.include('passwordIgnored');
+
+    await serve();
+    expect(await exitOf(commands[1]!, folder), 'without TLS').to.equal(0);
+    expect(existsSync(tokenFile)).to.equal(false);
   });
 
   it('records an import and saves a snapshot at its main port, which itself serves no administration', async () => {

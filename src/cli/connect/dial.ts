@@ -3,10 +3,11 @@ import { systemClock } from '../../base/clock.js';
 import { readTls } from '../../daemon/tls-files.js';
 import { readToken } from '../../daemon/token-file.js';
 import { TlsIdentity } from '../../rpc/auth/tls.js';
-import type { DialSecurity } from '../../rpc/client/channel.js';
+import type { DialSecurity, Channel, DialOptions } from '../../rpc/client/channel.js';
 import { withCallLogging } from '../../rpc/client/logging-channel.js';
 import { clientTransport, type Transport, withLookupWait } from '../../rpc/transport.js';
 import type { ConnectionArgs, DialFiles } from './connection.js';
+import { readLocalToken } from '../../daemon/local-token.js';
 
 /**
  * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags
@@ -16,9 +17,11 @@ export function transportOf(
   args: Pick<ConnectionArgs, 'calls'> & { readonly tls?: DialFiles | undefined; readonly timeoutMs?: number },
 ): Transport {
   const { tls, calls, timeoutMs = 0 } = args;
-  const plain = clientTransport({ security: securityOf(tls), request: calls?.request });
+  const grpc = clientTransport({ security: securityOf(tls), request: calls?.request });
+  const channel = (dial: DialOptions): Channel =>
+    grpc.channel({ ...dial, token: () => dial.token?.() ?? readLocalToken(dial.address) });
   // A name that never resolves must leave time for the other nodes.
-  const wire = withLookupWait(plain, systemClock.nowMs() + timeoutMs / 2);
+  const wire = withLookupWait({ ...grpc, channel }, systemClock.nowMs() + timeoutMs / 2);
   const log = calls?.log;
   if (log === undefined) return wire;
   return withCallLogging(wire, ({ address, method, outcome, tookMs }) =>

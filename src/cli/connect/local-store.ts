@@ -8,21 +8,29 @@ import type { Dialer } from '../../rpc/client/channel-pool.js';
 import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { type GetRouteResponse, RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { leaderAddressIn } from '../../store/client/retry.js';
+import { LocalServiceService as Local } from '../../rpc/gen/seqsvr/v1/local.js';
 
 const ROUTE_REQUEST = { setsVersion: 0n };
+
+interface LocalNode {
+  readonly cluster: string;
+  /** Only a node with TLS has one, and gives it to an administrator. */
+  readonly token: string | undefined;
+}
 
 /**
  * Lets discovery resolve the main port of a `serve` on this machine to its store, which `plain` dials on loopback
  * without TLS.
  */
 export function withLocalStore({ wire, plain }: Readonly<Record<'wire' | 'plain', Dialer>>): Dialer {
-  /** The cluster of each loopback port that was found. */
-  const clusters = new Map<string, string>();
-  return { channel: (dial) => channelTo(dial, clusters.get(dial.address)), storeBehind };
+  /** The node of each loopback port that was found. */
+  const nodes = new Map<string, LocalNode>();
+  return { channel: (dial) => channelTo(dial, nodes.get(dial.address)), storeBehind };
 
-  function channelTo(dial: DialOptions, cluster: string | undefined): Channel {
-    if (cluster === undefined) return wire.channel(dial);
-    return plain.channel({ ...dial, target: () => ({ cluster: dial.target?.().cluster ?? cluster }) });
+  function channelTo(dial: DialOptions, node: LocalNode | undefined): Channel {
+    if (node === undefined) return wire.channel(dial);
+    const target = () => ({ cluster: dial.target?.().cluster ?? node.cluster });
+    return plain.channel({ ...dial, target, token: () => node.token });
   }
 
   async function storeBehind(gateway: Channel, options: ChannelCallOptions): Promise<string | undefined> {
@@ -36,11 +44,13 @@ export function withLocalStore({ wire, plain }: Readonly<Record<'wire' | 'plain'
     if (address === undefined || !isLoopback(address)) throw refusal;
     const cluster = (await gateway.call(Route.getRoute, ROUTE_REQUEST, rest())).routing?.clusterId;
     if (!cluster) return undefined;
-    const own = await routeOf(channelTo({ address, clock: systemClock }, cluster), rest());
+    const granted = await gateway.call(Local.getLocalToken, {}, rest()).catch(refusalOf);
+    const node = { cluster, token: granted instanceof SeqError ? undefined : granted.token };
+    const own = await routeOf(channelTo({ address, clock: systemClock }, node), rest());
     // A cluster that was restored from this one accepts its id too.
     if (own?.routing?.clusterId !== cluster) return undefined;
-    for (const node of [{ address }, ...own.routing.stores, ...own.routing.allocs])
-      if (isDialable(node.address) && isLoopback(node.address)) clusters.set(node.address, cluster);
+    for (const port of [{ address }, ...own.routing.stores, ...own.routing.allocs])
+      if (isDialable(port.address) && isLoopback(port.address)) nodes.set(port.address, node);
     return address;
   }
 }
@@ -50,7 +60,7 @@ async function routeOf(store: Channel, options: ChannelCallOptions): Promise<Get
   try {
     return await store.call(Route.getRoute, ROUTE_REQUEST, options);
   } catch (error) {
-    if (!SeqError.is(error) || error.code === 'TIMEOUT') throw error;
+    if (!SeqError.is(error) || ['TIMEOUT', 'UNAUTHENTICATED'].includes(error.code)) throw error;
     return undefined;
   } finally {
     store.close();

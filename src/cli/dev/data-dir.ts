@@ -7,7 +7,7 @@ import { isVolumeEntry } from '../../store/storage/data-dir.js';
 import type { PidFile } from './pid-file.js';
 
 /** Files without data: those of a start that ended before it wrote cluster.json, and one that `rm DIR/*` leaves. */
-const LEFTOVER = /^pid(\.|$)|^cluster\.json\.new$|^\.gitignore$/;
+const LEFTOVER = /^(pid|local-token)(\.|$)|^cluster\.json\.new$|^\.gitignore$/;
 /** The entries by which each command recognises a directory of its own. */
 const MARKERS = { dev: ['cluster.json'], serve: ['store-1', 'alloc-1'] } as const;
 type DataCommand = keyof typeof MARKERS;

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { globSync } from 'tinyglobby';
-import { ignoreSystemErrors } from '../../daemon/supervisor.js';
+import { ignoreSystemErrors } from '../../base/errors.js';
 
 /** The daemon that synchronizes this machine's clock. Slewing changes the rate of the monotonic clock too. */
 export interface TimeDaemon {

@@ -42,6 +42,7 @@ import { GatewayDrain, DRAIN_LIMITS } from '../drain.js';
 import { ExchangeRelay } from './exchange.js';
 import { GatewayRoutes } from './routes.js';
 import { WatchRelay } from './watch.js';
+import { LocalServiceService } from '../../rpc/gen/seqsvr/v1/local.js';
 
 /** The part of a call's time that the gateway uses, so that its error still reaches the caller. */
 const TIMEOUT_SHARE = 0.95;
@@ -70,6 +71,8 @@ export interface GrpcGatewayOptions extends BudgetHost, StartObstacle {
   readonly advertise?: string | undefined;
   /** The store of `serve`, at its loopback address. No call is forwarded to it. */
   readonly localStore?: Redirect;
+  /** The token of that address. Set only with TLS, which gives it to administrators alone. */
+  readonly localToken?: string | undefined;
   readonly wire: Transport;
   readonly onBug: (error: unknown) => void;
 }
@@ -158,7 +161,7 @@ export class GrpcGateway implements Gateway {
 
   #services(): Service[] {
     const handlers = this.#handlers;
-    const { localStore } = this.#options;
+    const { localStore, localToken } = this.#options;
     const server: SeqServer<Target> = {
       locator: NAMES,
       requests: this.#requests,
@@ -191,6 +194,7 @@ export class GrpcGateway implements Gateway {
       { definition: RouteServiceService, implementation: { getRoute } },
       this.#health.service(handlers),
       ...(localStore === undefined ? [] : [storeRedirect(localStore, handlers)]),
+      ...(localToken === undefined ? [] : [localService(localToken, handlers)]),
     ];
   }
 
@@ -333,4 +337,8 @@ export function withTextId<Type extends OperationType>(
 
 function closingError(): SeqError {
   return new SeqError('UNAVAILABLE', 'this gateway is closing', { definite: false });
+}
+
+function localService(token: string, handlers: Handlers): Service {
+  return { definition: LocalServiceService, implementation: { getLocalToken: handlers.unary(() => ({ token })) } };
 }

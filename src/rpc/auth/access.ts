@@ -114,6 +114,7 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ]),
   ...rows('seqsvr.v1.InspectService', { roles: ['admin'], isAudited: false }, ['SampleCalls']),
   ...rows('seqsvr.v1.ConsoleService', { roles: ['alloc', 'gateway'], isAudited: false }, ['CheckIn']),
+  ...rows('seqsvr.v1.LocalService', CHANGE, ['GetLocalToken']),
   ...rows('grpc.health.v1.Health', ANYONE, ['Check', 'Watch']),
 ]);
 

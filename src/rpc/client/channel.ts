@@ -113,6 +113,8 @@ export interface DialOptions {
   readonly via?: string | undefined;
   /** Identifies this process if it forwards calls that it has already charged to a quota (see COUNTED_HEADER). */
   readonly forwarder?: string | undefined;
+  /** Returns the token of a loopback port of `serve`. Evaluated for each call, because a restart changes it. */
+  readonly token?: (() => string | undefined) | undefined;
   /** Returns the intended cluster and node. Evaluated for each call, because a caller learns them over time. */
   readonly target?: (() => CallTarget) | undefined;
   /** If true, open calls and streams do not keep the process alive. The caller's own timers must do that. */
@@ -126,6 +128,7 @@ export class GrpcChannel implements Channel {
   readonly #security: DialSecurity | undefined;
   readonly #via: string | undefined;
   readonly #forwarder: string | undefined;
+  readonly #token: DialOptions['token'];
   readonly #isUnref: boolean;
   readonly #target: (() => CallTarget) | undefined;
   /** `undefined` if tracing is disabled. */
@@ -147,6 +150,7 @@ export class GrpcChannel implements Channel {
     this.#via = options.via;
     this.#security = options.security;
     this.#forwarder = options.forwarder;
+    this.#token = options.token;
     this.#isUnref = options.isUnref ?? false;
     this.#target = options.target;
     this.#requestId = options.request;
@@ -284,7 +288,7 @@ export class GrpcChannel implements Channel {
   #metadata(caller?: Span): Metadata {
     const metadata = new Metadata();
     if (caller !== undefined) metadata.set('traceparent', caller.traceparent);
-    const token = this.#security?.token;
+    const token = this.#security === undefined ? this.#token?.() : this.#security.token;
     if (token !== undefined) metadata.set('authorization', `Bearer ${token}`);
     if (this.#target !== undefined) setTarget(metadata, this.#target());
     if (this.#forwarder !== undefined) metadata.set(COUNTED_HEADER, this.#forwarder);

@@ -21,6 +21,7 @@ import { errorToWire } from '../status.js';
 import type { Listener as PortListener, PeerAddress } from './listener.js';
 import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
+import type { LocalTokenGuard } from '../auth/local-token.js';
 
 /**
  * The unary methods whose calls may wait for a minute. They have limits of their own, so that they never block other
@@ -76,6 +77,7 @@ export class CallLimiter {
   readonly stats: CallStats = { openCount: 0, refusedCount: 0, unfinishedCount: 0, compressedCount: 0, deniedCount: 0 };
   readonly #clock: Clock;
   readonly #authenticator: Authenticator | undefined;
+  readonly #guard: LocalTokenGuard | undefined;
   readonly #onPassword: (() => void) | undefined;
   readonly audit: Observer<AuditEvent> | undefined;
   /** The calls that are waiting for their request, with their start times, oldest first. */
@@ -111,6 +113,7 @@ export class CallLimiter {
     readonly listener: Pick<PortListener, 'penalize' | 'noteReset'>;
     readonly isShared?: boolean;
     readonly authenticator: Authenticator | undefined;
+    readonly guard?: LocalTokenGuard | undefined;
     readonly audit: Observer<AuditEvent> | undefined;
     readonly onPassword?: (() => void) | undefined;
   }) {
@@ -121,6 +124,7 @@ export class CallLimiter {
     this.#calls = new OpenCalls(isShared);
     this.#longPolls = new OpenCalls(isShared);
     this.#authenticator = authenticator;
+    this.#guard = options.guard;
     this.#onPassword = options.onPassword;
     this.audit = audit;
     for (const definition of definitions)
@@ -181,10 +185,11 @@ export class CallLimiter {
   /** Authorizes a call or stream at its start. Returns the status to reject it with, or `undefined`. */
   refusalOf(call: LimitedCall, metadata: Metadata): Status | undefined {
     const [authorization] = metadata.get('authorization');
-    if (authorization !== undefined) this.#onPassword?.();
-    if (this.#authenticator === undefined) return undefined;
-    const certificate = call.getAuthContext().sslPeerCertificate;
+    if (authorization !== undefined && this.#guard === undefined) this.#onPassword?.();
     try {
+      this.#guard?.admit(call.method, authorization?.toString());
+      if (this.#authenticator === undefined) return undefined;
+      const certificate = call.getAuthContext().sslPeerCertificate;
       // Set the principal first, so that the audit trail names a denied caller too.
       call.principal = this.#authenticator.identify({ certificate, authorization: authorization?.toString() });
       authorize(call.method, call.principal);

@@ -7,6 +7,7 @@ import type { Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { AuditEvent } from '../auth/audit.js';
 import type { Authenticator } from '../auth/authenticator.js';
+import type { LocalTokenGuard } from '../auth/local-token.js';
 import { RESPONSE_BYTES_MAX } from '../limits.js';
 import { AdmissionQueue } from './admission.js';
 import { CallLimiter } from './call-limiter.js';
@@ -64,6 +65,8 @@ export interface ServeOptions extends PortOptions {
   readonly keepsIdleConnections?: boolean;
   /** `undefined` for plaintext without access control. */
   readonly security?: ServerSecurity | undefined;
+  /** Restricts a port without `security`. */
+  readonly guard?: LocalTokenGuard | undefined;
   /** Receives an event for every administrative call. */
   readonly audit?: Observer<AuditEvent> | undefined;
   /** Called whenever a call has an `authorization` header. */
@@ -148,6 +151,7 @@ export class GrpcServer implements RpcServer {
       listener: this.#listener,
       isShared,
       authenticator: security?.authenticator,
+      guard: options.guard,
       audit,
       onPassword: options.onPassword,
     });

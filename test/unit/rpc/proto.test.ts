@@ -6,6 +6,7 @@ import * as health from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import * as admin from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import * as consoleService from '../../../src/rpc/gen/seqsvr/v1/console.js';
+import * as local from '../../../src/rpc/gen/seqsvr/v1/local.js';
 import * as handoff from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
 import * as inspect from '../../../src/rpc/gen/seqsvr/v1/inspect.js';
 import * as log from '../../../src/rpc/gen/seqsvr/v1/log.js';
@@ -24,6 +25,7 @@ const GENERATED: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'seqsvr/v1/admin.proto': admin,
   'seqsvr/v1/common.proto': common,
   'seqsvr/v1/console.proto': consoleService,
+  'seqsvr/v1/local.proto': local,
   'seqsvr/v1/handoff.proto': handoff,
   'seqsvr/v1/inspect.proto': inspect,
   'seqsvr/v1/log.proto': log,

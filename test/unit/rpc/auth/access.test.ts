@@ -21,7 +21,7 @@ const MAY: Readonly<Record<Role, RegExp>> = {
   alloc:
     /^(SeqService\/|InspectService\/Explain|ConsoleService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
   store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot)$|RouteService\/|Health\/)/,
-  admin: /^(SeqService\/|InspectService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,
+  admin: /^(SeqService\/|InspectService\/|RouteService\/|AdminService\/|PlacementService\/|LocalService\/|Health\/)/,
   monitor:
     /^(Inspect.*Explain|RouteService\/|AdminService\/(GetStatus|ListMembers)$|Placement.*\/(Get|List|Diff)|Health\/)/,
 };
