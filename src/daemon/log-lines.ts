@@ -225,7 +225,7 @@ export const LINE_DOCS = {
     tokensReplaced: { level: 'info', when: 'The changed token file was loaded.', fields: ['file', 'count'] },
     tokensRefused: {
       level: 'error',
-      when: 'The changed token file is invalid. The previous tokens stay in use.',
+      when: 'The token file is invalid or unreadable. Only the tokens on its valid lines work.',
       fields: ['file', 'reason'],
     },
     addressBlocked: {

@@ -126,7 +126,7 @@ export function nodeSecurity(
 
   function noteTokens(refusal: string | undefined): void {
     if (refusal === undefined) alarms.disarm('TOKENS');
-    else alarms.raise('TOKENS', `${refusal}; the former tokens stay valid`, clock.wallMs());
+    else alarms.raise('TOKENS', `${refusal}; only the tokens on valid lines work`, clock.wallMs());
   }
 
   function noteTrouble(file: string, trouble: string | undefined): void {

@@ -1,6 +1,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
 import { type Clock, every } from '../base/clock.js';
-import { messageOf, SeqError } from '../base/errors.js';
+import { hasCode, invalid, refusalOf, SeqError } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
 import { isName } from '../model/ids.js';
 import { nameOf, type Principal } from '../rpc/auth/access.js';
@@ -19,42 +20,62 @@ interface TokenLine {
   readonly holder: Principal;
 }
 
+/** The valid lines of a file, and its first fault. */
+interface TokenList {
+  readonly lines: readonly TokenLine[];
+  readonly fault: string | undefined;
+}
+
 interface TokenWatchOptions {
   readonly clock: Clock;
   readonly log: ComponentLog<'security'>;
-  /** Called after each check, with the reason why the file cannot be loaded. */
+  /** Called after each check, with the reason why the file is invalid. */
   readonly onChecked?: (refusal: string | undefined) => void;
 }
 
+/** Errors of the machine, which say nothing about the file. A flood of connections must not revoke every token. */
+const PASSING_ERRORS = ['EMFILE', 'ENFILE', 'ENOMEM', 'EIO'];
+
 /**
- * Loads a token file and reloads it when it changes. An invalid update is logged once and ignored. Throws
- * INVALID_ARGUMENT if the file is invalid at the start.
+ * Loads a token file and reloads it when it changes. Of an invalid update only the valid lines count, so that no
+ * mistake keeps a removed token alive. Throws INVALID_ARGUMENT if the file is invalid at the start.
  */
 export function watchTokenFile(
   file: string,
   { clock, log, onChecked }: TokenWatchOptions,
 ): { readonly lookup: TokenLookup; readonly summary: () => TokenSummary; readonly close: () => void } {
-  let loaded = readTextFile(file);
-  let lines = parseTokens(loaded, file);
+  let lines = readTokens(file);
   let summary = summarizeTokens(lines);
   let refusal: string | undefined;
-  const close = every(clock, TOKENS_RELOAD_EVERY_MS, () => {
+  const reload = (): TokenList => {
     try {
-      const text = readTextFile(file);
-      if (text !== loaded) {
-        lines = parseTokens(text, file);
-        summary = summarizeTokens(lines);
-        loaded = text;
-        log.write('info', 'tokensReplaced', { file, count: lines.length });
-      }
-      refusal = undefined;
+      return examineTokens(readTokenText(file), file);
     } catch (error) {
-      if (messageOf(error) !== refusal) log.write('error', 'tokensRefused', { file, reason: messageOf(error) });
-      refusal = messageOf(error);
+      const fault = refusalOf(error);
+      return { lines: hasCode(fault.cause, ...PASSING_ERRORS) ? lines : [], fault: fault.message };
     }
+  };
+  const close = every(clock, TOKENS_RELOAD_EVERY_MS, () => {
+    const { lines: found, fault } = reload();
+    if (!isDeepStrictEqual(found, lines)) {
+      lines = found;
+      summary = summarizeTokens(lines);
+      log.write('info', 'tokensReplaced', { file, count: lines.length });
+    }
+    if (fault !== undefined && fault !== refusal) log.write('error', 'tokensRefused', { file, reason: fault });
+    refusal = fault;
     onChecked?.(refusal);
   });
   return { lookup: (token) => lookupIn(lines, token), summary: () => summary, close };
+}
+
+/** Reads a node's token file. Throws INVALID_ARGUMENT if it is unreadable or invalid. */
+export function readTokens(file: string): readonly TokenLine[] {
+  return parseTokens(readTokenText(file), file);
+}
+
+function readTokenText(file: string): string {
+  return readTextFile(file, 'file', { isAsciiFormat: true });
 }
 
 /** Files that give the same holder for every token have one summary. Its 32 bits reveal no token's hash. */
@@ -69,27 +90,38 @@ export function summarizeTokens(lines: readonly TokenLine[]): TokenSummary {
  * Parses a token file: one `SHA256 ROLE NAME` line per token, ignoring blank lines and # comments. Nodes cannot use
  * tokens; they need certificates. Throws INVALID_ARGUMENT with file, line and rule. `file` appears only in messages.
  */
-export function parseTokens(text: string, file: string): TokenLine[] {
-  const lines = text.split('\n').map((line, at) => ({ words: withoutComment(line).split(/[\s,;]+/), at: at + 1 }));
-  const found = lines.filter(({ words }) => words[0] !== '');
-  if (found.length > TOKENS_MAX)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${file}: a file must have at most ${TOKENS_MAX} tokens, got ${found.length}`,
-    );
-  return found.map(({ words: [hash = '', role = '', name = '', ...others], at }) => {
-    // Quote only text that cannot be a token, because an operator may have pasted the token itself into any column.
-    const refused = (rule: string): SeqError => new SeqError('INVALID_ARGUMENT', `${file}:${at}: ${rule}`);
-    if (!/^[0-9a-f]{64}$/i.test(hash) || others.length > 0)
-      throw refused('must be the SHA-256 of a token (64 hex digits), a role and a name');
-    const known = (['client', 'admin', 'monitor'] as const).find((each) => each === role.toLowerCase());
-    if (known === undefined) {
-      const shown = /^[a-z]{1,12}$/i.test(role) ? `, got '${role}'` : '';
-      throw refused(`the role of a token must be client, admin or monitor${shown}`);
-    }
-    if (!isName(name)) throw refused('the name must be 1 to 63 of [A-Za-z0-9._-], beginning with a letter or digit');
-    return { hash: Buffer.from(hash, 'hex'), holder: { role: known, name } };
-  });
+export function parseTokens(text: string, file: string): readonly TokenLine[] {
+  const { lines, fault } = examineTokens(text, file);
+  if (fault !== undefined) throw invalid(fault);
+  return lines;
+}
+
+function examineTokens(text: string, file: string): TokenList {
+  const lines: TokenLine[] = [];
+  let fault: string | undefined;
+  for (const [at, content] of text.split('\n').map(withoutComment).entries()) {
+    // A spreadsheet saves an empty row as separators.
+    if (/^(?:[,;]|$)/.test(content)) continue;
+    const line = parseLine(content);
+    if (typeof line === 'string') fault ??= `${file}:${at + 1}: ${line}`;
+    else lines.push(line);
+  }
+  if (lines.length > TOKENS_MAX)
+    fault ??= `${file}: a file must have at most ${TOKENS_MAX} tokens, got ${lines.length}`;
+  return { lines: lines.slice(0, TOKENS_MAX), fault };
+}
+
+/** Returns the rule that an invalid line breaks. */
+function parseLine(content: string): TokenLine | string {
+  const [hash = '', role = '', name = '', ...others] = content.split(/[\s,;]+/);
+  if (!/^[0-9a-f]{64}$/i.test(hash) || others.length > 0)
+    return 'must be the SHA-256 of a token (64 hex digits), a role and a name';
+  const known = (['client', 'admin', 'monitor'] as const).find((each) => each === role.toLowerCase());
+  // Quote only text that cannot be a token, because an operator may have pasted the token itself into any column.
+  const shown = /^[a-z]{1,12}$/i.test(role) ? `, got '${role}'` : '';
+  if (known === undefined) return `the role of a token must be client, admin or monitor${shown}`;
+  if (!isName(name)) return 'the name must be 1 to 63 of [A-Za-z0-9._-], beginning with a letter or digit';
+  return { hash: Buffer.from(hash, 'hex'), holder: { role: known, name } };
 }
 
 /**
@@ -97,7 +129,7 @@ export function parseTokens(text: string, file: string): TokenLine[] {
  * which can be part of a token. Throws INVALID_ARGUMENT naming the file and the rule, but never the token.
  */
 export function readToken(file: string): string {
-  const lines = readTextFile(file, 'token file')
+  const lines = readTextFile(file, 'token file', { isAsciiFormat: true })
     .split('\n')
     .map(withoutComment)
     .filter((line) => line !== '');

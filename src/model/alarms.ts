@@ -8,7 +8,8 @@ import { SeqError, show } from '../base/errors.js';
  * - CLOCK_JUMP: one of its clocks jumped relative to the others.
  * - ORDER: a client has seen a higher number than the uid's owner has allocated.
  * - CERTIFICATE: it could not connect anew with its TLS files. This one ends by itself when they are mended.
- * - TOKENS: its token file is invalid, so it keeps the former tokens and could not restart. This one ends likewise.
+ * - TOKENS: its token file is invalid, so only its valid lines count, and it could not restart.
+ *   This one ends likewise.
  * - FOUNDER: its config would bootstrap a second cluster on an empty disk. This one ends only with a corrected file.
  */
 export const ALARM_KINDS = [

@@ -9,7 +9,7 @@ import { configJsonSchema, type Setting, settingsOf } from '../../config/referen
 import { unusableAddresses } from '../../config/warnings.js';
 import { EXIT, withUser } from '../../daemon/exit.js';
 import { readTls } from '../../daemon/tls-files.js';
-import { parseTokens } from '../../daemon/token-file.js';
+import { readTokens } from '../../daemon/token-file.js';
 import { parseName } from '../../model/ids.js';
 import { TlsIdentity } from '../../rpc/auth/tls.js';
 import { defineCommand, defineNoun } from '../command.js';
@@ -295,7 +295,7 @@ function tlsProblems(file: string, tls: NodeConfig['tls']): ConfigProblem[] {
   const loaders = {
     tls: () => tls && new TlsIdentity(readTls(tls)),
     'tls.peer': () => tls?.peer && new TlsIdentity(readTls(tls.peer)),
-    'tls.tokens': () => tls?.tokens && parseTokens(readTextFile(tls.tokens), tls.tokens),
+    'tls.tokens': () => tls?.tokens && readTokens(tls.tokens),
   };
   return Object.entries(loaders).flatMap(([key, load]) => {
     try {

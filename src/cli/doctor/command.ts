@@ -9,7 +9,7 @@ import { type Finding, checkDiskSpace } from '../../daemon/alarms.js';
 import { dependencyFindings, http2DefectOf } from '../../daemon/dependency-floors.js';
 import { EXIT, withUser } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
-import { parseTokens, readToken } from '../../daemon/token-file.js';
+import { readTokens, readToken } from '../../daemon/token-file.js';
 import { programVersion } from '../../daemon/version.js';
 import { isDialable } from '../../model/address.js';
 import type { LeaseTerms } from '../../model/lease.js';
@@ -172,7 +172,7 @@ export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes):
         return [{ check: 'tls', verdict: 'ok', what: 'no certificates to check: TLS is not configured', todo: '' }];
       return [
         ...(await Promise.all(uses.map((use) => examineTls(use, probes.clock.wallMs())))).flat(),
-        ...examineTokens('tls.tokens', config?.tls?.tokens, (file) => parseTokens(readTextFile(file), file)),
+        ...examineTokens('tls.tokens', config?.tls?.tokens, readTokens),
         ...examineTokens('--token-file', args.tls?.tokenFile, readToken),
       ];
     },

@@ -3,7 +3,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.js';
 import {
   watchTokenFile,
   lookupIn,
@@ -11,6 +10,7 @@ import {
   readToken,
   summarizeTokens,
   TOKENS_MAX,
+  TOKENS_RELOAD_EVERY_MS,
 } from '../../../src/daemon/token-file.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
@@ -80,32 +80,51 @@ describe('a token file', () => {
     });
   }
 
-  it('is reloaded when it changes, and is ignored with one logged error while invalid', () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-tokens-'));
-    const file = join(folder, 'tokens');
-    const clock = new VirtualClock();
-    const said: string[] = [];
-    const log: Log = { write: (level, event) => void said.push(`${level} ${event}`), component: () => log };
-    writeFileSync(file, line('one'));
-    const refusals: (string | undefined)[] = [];
-    const { lookup, summary, close } = watchTokenFile(file, {
-      clock,
-      log,
-      onChecked: (refusal) => refusals.push(refusal),
+  describe('that changes', () => {
+    let folder: string;
+    beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-tokens-'))));
+    afterEach(() => rmSync(folder, { recursive: true }));
+
+    /** Starts with the tokens 'one' and 'two'. `put` replaces the file, or deletes it. */
+    function watch() {
+      const file = join(folder, 'tokens');
+      const clock = new VirtualClock();
+      const said: string[] = [];
+      const log: Log = { write: (level, event) => void said.push(`${level} ${event}`), component: () => log };
+      writeFileSync(file, line('one') + line('two'));
+      const refusals: (string | undefined)[] = [];
+      const { lookup, summary } = watchTokenFile(file, { clock, log, onChecked: (refusal) => refusals.push(refusal) });
+      const put = (content: string | Buffer | undefined): void => {
+        if (content === undefined) rmSync(file);
+        else writeFileSync(file, content);
+        clock.advance(2 * TOKENS_RELOAD_EVERY_MS);
+      };
+      const working = (): string[] => ['one', 'two', 'new'].filter((token) => lookup(token) !== undefined);
+      return { put, working, summary, said, refusals };
+    }
+
+    for (const [when, content, left, cause] of [
+      ['a line is invalid', line('new', '- client bob') + line('two'), ['two'], 'tokens:1: must be'],
+      ['its own line is commented out wrongly', `${line('two')}//${line('one')}`, ['two'], 'tokens:2: must be'],
+      ['there are too many', line('two').repeat(TOKENS_MAX) + line('new'), ['two'], 'at most 256'],
+      ['the encoding is unsupported', Buffer.from(line('two'), 'utf16le'), [], 'unsupported encoding'],
+      ['the file is gone', undefined, [], 'cannot be read'],
+    ] as const)
+      it(`revokes a token if ${when}, logs one error, and recovers`, () => {
+        const { put, working, summary, said, refusals } = watch();
+        put(content);
+        expect([working(), summary().count]).to.deep.equal([left, left.length]);
+        expect(said).to.deep.equal(['info tokensReplaced', 'error tokensRefused']);
+        expect(refusals.at(-1)).to.include(cause);
+        put(line('new'));
+        expect([working(), refusals.at(-1)]).to.deep.equal([['new'], undefined]);
+      });
+
+    it('may have a comment in another encoding', () => {
+      const { put, working, refusals } = watch();
+      put(Buffer.from(`# für Jörg\n${line('new')}`, 'latin1'));
+      expect([working(), refusals.at(-1)]).to.deep.equal([['new'], undefined]);
     });
-    const put = (text: string): void => {
-      writeFileSync(file, text);
-      for (let look = 0; look < 2; look++) clock.advance(RELOAD_EVERY_MS);
-    };
-    put('nonsense');
-    expect([lookup('one')?.name, said]).to.deep.equal(['bob', ['error tokensRefused']]);
-    expect(refusals.at(-1)).to.include(`${file}:1`);
-    put(line('two'));
-    expect(refusals.at(-1)).to.equal(undefined);
-    expect([lookup('one'), lookup('two')?.name, said.at(-1)]).to.deep.equal([undefined, 'bob', 'info tokensReplaced']);
-    expect(summary()).to.deep.equal(summarizeTokens(parseTokens(line('two'), file)));
-    close();
-    rmSync(folder, { recursive: true });
   });
 });
 
