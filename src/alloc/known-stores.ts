@@ -1,8 +1,9 @@
-import { mkdir, readFile, rm } from 'node:fs/promises';
+import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeFileDurably } from '../base/durable-file.js';
 import { hasCode, optional } from '../base/errors.js';
 import type { KnownStores } from '../store/client/client.js';
+import { makePrivateFolder, OWNER_ONLY } from '../base/private-files.js';
 
 const FILE = 'stores.json';
 /** A cluster has at most 7 members, even during a membership change. A file with far more is invalid. */
@@ -51,9 +52,11 @@ export class KnownStoresFile {
   }
 
   async #write({ clusterId, foundingId, stores, hostAddresses, reached }: Known): Promise<void> {
-    await mkdir(this.#folder, { recursive: true });
+    makePrivateFolder(this.#folder);
     const content = { format: 1, clusterId, foundingId, stores, hostAddresses, reached };
-    await writeFileDurably(join(this.#folder, FILE), `${JSON.stringify(content, undefined, 2)}\n`);
+    await writeFileDurably(join(this.#folder, FILE), `${JSON.stringify(content, undefined, 2)}\n`, {
+      mode: OWNER_ONLY.file,
+    });
   }
 }
 

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { type FileHandle, mkdir, open, rm, stat } from 'node:fs/promises';
+import { type FileHandle, open, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeFileDurably } from '../../base/durable-file.js';
 import { hasCode, messageOf } from '../../base/errors.js';
@@ -9,6 +9,7 @@ import { PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
 import type { SavedCounters } from './handoff.js';
 import { holdsFromWire, holdsToWire, type SealedSection } from './holds.js';
 import { CounterAssembler } from './receiver.js';
+import { makePrivateFolder, OWNER_ONLY } from '../../base/private-files.js';
 
 const FILE = 'counters';
 /** Starts the header line, which continues with the cluster id and the AllocSvr's id. */
@@ -43,9 +44,9 @@ export class CountersFile implements SavedCounters {
     // Neither a pending nor a later removal may delete the new file.
     this.#isSaved = true;
     await this.#removing;
-    await mkdir(this.#folder, { recursive: true });
+    makePrivateFolder(this.#folder);
     const path = join(this.#folder, FILE);
-    await writeFileDurably(path, withChecksum(piecesOf(this.#header(clusterId), sealed)));
+    await writeFileDurably(path, withChecksum(piecesOf(this.#header(clusterId), sealed)), { mode: OWNER_ONLY.file });
     return (await stat(path)).size;
   }
 

@@ -5,6 +5,7 @@ import { SeqError } from '../../base/errors.js';
 import { rotateLog } from '../../daemon/supervisor.js';
 import { isVolumeEntry } from '../../store/storage/data-dir.js';
 import type { PidFile } from './pid-file.js';
+import { OWNER_ONLY } from '../../base/private-files.js';
 
 /** Files without data: those of a start that ended before it wrote cluster.json, and one that `rm DIR/*` leaves. */
 const LEFTOVER = /^(pid|local-token)(\.|$)|^cluster\.json\.new$|^\.gitignore$/;
@@ -64,14 +65,14 @@ function isUnusedBackup(folder: string, name: string): boolean {
 }
 
 /**
- * Creates the directory and its missing parents, and removes them again on failure. Node's recursive mkdir is not used
- * because it hangs if the kernel returns ENOENT although the parent exists, as under /proc.
+ * Creates the directory, for its owner only, and its missing parents. It removes them again on failure. Node's
+ * recursive mkdir is not used because it hangs if the kernel returns ENOENT although the parent exists, as under /proc.
  */
 export function makeFolder(folder: string): { readonly created: readonly string[] } {
   const created: string[] = [];
   try {
     for (const path of missingDirectories(folder)) {
-      mkdirSync(path);
+      mkdirSync(path, path === folder ? { mode: OWNER_ONLY.folder } : {});
       created.push(path);
     }
     return { created };

@@ -56,7 +56,7 @@ async function replaceStore(options: RestoreOptions): Promise<RestoreReport> {
     throw invalid(`a rehearsal needs a new directory, but ${folder} belongs to a node`);
   await requireUnlocked(store);
   // This comes FIRST: `serve` refuses an AllocSvr's directory without a store, so an interruption cannot start it at 1.
-  const { created } = withPathErrors(folder, () => makeFolder(alloc), 'serve');
+  const created = withPathErrors(folder, () => [folder, alloc].flatMap((path) => makeFolder(path).created), 'serve');
   for (const path of created) await syncDirectory(dirname(path));
   const oldData = existsSync(store) ? join(folder, `replaced-${Math.floor(wallMs)}`) : undefined;
   if (oldData !== undefined) await renameDurably(store, oldData);

@@ -13,6 +13,7 @@ import { Replica } from '../state/replica.js';
 import type { StoreState } from '../state/state.js';
 import { SnapshotCorruptionError } from '../storage/errors.js';
 import { decodeHeader, encodeHeader, SHA256_BYTES, type SnapshotHeader, type SnapshotMetadata } from './metadata.js';
+import { OWNER_ONLY } from '../../base/private-files.js';
 
 /**
  * A backup of a cluster in one file:
@@ -155,7 +156,7 @@ export class SnapshotWriter {
     { writtenBy, random }: { writtenBy: string; random: Random },
   ): Promise<SnapshotWriter> {
     const partialPath = join(dirname(path), `.${basename(path)}.${random.id128()}.partial`);
-    const file = await open(partialPath, 'wx');
+    const file = await open(partialPath, 'wx', OWNER_ONLY.file);
     const writer = new SnapshotWriter(path, { partialPath, file, metadata });
     const header = encodeHeader(metadata, writtenBy);
     const start = Buffer.alloc(START_BYTES);

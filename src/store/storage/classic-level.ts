@@ -11,6 +11,7 @@ import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js
 import { type Database, type DatabaseOperation, type Disk, type DiskFile, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 import { disableDamagedBlocks, verifyTables } from './table-check.js';
+import { makePrivateFolder } from '../../base/private-files.js';
 
 /** The messages of glibc, musl and macOS for errors that say nothing about the data, such as EIO, ENOSPC and EBUSY. */
 const SYSTEM_ERROR = new RegExp(
@@ -110,6 +111,8 @@ async function openFile(path: string, flags: 'w+' | 'r+'): Promise<DiskFile> {
 async function openLevelDb(databasePath: string, createIfMissing: boolean): Promise<Database> {
   // Never create a database implicitly, or one that lost its CURRENT file would open as empty.
   const options = { createIfMissing, compression: false };
+  // The data directory may be a volume that others can enter.
+  if (createIfMissing) makePrivateFolder(databasePath);
   await verifyTables(databasePath);
   const database = await withLogsOpen(databasePath, async () => {
     const level = new ClassicLevel<string, Uint8Array>(databasePath, {

@@ -1,10 +1,10 @@
-import { mkdirSync } from 'node:fs';
-import { mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createFileSync, renameDurably, syncDirectory, syncFile, writeFileDurably } from '../../base/durable-file.js';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { CorruptionError } from './errors.js';
+import { makePrivateFolder } from '../../base/private-files.js';
 
 /** Joining members draw a random id in [JOINER_ID_MIN, JOINER_ID_END). The ids of initial members are lower. */
 const JOINING_ID_MIN = 65_536;
@@ -97,7 +97,7 @@ export async function openDataDir(
   path: string,
   expected: ExpectedIdentity & { readonly random: Random },
 ): Promise<DataDir> {
-  await mkdir(path, { recursive: true });
+  makePrivateFolder(path);
   const quarantine = await readQuarantine(path);
   if (quarantine !== undefined)
     throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
@@ -225,7 +225,7 @@ export async function readQuarantine(path: string): Promise<Quarantine | undefin
  * after it. An existing note is kept, because the first reason matters most.
  */
 export function writeQuarantine(path: string, { reason, sinceUnixMs }: Quarantine): void {
-  mkdirSync(path, { recursive: true });
+  makePrivateFolder(path);
   createFileSync(join(path, QUARANTINE_FILE), jsonText({ reason, sinceUnixMs }));
 }
 
@@ -248,7 +248,7 @@ export async function setAside(
     path,
     (await unfinishedIn(path, names)) ?? `damaged-${Math.floor(nowMs / 1000)}-${random.id128().slice(0, 8)}`,
   );
-  await mkdir(aside, { recursive: true });
+  makePrivateFolder(aside);
   for (const name of names)
     if (name !== QUARANTINE_FILE && !isAside(name) && !isVolumeEntry(name))
       await renameDurably(join(path, name), join(aside, name));
