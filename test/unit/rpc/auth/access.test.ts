@@ -94,7 +94,7 @@ describe('access rules', () => {
     });
   }
 
-  it('marks exactly the administrative changes and SaveSnapshot as isAudited', () => {
+  it('marks exactly the administrative changes, SaveSnapshot and GetLocalToken as isAudited', () => {
     const audited = methods.filter((method) => ACCESS.get(method)?.isAudited);
     expect(audited.map((method) => method.replace(/.*\//, '')).sort()).to.deep.equal(
       [
@@ -117,6 +117,7 @@ describe('access rules', () => {
           'RemoveAlloc',
           'SetSets',
           'EnableKeys',
+          'GetLocalToken',
           'RetireKeys',
           'RecordImport',
           'RaiseWriteTimeout',
