@@ -8,7 +8,25 @@ import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from
 /** The version of Node that the manual recommends. The matrix covers the others. */
 const RELEASE_NODE_MAJOR = 24;
 
+/** These tasks keep the Node that runs them. The others may listen beyond loopback, which Node 20 refuses to do. */
+const ON_ANY_NODE = [
+  'build',
+  'start',
+  'test',
+  'test:matrix',
+  'docs:api',
+  'site',
+  'sim',
+  'model',
+  'fuzz',
+  'conformance',
+  'check-histories',
+];
+/** These always run on RELEASE_NODE_MAJOR. */
+const ON_RELEASE_NODE = ['gate', 'release', 'soak'];
+
 const [task, ...args] = process.argv.slice(2);
+const major = Number.parseInt(process.versions.node, 10);
 const TASKS = {
   build: () => undefined,
   start: () => runHere(bundledMain, ['dev', ...args]),
@@ -45,10 +63,13 @@ if (!Object.hasOwn(TASKS, task ?? ''))
 checkNode();
 process.chdir(root);
 if (task !== 'start' || !isProgramBuilt()) await build();
-await TASKS[task]();
+const needsOtherNode = ON_RELEASE_NODE.includes(task)
+  ? major !== RELEASE_NODE_MAJOR
+  : major === 20 && !ON_ANY_NODE.includes(task);
+await (needsOtherNode ? runOnReleaseNode() : TASKS[task]());
 
 function checkNode() {
-  const [major, minor] = process.versions.node.split('.').map(Number);
+  const minor = Number(process.versions.node.split('.')[1]);
   // As `engines` in package.json: these versions can `require` an ES module.
   if (major > 22 || (major === 22 && minor >= 12) || (major === 20 && minor >= 19)) return;
   stop(
@@ -101,11 +122,16 @@ async function runLongStages(plan) {
     const code = await exitCodeOf(spawn('bash', ['.ci/install'], { stdio: 'inherit' }));
     if (code !== 0) console.error('.ci/install failed, so the tests that lack a tool are skipped');
   }
-  const { nodeOf, spawnStages } = await import('./node-version.mjs');
-  const runner = spawnStages(nodeOf(RELEASE_NODE_MAJOR), [plan, ...args]);
-  // An interrupted runner still stops its jobs and prints the table, so this process waits for it.
-  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => runner.kill(signal));
-  process.exitCode = await exitCodeOf(runner);
+  await runStages(plan);
+}
+
+/** Starts this command again on the recommended Node. */
+async function runOnReleaseNode() {
+  const { nodeOf, spawnOn } = await import('./node-version.mjs');
+  const child = spawnOn(nodeOf(RELEASE_NODE_MAJOR), [join(root, 'scripts', 'boot.mjs'), task, ...args]);
+  // An interrupted task still stops its jobs and prints its results, so this process waits for it.
+  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => child.kill(signal));
+  process.exitCode = await exitCodeOf(child);
 }
 
 /** The unit tests under each Node that counts; see scripts/matrix.mjs. */

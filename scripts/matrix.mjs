@@ -1,7 +1,8 @@
 // `npm run test:matrix [-- MAJOR... FILE...]` runs the unit tests on every supported Node version.
 import { spawnSync } from 'node:child_process';
-import { exitCodeOf } from './build.mjs';
-import { nodeOf, spawnStages } from './node-version.mjs';
+import { join } from 'node:path';
+import { dist, exitCodeOf } from './build.mjs';
+import { nodeOf, spawnOn } from './node-version.mjs';
 
 const MAJORS = [20, 22, 24, 26];
 /** These options select the units that read pages and source text, or all the others. */
@@ -33,7 +34,7 @@ export async function testMatrix(args) {
 }
 
 function run(node, args) {
-  const child = spawnStages(node, args);
+  const child = spawnOn(node, [join(dist, 'test', 'stages', 'main.js'), ...args]);
   process.once('exit', () => child.kill('SIGTERM'));
   return exitCodeOf(child);
 }

@@ -2,7 +2,7 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, renameSync, rmSync } from 'node:fs';
 import { delimiter, dirname, join } from 'node:path';
-import { dist, root, stop } from './build.mjs';
+import { root, stop } from './build.mjs';
 import { npmCommand } from './npm.mjs';
 
 const IS_WINDOWS = process.platform === 'win32';
@@ -18,10 +18,10 @@ export function nodeOf(major) {
   return join(folder, 'bin', IS_WINDOWS ? 'node.exe' : 'node');
 }
 
-/** Starts the runner of the stages with `node` first in PATH, so that scripts and npm use that version too. */
-export function spawnStages(node, args) {
+/** Starts `node`, and puts it first in PATH, so that scripts and npm use that version too. */
+export function spawnOn(node, args) {
   const env = { ...process.env, PATH: `${dirname(node)}${delimiter}${process.env['PATH']}` };
-  return spawn(node, [join(dist, 'test', 'stages', 'main.js'), ...args], { stdio: 'inherit', env });
+  return spawn(node, args, { stdio: 'inherit', env });
 }
 
 /** The folder appears whole or not at all, even if two processes install at once. */

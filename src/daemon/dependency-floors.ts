@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import gte from 'semver/functions/gte.js';
 import { hasCode } from '../base/errors.js';
+import { isLoopback } from '../model/address.js';
 import { RefusedError } from './exit.js';
 
 /**
@@ -62,7 +63,7 @@ export function dependencyFindings(
 /** Older versions let any caller of a gRPC port abort the process. Node 20 has no release with this one. */
 const NGHTTP2_FIXED = '1.68.1';
 
-/** Describes the defect of this Node's HTTP/2 library and its remedy, if it has it. A node still starts with it. */
+/** Describes the defect of this Node's HTTP/2 library and its remedy, if it has it. */
 export function http2DefectOf(
   { node, nghttp2 }: Readonly<Record<string, string | undefined>> = process.versions,
 ): { readonly problem: string; readonly advice: string } | undefined {
@@ -72,6 +73,20 @@ export function http2DefectOf(
     problem: `on ${found}, any caller of a gRPC port can abort the process (CVE-2026-27135)`,
     advice: `run the latest Node 24, which has nghttp2 ${NGHTTP2_FIXED} or later`,
   };
+}
+
+/** The oldest line of Node that gets security fixes. */
+const NETWORK_NODE_MIN = '22.0.0';
+
+/** Throws RefusedError if Node is too old to face a network, and one of the listen addresses is not on loopback. */
+export function requireNodeFor(addresses: readonly string[], version = process.versions.node): void {
+  const exposed = addresses.filter((address) => !isLoopback(address));
+  if (exposed.length === 0 || gte(version, NETWORK_NODE_MIN)) return;
+  throw new RefusedError(
+    `on Node ${version}, a server must listen only on loopback, got ${exposed.join(', ')}: ` +
+      'that version gets no security fixes, and any caller of a gRPC port can abort it (CVE-2026-27135); ' +
+      'run the latest Node 24',
+  );
 }
 
 /** Throws RefusedError listing every dependency that is too old, and why. */

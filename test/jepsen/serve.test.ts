@@ -185,6 +185,19 @@ describe('seqsvr serve', function () {
     expect(readdirSync(folder)).to.deep.equal([]);
   });
 
+  it('creates its data, a snapshot and a restored directory for their owner only', async function () {
+    if (process.platform === 'win32') skip(this, 'Windows has no modes');
+    const [snapshot, restored] = [join(folder, 'seq.snap'), join(folder, 'new', 'data')];
+    const node = await serve();
+    await seqctl('seq', 'next', '1', '--endpoints', at(0));
+    const { clusterId } = JSON.parse(await seqctl('snapshot', 'save', snapshot, '--endpoints', at(0), '-o', 'json'));
+    await node.stop();
+    await seqctl('snapshot', 'restore', snapshot, '--data', restored, '--bump', 'auto', '--confirm', clusterId);
+    const parts = ['', 'store-1', 'store-1/db', 'alloc-1'];
+    const paths = [snapshot, ...[data, restored].flatMap((root) => parts.map((part) => join(root, part)))];
+    expect(paths.filter((path) => (statSync(path).mode & 0o077) !== 0)).to.deep.equal([]);
+  });
+
   it('with TLS, serves only callers that have a certificate', async () => {
     const files = { ca: ca.cert, ...(await leaf({ role: 'gateway', name: 'node' })) };
     for (const [name, pem] of Object.entries(files)) writeFileSync(join(folder, name), pem);
@@ -301,6 +314,19 @@ describe('seqsvr serve', function () {
       expect(node.stderr.match(/"passwordIgnored"/g)).to.have.length(1);
       expect(node.stderr).not.to.include('hunter2');
     });
+
+  it('refuses to listen beyond loopback on Node 20, even with --insecure', async () => {
+    const code = `Object.defineProperty(process.versions,'node',{value:'20.20.2'})`;
+    const env = { NODE_OPTIONS: `--import=data:text/javascript,${code}` };
+    await expectRefusal(launch(['--host', '0.0.0.0', '--insecure'], { env }), 5, 'must listen only on loopback');
+    const config = join(folder, 'gateway.yaml');
+    const settings = { role: 'gateway', name: 'g', endpoints: [at(store)], listen: at(0), insecure: true };
+    writeFileSync(config, JSON.stringify({ ...settings, adminListen: `0.0.0.0:${port + admin}` }));
+    const gateway = new ServedNode(['start', '--config', config], { env });
+    cleanups.push(() => gateway.stop('SIGKILL'));
+    await expectRefusal(gateway, 5, `got 0.0.0.0:${port + admin}`);
+    await serve([], { env });
+  });
 
   it("warns of a defect in Node's HTTP/2 if other machines can reach it, and doctor always does", async function () {
     const whyNot = Network.whyNot();

@@ -6,6 +6,7 @@ import {
   dependencyFindings,
   http2DefectOf,
   requireDependencies,
+  requireNodeFor,
 } from '../../../src/daemon/dependency-floors.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 
@@ -20,6 +21,15 @@ describe('minimum dependency versions', () => {
       expect(findings.every((finding) => finding.isHighEnough)).to.equal(isHighEnough);
     });
   }
+
+  it('let Node 20 listen only on loopback', () => {
+    const loopback = ['127.0.0.1:7070', 'localhost:7071', '[::1]:7072'];
+    requireNodeFor(loopback, '20.20.2');
+    for (const address of ['0.0.0.0:7079', '*:7079', '[::]:7079', '10.0.0.1:7079', 'seq.example:7079']) {
+      expect(() => requireNodeFor([...loopback, address], '20.20.2')).to.throw(RefusedError, `got ${address}:`);
+      requireNodeFor([address], '22.12.0');
+    }
+  });
 
   it("name the defect of Node 20's HTTP/2 library, and none in a corrected one", () => {
     expect(http2DefectOf({ node: '20.20.2', nghttp2: '1.61.0' })?.problem).to.match(
