@@ -95,7 +95,8 @@ final class Owners {
   private CompletableFuture<Map<Counter, Answer>> askTogether(Request request) {
     if (requestCount >= FeedRuntime.WAITING_MAX)
       return FeedRuntime.exhausted(requestCount + " requests already wait for seqsvr");
-    var words = new ArrayList<>(List.of("EARLY", request.cursors.keySet().iterator().next().kind()));
+    var words =
+        new ArrayList<>(List.of("EARLY", request.cursors.keySet().iterator().next().kind()));
     request.cursors.forEach(
         (counter, cursor) -> words.addAll(List.of(counter.name(), Long.toString(cursor), "0")));
     var call = new AsyncCall(client.gateway, loop, Command.STABLE, words, request.deadline);
@@ -109,12 +110,9 @@ final class Owners {
    * No owner holds the token 0, so with EARLY, a counter without a row stands at its cursor. The
    * exception is a counter whose owner is down, which it is safe to treat in the same way.
    */
-  private Map<Counter, Answer> answersOf(
-      List<?> rows, Map<Counter, Long> cursors) {
+  private Map<Counter, Answer> answersOf(List<?> rows, Map<Counter, Long> cursors) {
     var answers = new HashMap<Counter, Answer>();
-    cursors.forEach(
-        (counter, cursor) ->
-            answers.put(counter, new Answer(cursor, cursor, null)));
+    cursors.forEach((counter, cursor) -> answers.put(counter, new Answer(cursor, cursor, null)));
     Counter first = cursors.keySet().iterator().next();
     for (Object item : rows) {
       List<?> row = (List<?>) item;
