@@ -61,6 +61,7 @@ function recordOf(sealed: SealedCounters): Buffer {
   const pages = [...sealed.touchedPages()].map((page) => ({
     section,
     page,
+    isSparse: sealed.isSparse,
     counters: Buffer.from(sealed.copyPage(page).bytes),
   }));
   const seals = [{ section, epoch: BigInt(epoch), defaultSeq, trueMax, digest: digestToWire(digest) }];
