@@ -1,13 +1,16 @@
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { checkHistory } from '../../src/verify/check-history.js';
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
-import { pause } from '../harness/until.js';
+import { pause, until } from '../harness/until.js';
 import { markViolations, violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
+import { readSnapshotFile, stateOf } from '../../src/store/snapshot/file.js';
+import { ServedNode } from '../harness/cluster/served-node.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
@@ -130,6 +133,31 @@ describe('seqctl snapshot against a real cluster under load', function () {
     const unreached = ['--endpoints', '127.0.0.1:1', '--timeout', '1s'];
     const once = await seqctl(...schedule, '--once', ...unreached);
     expect([once.code, once.stderr.includes('has older ones')], once.stderr).to.deep.equal([3, true]);
+  });
+
+  it('schedule saves within a minute of an import or a large advance, and the import waits for it', async () => {
+    const [folder, counters] = [cluster.path('hourly'), cluster.path('counters.csv')];
+    mkdirSync(folder);
+    const reached = ['--endpoints', cluster.storeEndpoints];
+    const schedule = new ServedNode(['snapshot', 'schedule', '--dir', folder, ...reached]);
+    const saved = () => readdirSync(folder).filter((name) => name.endsWith('.snap'));
+    /** A restore continues above the ceilings of the newest snapshot. */
+    const highestSaved = async (): Promise<bigint> => {
+      const file = join(folder, saved().sort().at(-1)!);
+      return highestOf(stateOf(await readSnapshotFile(file), file).state.sections);
+    };
+    try {
+      await until('the first backup', 60_000, () => (schedule.stderr.includes('saved') ? true : undefined));
+      writeFileSync(counters, `uid,seq\n2,${(await highestSaved()) + 5n}\n`);
+      const imported = await seqctl('import', '--from', 'csv', '--file', counters, '--yes', ...reached);
+      expect(imported.stderr.trimEnd(), schedule.stderr).to.match(/a backup has this import now$/);
+      expect(saved().length).to.be.above(1);
+      const to = (await highestSaved()) + 3_000_000_000n;
+      await ok('seq', 'advance', '2', '--to', String(to), ...reached);
+      await until('a backup of the advance', 60_000, async () => ((await highestSaved()) >= to ? true : undefined));
+    } finally {
+      await schedule.stop();
+    }
   });
 
   it('schedule exits if the first backup fails or --metrics-file cannot be written', async () => {
@@ -310,3 +338,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     return JSON.parse(ran.stdout) as Record<string, unknown>;
   }
 });
+
+function highestOf(sections: readonly { readonly maxSeq: bigint }[]): bigint {
+  return sections.reduce((most, { maxSeq }) => (maxSeq > most ? maxSeq : most), 0n);
+}

@@ -40,6 +40,7 @@ const SPELLINGS = ['Lobby', 'lobby'];
 const SAMPLES = 500;
 const IMPORT_LIMIT_MS = 900_000;
 const MARGIN = 1_000_000n;
+const NEW_NAMES = ['--accept', 'new-names'];
 
 /** Imports from real third-party systems while they serve. A test is skipped if its system is not installed. */
 describe('seqctl import into a real cluster', function () {
@@ -87,6 +88,27 @@ describe('seqctl import into a real cluster', function () {
     expect([wrong.code, wrong.stderr.includes('OUT_OF_RANGE')], wrong.stderr).to.deep.equal([1, true]);
   });
 
+  it('stops at an export that was cut or altered, before it advances any counter', async () => {
+    const file = cluster.path('export.csv');
+    const shops = Array.from({ length: 1_001 }, (_, at) => `shop/${at}`);
+    const save = (keys: readonly string[]) =>
+      writeFileSync(file, `key,seq\n${keys.map((key) => `${key},5000\n`).join('')}`);
+    const args = ['--from', 'csv', '--keys', '--file', file, '--yes'];
+    for (const [keys, advice] of [
+      [shops.slice(0, 1_000), '--accept row-count'],
+      [['shop/0', '\u001b[01;31mshop\u001b[m/1'], '--verbatim-keys'],
+      [['0x3F2504E04F8941D39A0C0305E82C3301'], '--verbatim-keys'],
+    ] as const) {
+      save(keys);
+      const { code, stdout, stderr } = await seqctl(...args);
+      expect([code, stdout, stderr.includes(advice)], stderr).to.deep.equal([2, '', true]);
+    }
+    expect(Number((await client.key('shop/0').current()).seq)).to.be.below(5_000);
+    save(shops);
+    await ok(...args);
+    expect(Number(await client.key('shop/1000').next()), violation('an imported number repeats')).to.be.above(5_000);
+  });
+
   it('imports from Redis under load, and repeats no number that Redis returned', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const redis = await startRedis(program, folder('redis'));
@@ -95,7 +117,17 @@ describe('seqctl import into a real cluster', function () {
       await other.eval(`for uid = 0, ${KEYS - 1} do redis.call('SET', 'seq:' .. uid, uid * 7919 % 100000 + 1) end`, 0);
       await other.set('seq:notes', 'no counter');
       const load = new RedisLoad(other);
-      const args = ['--from', 'redis', '--redis', `127.0.0.1:${redis.port}`, '--prefix', 'seq:', '--timeout', '60s'];
+      const args = [
+        '--from',
+        'redis',
+        '--redis',
+        `127.0.0.1:${redis.port}`,
+        '--prefix',
+        'seq:',
+        ...NEW_NAMES,
+        '--timeout',
+        '60s',
+      ];
       const startedMs = performance.now();
       const imported = await ok(...args, '--margin', String(MARGIN), '--yes');
       const tookS = (performance.now() - startedMs) / 1000;
@@ -135,6 +167,7 @@ describe('seqctl import into a real cluster', function () {
           `redis://importer@127.0.0.1:${redis.port}/3`,
           '--prefix',
           'app:',
+          ...NEW_NAMES,
           '--keys',
           '--dry-run',
         ];
@@ -158,10 +191,11 @@ describe('seqctl import into a real cluster', function () {
     try {
       await Promise.all(before.pipeline(['SET id:order 5000', 'SET id:42 70', 'SET id:note text', 'SET hits 9']));
       const shortened = await seqctl('--from', 'redis', '--redis', old, '--keys', '--prefix', 'id:o', '--dry-run');
+      expect(shortened.code, shortened.stderr).to.equal(2);
       expect(shortened.stderr).to.match(/--prefix is removed.*'id:order' becomes key 'rder'.*--match 'id:o\*'/);
       const early = await run(0);
       expect([early.code, early.stdout.includes('NO OVERLAP')], early.stderr).to.deep.equal([0, true]);
-      expect(early.stderr).not.to.include('callers must');
+      expect(early.stderr).not.to.include('starts at 1');
       const last = (await before.say('INCRBY id:order 3000000')) as bigint;
       const shadow = await seqctl('--from', 'redis', '--redis', old, '--match', 'id:*', '--shadow');
       expect([shadow.code, shadow.stdout.includes("key 'id:order'")], shadow.stdout).to.deep.equal([1, true]);
@@ -202,6 +236,7 @@ describe('seqctl import into a real cluster', function () {
         tls.key,
         '--prefix',
         'user:',
+        ...NEW_NAMES,
       ];
       const imported = await runAfter('SEQSVR_REDIS_PASSWORD=geheim ', [...args, '--yes', '-o', 'json']);
       expect(imported.code, imported.stderr).to.equal(0);

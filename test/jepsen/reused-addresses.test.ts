@@ -115,8 +115,8 @@ describe('a cluster whose replaced machine has left its address to another clust
     await backUp('mixed', [2]);
     await backUp('mixed', [1]);
     const runs = [await backUp('mixed', [1]), await production.ask(`snapshot list ${production.path('mixed')}`)];
-    for (const { code, talk } of runs)
-      expect([code, talk.includes('holds another history')], talk).to.deep.equal([0, true]);
+    for (const { talk } of runs) expect(talk).to.include('holds another history');
+    expect(runs.map(({ code }) => code)).to.deep.equal([0, 4]);
     expect(await clustersIn(production.path('mixed'))).to.deep.equal([clusterOf(staging, 1), clusterOf(production, 2)]);
   });
 
@@ -250,6 +250,7 @@ describe('the backups of a single node that has started on an empty volume', fun
         `\nseqsvr_backup_other_history_snapshots ${isEmptied ? 2 : 0}\n`,
       );
       const listed = await runProgram(PROGRAM, ['snapshot', 'list', folder, '-o', 'json']);
+      expect(listed.code).to.equal(isEmptied ? 4 : 0);
       const { ofOtherHistory, warnings } = JSON.parse(listed.stdout);
       expect([ofOtherHistory.length, warnings.length]).to.deep.equal(isEmptied ? [2, 1] : [0, 0]);
       await production.kill(1);

@@ -33,8 +33,8 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
   mutant('schedule-forgets-first-good-backup', {
     rule: 'a schedule survives failures once it has a good backup',
     file: 'cli/snapshot/schedule.ts',
-    from: 'hasGood ||= failure === undefined;',
-    to: 'hasGood ||= failure === undefined && args.isOnce;',
+    from: 'const hasGood = newestHash !== undefined;',
+    to: 'const hasGood = newestHash !== undefined && args.isOnce;',
     test: ['cli/snapshot/schedule.test.ts', 'continues after failures once a backup has succeeded'],
   }),
   mutant('supervisor-lifetime-from-first-child', {

@@ -2,6 +2,7 @@ import { SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { defineNoun } from '../command.js';
 import { DRY_RUN, LONG_RUNNING_OPTIONS, parseConnection, YES } from '../connect/connection.js';
+import { DOUBT_NAMES } from './doubts.js';
 import type { ImportSource } from './import.js';
 import { parseRedis, REDIS_PASSWORD_VARIABLE } from './redis-options.js';
 
@@ -28,6 +29,11 @@ export const importCommand = defineNoun({
       type: 'boolean',
       default: false,
       describe: 'Import keys that look damaged, such as 1.5E+18 or caf?, as they are',
+    },
+    accept: {
+      choices: DOUBT_NAMES,
+      describe: 'A doubt about the source that you have ruled out; the error names it (repeatable)',
+      requiresArg: true,
     },
     file: {
       type: 'string',
@@ -98,7 +104,7 @@ export const importCommand = defineNoun({
     yes: YES,
     ...LONG_RUNNING_OPTIONS,
   },
-  repeatable: ['file', 'command', 'except'],
+  repeatable: ['file', 'command', 'except', 'accept'],
   checkRepeats: rejectSecondSource,
   examples: {
     "$0 import --from redis --redis 10.0.0.9:6379 --match 'seq:*' --margin 100000 --yes":
@@ -121,6 +127,7 @@ export const importCommand = defineNoun({
       source,
       keys: args.keys || args.match !== undefined ? origin : undefined,
       hasVerbatimKeys: args['verbatim-keys'],
+      accepted: allOf(args.accept),
       mode,
       margin: parseMargin(args.margin),
       isConfirmed: args.yes,
@@ -145,8 +152,8 @@ function rejectSecondSource(args: Readonly<Record<string, unknown>>): void {
 }
 
 /** yargs returns an array for a repeated flag, despite its declared type. */
-function allOf(value: string | undefined): readonly string[] {
-  return value === undefined ? [] : [value].flat();
+function allOf<Value extends string>(value: Value | undefined): readonly Value[] {
+  return value === undefined ? [] : ([value].flat() as Value[]);
 }
 
 interface TableFlags {

@@ -32,6 +32,9 @@ const DAMAGES: readonly (readonly [pattern: RegExp, why: string])[] = [
     'begins or ends with an invisible character',
   ],
   [/\0$/, 'ends with zero bytes, as in a BINARY column (select TRIM(TRAILING 0x00 FROM the column))'],
+  [/\p{Cc}\[[\d;]*[mK]|(?:\^\[|\\e|\\033|\\x1b|[←␛])\[[\d;]*[mK]/iu, 'has colour codes, as from grep --color=always'],
+  [/(?![\0\b\t-\r])\p{Cc}/u, 'has a control character'],
+  [/^0x[\dA-F]{32}$/, 'looks as mysql prints a binary UUID (select BIN_TO_UUID of the column)'],
   [/(?:\.\.\.|…)$/, 'looks shortened'],
 ];
 
@@ -40,8 +43,6 @@ const COLUMN_DAMAGES: readonly {
   readonly affects: RegExp;
   readonly shows: (key: string) => boolean;
   readonly why: string;
-  /** Such keys are often right, so they only get a warning. */
-  readonly isDoubtful?: boolean;
 }[] = [
   {
     affects: /^[1-9]\d{15,}$/,
@@ -59,9 +60,14 @@ const COLUMN_DAMAGES: readonly {
     affects: /^/,
     shows: (key) => /^0x(?:[\dA-F]{2})+$/.test(key),
     why:
-      'looks as mysql prints bytes, like every key in this column: unless your application writes it so, ' +
-      'export text with --skip-binary-as-hex, and UUIDs with BIN_TO_UUID',
-    isDoubtful: true,
+      'looks as mysql prints bytes, like every key in this column ' +
+      '(it needs --skip-binary-as-hex for text, and BIN_TO_UUID for UUIDs)',
+  },
+  {
+    affects: /^/,
+    // HEX() prints capitals. In lower case, only the digits of the version and the variant tell a UUID from a hash.
+    shows: (key) => /^(?!\d+$)[\dA-F]{32}$|^(?:0x)?[\da-f]{12}[1-8][\da-f]{3}[89ab][\da-f]{15}$/.test(key),
+    why: 'looks like a UUID without its dashes, like every key in this column',
   },
 ];
 
@@ -92,17 +98,17 @@ export class DamagedKeys {
 
   /** Call after the last row. Throws INVALID_ARGUMENT if the whole column looks damaged. */
   finish(): void {
-    for (const [at, { why, isDoubtful }] of COLUMN_DAMAGES.entries()) {
+    for (const [at, { why }] of COLUMN_DAMAGES.entries()) {
       const suspect = this.#suspects[at];
-      if (suspect) this.report(suspect, why, isDoubtful);
+      if (suspect) this.report(suspect, why);
     }
   }
 
-  /** Throws INVALID_ARGUMENT, unless keys are verbatim or the damage is doubtful. */
-  report({ key, where }: { readonly key: string; readonly where: string }, why: string, isDoubtful = false): void {
+  /** Throws INVALID_ARGUMENT, unless keys are verbatim. */
+  report({ key, where }: { readonly key: string; readonly where: string }, why: string): void {
     if (this.#reported.has(why)) return;
     const finding = `${where}: the key ${show(key)} ${why}`;
-    if (!this.#isVerbatim && !isDoubtful)
+    if (!this.#isVerbatim)
       throw new SeqError(
         'INVALID_ARGUMENT',
         `${finding}: export it again as plain UTF-8 text, or add --verbatim-keys if the key is right`,

@@ -10,8 +10,10 @@ import type { ConnectionArgs, CounterName } from '../connect/connection.js';
 import { print } from '../print/output.js';
 import { recordImport } from './record.js';
 import { confirm, type Streams } from '../print/terminal.js';
+import { reportBackup, uncoveredText } from './backup.js';
 import type { CounterKind } from './columns.js';
 import { type Pair, quotedOrPlaceholder, type SourceCounter, SourceCounters } from './counters.js';
+import { type Doubt, raiseDoubt } from './doubts.js';
 import { readFileChunks, readCommandOutput } from './input.js';
 import { patternOf, redisName } from './redis-options.js';
 import type { RedisSource } from './redis.js';
@@ -51,6 +53,8 @@ export interface ImportArgs extends ConnectionArgs {
   readonly keys: KeyOrigin | undefined;
   /** True if the operator accepts keys that look damaged. */
   readonly hasVerbatimKeys: boolean;
+  /** The doubts about the source that the operator has ruled out. */
+  readonly accepted: readonly Doubt[];
   /** Added to each number, as headroom for what the source still issues before it is stopped. */
   readonly margin: bigint;
   /** `apply` advances and then compares, `shadow` only compares, and `dry-run` only reads and validates. */
@@ -81,12 +85,13 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
         ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress))
         : undefined;
     let stop = showProgress();
+    let surveys: readonly (SetSurvey | SeqError)[] = [];
     try {
       const tables = await tablesOf(args, state);
       await readAll(tables, state);
-      if (source.type === 'redis') warnOfNewNames(source.redis.prefix, state);
+      if (source.type === 'redis') checkNewNames(source.redis.prefix, state, args.accepted);
       if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
-      const surveys = mode === 'shadow' ? [] : await forecast({ counters: state.counters, margin }, session, voices);
+      if (mode !== 'shadow') surveys = await forecast({ counters: state.counters, margin }, session, voices);
       if (mode === 'apply') {
         stop?.();
         if (!asksFirst) await ask();
@@ -104,6 +109,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
           state.compared(counter, await currentOf(client, counter, tables)),
         );
     } catch (error) {
+      if (state.hasAdvanced) voices.output.talk(uncoveredText('it has failed'));
       throw SeqError.is(error) && state.hasAdvanced
         ? error.with({
             message: `${error.message} (${state.progress}; run it again: advanced counters keep their values)`,
@@ -111,29 +117,24 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
         : error;
     } finally {
       stop?.();
-      // A restore estimates its bump from allocation rates, which do not include imports.
-      if (state.hasAdvanced)
-        voices.output.talk(
-          'no snapshot covers this import, so a restore with --bump auto could repeat its numbers: ' +
-            "run 'seqctl snapshot save FILE' now",
-        );
     }
     const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
     print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
+    if (state.hasAdvanced) await reportBackup(surveys, session, voices.output);
     return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
   });
 }
 
 /** NO OVERLAP holds for the imported names. A caller that keeps the name it used in Redis would start at 1. */
-function warnOfNewNames(prefix: string, state: ImportState): void {
+function checkNewNames(prefix: string, state: ImportState, accepted: readonly Doubt[]): void {
   const [first] = state.counters;
   if (first === undefined || (first.key !== undefined && prefix === '')) return;
   const old = show(`${prefix}${first.key ?? first.uid}`);
   const change = `${prefix === '' ? '' : '--prefix is removed, so '}Redis key ${old} becomes ${showCounter(first)}`;
-  state.warn(
-    `${change}, and callers must use that. INCR ${old} counts another counter, which starts at 1; ` +
-      `to keep the names, import with --match ${quotedOrPlaceholder(patternOf(prefix))} instead`,
-  );
+  const finding =
+    `${change}. INCR ${old} would count another counter, which starts at 1, ` +
+    `unless the import has --match ${quotedOrPlaceholder(patternOf(prefix))}`;
+  raiseDoubt('new-names', finding, { accepted, onWarning: (warning) => state.warn(warning) });
 }
 
 /** Says how far a crash could lift other counters after the import, and returns the surveys that show it. */
@@ -254,7 +255,7 @@ interface Table {
 
 /** Imports only the reader that the source needs, because the readers depend on optional packages. */
 async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> {
-  const { source, keys, hasVerbatimKeys } = args;
+  const { source, keys, hasVerbatimKeys, accepted } = args;
   if (source.type === 'redis') {
     const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.js'));
     const { redis } = source;
@@ -284,6 +285,7 @@ async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> 
         columns: source.columns,
         keys,
         hasVerbatimKeys,
+        accepted,
         onColumns: (columns) => state.columns({ table: name, ...columns }),
         onWarning: (warning) => state.warn(warning),
       }),

@@ -15,6 +15,7 @@ import {
 } from './columns.js';
 import { isName, type Pair, parseKeyPair, parsePair, quotedOrPlaceholder } from './counters.js';
 import { DamagedKeys } from './damaged-keys.js';
+import { type DoubtPolicy, raiseDoubt } from './doubts.js';
 import { decodeInput } from './input.js';
 import { isTypeLimit } from './number-column.js';
 
@@ -26,8 +27,16 @@ const NO_HEADER = /^(?:|null|none|nan|n\/?a|[^\p{L}]*|#.*|\d.*|[<([]null[>)\]])$
 const NUMBER_OR_NULL = /^(?:\d+(?:[. ]\d{3})*(?:\.\d+)?(?:e\+?\d+)?|null|\\N)$/i;
 /** The label of a spreadsheet's last row. */
 const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt|合计|总计):?$/i;
-/** Row counts at which database clients cut a result by default. */
-const CLIENT_LIMITS: ReadonlySet<number> = new Set([200, 500, 1_000, 2_000, 10_000]);
+/** Row counts at which database clients cut a result by default, and spreadsheets with or without a header. */
+const CLIENT_LIMITS: ReadonlySet<number> = new Set([
+  200, 500, 1_000, 2_000, 10_000, 65_535, 65_536, 1_048_575, 1_048_576,
+]);
+/** A title that speaks of missing rows, or that may be a row: it has colour codes, or ends with a field of digits. */
+const DOUBTFUL_TITLE = [
+  /\b(?:truncated|limit(?:ed)?|incomplete|partial|filtered|(?:first|top|page) \d|\d of \d)/i,
+  /(?!\t)\p{Cc}/u,
+  /[^\t;|,][\t;|,] *(?:"\d[\d,.' ]*"|\d+(?:'\d{3})+)$/,
+];
 /** Separators in order of preference. A tab is never part of a number or name, whereas a comma often is. */
 const SEPARATORS = ['\t', ';', '|', ','];
 /** An SQL dump begins with a comment or a statement, and has a banner or a statement about a table. */
@@ -50,7 +59,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
 /** The origin of a table with keys. A database escapes tab-separated text, and never quotes it. */
 export type KeyOrigin = 'database' | 'unknown';
 
-export interface TableInput {
+export interface TableInput extends DoubtPolicy {
   readonly chunks: AsyncIterable<Uint8Array | string>;
   /** The name of the input in error messages. */
   readonly name: string;
@@ -62,7 +71,6 @@ export interface TableInput {
   readonly hasVerbatimKeys?: boolean;
   /** Called once with the two columns that are read: their names in the header, or else their one-based positions. */
   readonly onColumns?: (columns: { readonly counter: string; readonly seq: string }) => void;
-  readonly onWarning?: (warning: string) => void;
 }
 
 interface Row {
@@ -89,8 +97,9 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
   let header: Row | undefined;
   const segments = new SegmentRows();
   const damaged = new DamagedKeys(onWarning, { isVerbatim: input.hasVerbatimKeys === true });
-  const count = new RowCount(name, onWarning);
-  const rows = rowsOf(decodeInput(chunks, name), { name, kind, onWarning });
+  const count = new RowCount(name, input);
+  let hasOpenEnd = false;
+  const rows = rowsOf(decodeInput(chunks, name), { name, kind, policy: input, onOpenEnd: () => (hasOpenEnd = true) });
   const head = await headOf(rows);
   for await (const row of prepend(head, rows)) {
     const { cells, line } = row;
@@ -134,6 +143,9 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
   segments.finish(kind);
   damaged.finish();
   count.finish();
+  // A count of rows has shown that none is missing.
+  if (hasOpenEnd && count.column === -1)
+    raiseDoubt('table-end', `${name}: the table has no row count or bottom border, so it may be cut short`, input);
 }
 
 /** Reads the first two rows, not counting a repeated header. */
@@ -152,14 +164,14 @@ class RowCount {
   /** The index of the column in which the source states its number of rows, or -1. */
   column = -1;
   readonly #name: string;
-  readonly #onWarning: (warning: string) => void;
+  readonly #policy: DoubtPolicy;
   #count = 0;
   #sum = 0n;
   #last: { readonly cells: readonly string[]; readonly pair: Pair } | undefined;
 
-  constructor(name: string, onWarning: (warning: string) => void) {
+  constructor(name: string, policy: DoubtPolicy) {
     this.#name = name;
-    this.#onWarning = onWarning;
+    this.#policy = policy;
   }
 
   add(cells: readonly string[], pair: Pair): void {
@@ -168,7 +180,7 @@ class RowCount {
     this.#last = { cells, pair };
   }
 
-  /** Call after the last row of a result. Throws INVALID_ARGUMENT if the source has stated another number of rows. */
+  /** Call after the last row of a result. Throws INVALID_ARGUMENT if rows may be missing. */
   finish(): void {
     if (this.#last === undefined) return;
     const [count, sum, { cells, pair }] = [this.#count, this.#sum, this.#last];
@@ -181,16 +193,25 @@ class RowCount {
           'did a limit or an error cut it short?',
       );
     if (this.column === -1 && CLIENT_LIMITS.has(count))
-      this.#onWarning(
-        `${where}: the result has exactly ${count} rows, so a client may have cut it: ` +
-          'add a column expected_rows to the query',
+      raiseDoubt(
+        'row-count',
+        `${where}: the result has exactly ${count} rows, so a client may have cut it`,
+        this.#policy,
       );
     if (pair.key !== undefined && (TOTAL.test(pair.key) || (count > 3 && sum > 0n && sum === 2n * pair.seq)))
-      this.#onWarning(
+      this.#policy.onWarning?.(
         `${where}: ${show(pair.key)} looks like a row of totals, ` +
           'but is read as a key: remove the row if it is not a counter',
       );
   }
+}
+
+interface RowOptions {
+  readonly name: string;
+  readonly kind: CounterKind;
+  readonly policy: DoubtPolicy;
+  /** Called at the end of an aligned table that lacks its last line. */
+  readonly onOpenEnd: () => void;
 }
 
 /**
@@ -199,11 +220,7 @@ class RowCount {
  */
 async function* rowsOf(
   text: AsyncGenerator<string>,
-  {
-    name,
-    kind,
-    onWarning,
-  }: { readonly name: string; readonly kind: CounterKind; readonly onWarning: (warning: string) => void },
+  { name, kind, policy, onOpenEnd }: RowOptions,
 ): AsyncGenerator<Row> {
   const buffered = await lookAhead(text);
   const lines = buffered.slice(0, LOOK_AHEAD_CHARS).split('\n');
@@ -215,8 +232,12 @@ async function* rowsOf(
   const title = lines
     .slice(0, skippedCount)
     .findIndex((line, at) => /\p{L}/u.test(line) && (at > 0 || declared === undefined));
-  if (title !== -1)
-    onWarning(
+  const doubtful = lines.slice(0, skippedCount).findIndex((line) => DOUBTFUL_TITLE.some((sign) => sign.test(line)));
+  if (doubtful !== -1) {
+    const finding = `${show(lines[doubtful])} above the header may be a counter, or say that rows are missing`;
+    raiseDoubt('title', `${name}:${doubtful + 1}: ${finding}`, policy);
+  } else if (title !== -1)
+    policy.onWarning?.(
       `${name}:${title + 1}: skipped the title ${show(lines[title])} above the header in line ${skippedCount + 1}`,
     );
   // Keep leading tabs, because they are separators too.
@@ -261,8 +282,7 @@ async function* rowsOf(
     // Buffered rows are dropped on an error, so `line` may lag. Use the parser's line number.
     throw new SeqError('INVALID_ARGUMENT', `${name}:${String(error['lines'])}: ${causeOf(error)}`, { cause: error });
   }
-  if (aligned?.hasEnded === false)
-    onWarning(`${name}: the table has no row count or bottom border, so it may be cut short`);
+  if (aligned?.hasEnded === false) onOpenEnd();
 }
 
 /** Reads at least LOOK_AHEAD_CHARS, or all of a shorter text. */

@@ -87,6 +87,11 @@ export const snapshotCommand = defineNoun({
           describe: 'Test restore: the old cluster keeps running, and numbers from the new one must not be used',
         },
         'ignore-nodes': IGNORE_NODES,
+        'ignore-other-histories': {
+          type: 'boolean',
+          default: false,
+          describe: 'Confirm that this snapshot has your counters, although its directory holds another history',
+        },
         'member-of': {
           type: 'string',
           describe:
@@ -113,6 +118,7 @@ export const snapshotCommand = defineNoun({
           confirm: args.confirm,
           isRehearsal: args.rehearsal,
           ignoredNodes: args['ignore-nodes'],
+          ignoresOtherHistories: args['ignore-other-histories'],
           memberOf: args['member-of'],
           output: parseFormat(args.output),
         };
@@ -121,7 +127,7 @@ export const snapshotCommand = defineNoun({
     }),
     defineCommand({
       usage: 'schedule',
-      summary: 'Save snapshots periodically until SIGTERM, and delete the oldest',
+      summary: 'Save snapshots periodically and after an import or a large advance, and delete the oldest',
       options: {
         dir: {
           type: 'string',
@@ -171,7 +177,7 @@ export const snapshotCommand = defineNoun({
     }),
     defineCommand({
       usage: 'list <dir>',
-      summary: 'List and verify scheduled snapshots (exit code 4 if none is valid and recent)',
+      summary: 'List and verify scheduled snapshots (exit code 4 if none is valid and recent, or histories differ)',
       positionals: { dir: { type: 'string', demandOption: true, describe: 'Snapshot directory' } },
       options: {
         'max-age': { type: 'string', describe: 'Maximum age of the newest valid snapshot', requiresArg: true },

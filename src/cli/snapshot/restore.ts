@@ -60,6 +60,8 @@ export interface RestoreArgs {
   readonly isRehearsal: boolean;
   /** The value of --ignore-nodes. */
   readonly ignoredNodes?: string | undefined;
+  /** True if the operator has chosen this file among the histories of its folder. */
+  readonly ignoresOtherHistories?: boolean;
   /** The name of the home set, if the restored set is another set of its map. */
   readonly memberOf: string | undefined;
   readonly output: Format;
@@ -92,8 +94,12 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     throw new RefusedError(
       `nothing was done: the bump would be ${asked}, but the maximum is ${BUMP_MAX}; give --bump N`,
     );
-  for (const warning of [...(await folderWarnings(file, replica.state)), ...(target.warnings ?? [])])
-    voices.output.talk(`warning: ${warning}`);
+  const otherHistories = await folderWarnings(file, replica.state);
+  if (otherHistories.length > 0 && !args.isRehearsal && args.ignoresOtherHistories !== true)
+    throw new RefusedError(
+      `nothing was done: ${otherHistories.join('; ')}. If this snapshot is the right one, add --ignore-other-histories`,
+    );
+  for (const warning of [...otherHistories, ...(target.warnings ?? [])]) voices.output.talk(`warning: ${warning}`);
   if (!args.isRehearsal) {
     const refusal = (nodes: string): string =>
       `the old cluster is still running (${nodes}); ` +

@@ -1,7 +1,7 @@
-import { sleep, systemClock } from '../../base/clock.js';
+import { sleep, systemClock, budgetOf, type Clock } from '../../base/clock.js';
 import { writeFileDurably } from '../../base/durable-file.js';
 import { formatAge, formatDuration } from '../../base/duration.js';
-import { messageOf, SeqError, show } from '../../base/errors.js';
+import { messageOf, SeqError, show, refusalOf } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import {
@@ -21,6 +21,8 @@ import { type TableColumn, renderTable } from '../print/table.js';
 import { withSession } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 import { requireFolder, save } from './save.js';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { CHECK_EVERY_MS } from '../../store/snapshot/backup-watch.js';
 
 /** The longest delay before a failed backup is retried. */
 const RETRY_MAX_MS = 60_000;
@@ -43,31 +45,46 @@ export interface ScheduleArgs extends ConnectionArgs {
 }
 
 /**
- * `seqctl snapshot schedule --dir DIR` takes periodic backups until SIGTERM. A failed backup is logged and retried, and
- * existing backups are kept. The error is thrown instead with `isOnce`, or if there is no good backup yet, which
- * suggests a setup mistake. The exit code is 4 if there is no recent good backup at shutdown.
+ * `seqctl snapshot schedule --dir DIR` takes periodic backups until SIGTERM, and one in between whenever the leader
+ * finds it due. A failed backup is logged and retried, and existing backups are kept. The error is thrown instead with
+ * `isOnce`, or if there is no good backup yet, which suggests a setup mistake. The exit code is 4 if there is no recent
+ * good backup at shutdown.
  */
 export async function snapshotSchedule(
   args: ScheduleArgs,
   voices: Streams,
-  { clock = systemClock, takeBackup = backUp, listen = listenForShutdown } = {},
+  { clock = systemClock, takeBackup = backUp, isDue = checkBackup, listen = listenForShutdown } = {},
 ): Promise<number> {
   checkArgs(args);
   const folder = requireFolder(args.folder);
-  let hasGood = (await newestGood(folder)) !== undefined;
+  let newestHash = (await newestGood(folder))?.header.stateHash;
   let failureCount = 0;
   // Write the metrics first, so that an unwritable path fails at startup.
   await writeMetrics(args.metricsFile, folder, failureCount);
   const stop = new AbortController();
   const signals = listen({ clock, onSecondSignal: () => process.exit(EXIT.interrupted) });
   void signals.requested.then((reason) => stop.abort(reason));
+  let checkProblem: string | undefined;
+  const check = async (stateHash: string): Promise<boolean> => {
+    const answer = await isDue(args, stateHash).catch(refusalOf);
+    const problem = answer instanceof SeqError ? answer.code : undefined;
+    if (answer instanceof SeqError && problem !== checkProblem)
+      voices.output.talk(`warning: cannot check whether a backup is due early: ${answer.message}`);
+    checkProblem = problem;
+    return answer === true;
+  };
   try {
+    let failure: Error | undefined;
     let dueMs = args.isOnce ? 0 : await untilDueMs(folder, args.everyMs);
     for (;;) {
-      await sleep(clock, dueMs, stop.signal);
+      // A failed backup is due anyway, and is not retried any sooner.
+      const hash = failure === undefined ? newestHash : undefined;
+      await waitUntilDue(dueMs, { clock, signal: stop.signal, check: async () => hash !== undefined && check(hash) });
       if (stop.signal.aborted) return await finalExitCode(folder, args, voices.output);
-      const failure = await failureOf(() => takeBackup(folder, args, voices));
-      hasGood ||= failure === undefined;
+      failure = await failureOf(async () => {
+        newestHash = await takeBackup(folder, args, voices);
+      });
+      const hasGood = newestHash !== undefined;
       if (failure !== undefined) failureCount += 1;
       const metricsError = await failureOf(() => writeMetrics(args.metricsFile, folder, failureCount));
       if (metricsError !== undefined)
@@ -84,6 +101,36 @@ export async function snapshotSchedule(
   } finally {
     signals.dispose();
   }
+}
+
+/**
+ * Waits for `dueMs`, until `check` finds a backup due, or until the signal. The first check comes at once, and only
+ * tells the leader of the last backup, so that early backups are at least CHECK_EVERY_MS apart.
+ */
+async function waitUntilDue(
+  dueMs: number,
+  {
+    clock,
+    signal,
+    check,
+  }: { readonly clock: Clock; readonly signal: AbortSignal; check(this: void): Promise<boolean> },
+): Promise<void> {
+  const leftMs = budgetOf(dueMs, clock);
+  for (let isFirst = true; dueMs > 0 && !signal.aborted; isFirst = false) {
+    if ((await check()) && !isFirst) return;
+    if (leftMs() <= CHECK_EVERY_MS) return sleep(clock, leftMs(), signal);
+    await sleep(clock, CHECK_EVERY_MS, signal);
+  }
+}
+
+/** Asks the leader whether the snapshot with this state hash lacks an import or a large advance. */
+function checkBackup(args: ScheduleArgs, stateHash: string): Promise<boolean> {
+  return withSession({ ...args, timeoutMs: Math.min(args.timeoutMs, CHECK_EVERY_MS) }, async ({ finder }) => {
+    const reply = await finder.callLeader((channel, options) =>
+      channel.call(Admin.checkBackup, { stateHash }, options),
+    );
+    return reply.isDue;
+  });
 }
 
 interface ListArgs {
@@ -111,7 +158,10 @@ const COLUMNS: readonly TableColumn<SnapshotRow>[] = [
   { title: 'NOTE', cell: ({ note }) => note },
 ];
 
-/** `seqctl snapshot list DIR [--max-age 2h]` verifies each snapshot. Exits with 4 if none is good and recent. */
+/**
+ * `seqctl snapshot list DIR [--max-age 2h]` verifies each snapshot. Exits with 4 if none is good and recent, or if they
+ * are of several histories, because the newest may then lack the counters.
+ */
 export async function snapshotList(
   { folder: given, maxAgeMs, output: format }: ListArgs,
   output: Output,
@@ -146,7 +196,7 @@ export async function snapshotList(
   });
   for (const warning of warnings) output.talk(`warning: ${warning}`);
   if (!isFresh) output.talk(staleText(folder, youngestMs, maxAgeMs));
-  return isFresh ? EXIT.ok : EXIT.unhealthy;
+  return isFresh && ofOtherHistory.length === 0 ? EXIT.ok : EXIT.unhealthy;
 }
 
 /** Returns the delay until the next backup. A failure is retried early, so a short outage skips no whole interval. */
@@ -197,8 +247,8 @@ export function ageOf(takenAtMs: number, nowMs: number): number | undefined {
   return ageMs < -CLOCK_SKEW_MAX_MS ? undefined : ageMs;
 }
 
-/** Takes one backup, verifies it by reading it back, and prunes old ones. */
-async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Promise<void> {
+/** Takes one backup, verifies it by reading it back, and prunes old ones. Returns its state hash. */
+async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Promise<string> {
   const path = await nextBackupPath(folder, systemClock.wallMs());
   const saved = await withSession(args, (session) => save(session, path));
   const backup = await verifyBackup(path);
@@ -209,6 +259,7 @@ async function backUp(folder: string, args: ScheduleArgs, voices: Streams): Prom
   const more = removed.length === 0 ? '' : `; removed ${removed.length} old`;
   voices.output.talk(`saved ${path}: ${saved.fileBytes} bytes at index ${saved.index}${more}`);
   for (const warning of otherHistoryWarnings(backups, backup.history)) voices.output.talk(`warning: ${warning}`);
+  return saved.stateHash;
 }
 
 /** Returns the exit code of a stopped schedule, and warns if the backups are stale. */

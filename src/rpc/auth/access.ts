@@ -46,6 +46,8 @@ const TRANSFER: Rule = { roles: ['admin', 'store'], isAudited: true };
  * A snapshot exports the entire state. A store already has that state, so its machine needs no admin key for backups.
  */
 const EXPORT: Rule = { roles: ['admin', 'store'], isAudited: true };
+/** Backups are checked and requested repeatedly, and by those who may take them. */
+const BACKUPS: Rule = { ...EXPORT, isAudited: false };
 const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 
 /** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
@@ -85,6 +87,7 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'DisarmAlarms',
   ]),
   ...rows('seqsvr.v1.AdminService', EXPORT, ['SaveSnapshot']),
+  ...rows('seqsvr.v1.AdminService', BACKUPS, ['CheckBackup', 'RequestBackup']),
   ...rows('seqsvr.v1.PlacementService', READ, [
     'GetArbiter',
     'GetHistory',

@@ -38,6 +38,10 @@ import {
   type TransferLeaderResponse,
   type UpdateMemberRequest,
   type UpdateMemberResponse,
+  type CheckBackupRequest,
+  type CheckBackupResponse,
+  type RequestBackupRequest,
+  type RequestBackupResponse,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
 import type { LeaseAuthority, PlacementPort } from '../arbiter-port.js';
@@ -49,6 +53,7 @@ import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
 import type { StoreState } from '../state/state.js';
 import type { Identity } from '../storage/data-dir.js';
 import type { RouteHistory } from './route-history.js';
+import { inSlices } from '../../base/slices.js';
 
 /** The longest wait for a change, whatever the caller's deadline. The call then fails with an indefinite TIMEOUT. */
 const WAIT_MAX_MS = 30_000;
@@ -127,6 +132,21 @@ export function storeAdminService(parts: AdminParts): Service {
       disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) =>
         disarm(parts.alarms, request),
       ),
+      checkBackup: handlers.unary<CheckBackupRequest, CheckBackupResponse>(async ({ stateHash }, context) => {
+        await bounded('the confirmation of the leader', context, node.confirmLeadership());
+        const now = { index: node.raft.log.appliedIndex, blocks: node.state.freezeSections() };
+        return new Promise((resolve) =>
+          inSlices(source.watch.check(stateHash, now), parts.clock, (isDue) => resolve({ isDue })),
+        );
+      }),
+      requestBackup: handlers.unary<RequestBackupRequest, RequestBackupResponse>(async (request, context) => {
+        await bounded('the confirmation of the leader', context, node.confirmLeadership());
+        const { appliedIndex } = node.raft.log;
+        if (request.index > appliedIndex)
+          throw new SeqError('INVALID_ARGUMENT', `index must be at most ${appliedIndex}, got ${request.index}`);
+        const index = Number(request.index) || appliedIndex;
+        return { index: BigInt(index), ...source.watch.request(index) };
+      }),
       saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(
         ({ clusterId, knownLevel }, stream) => {
           requireCluster(clusterId, node.identity.clusterId);

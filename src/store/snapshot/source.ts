@@ -7,6 +7,7 @@ import type { SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../events.js';
 import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import type { Cluster, StoreState } from '../state/state.js';
+import { BackupWatch } from './backup-watch.js';
 import type { Growth } from './growth.js';
 import { metadataToWire } from './metadata.js';
 
@@ -61,6 +62,7 @@ interface SnapshotReader {
 
 /** Streams snapshots to operators one at a time, so that memory holds only one snapshot and a few chunks. */
 export class SnapshotSource {
+  readonly watch: BackupWatch;
   readonly #node: CopiedNode;
   readonly #clock: Clock;
   readonly #observe: Observer<StoreEvent>;
@@ -71,6 +73,7 @@ export class SnapshotSource {
     clock,
     observe,
   }: { readonly node: CopiedNode; readonly clock: Clock; readonly observe: Observer<StoreEvent> }) {
+    this.watch = new BackupWatch(clock);
     this.#observe = observe;
     this.#node = node;
     this.#clock = clock;
@@ -110,9 +113,14 @@ export class SnapshotSource {
   /** The node changes between steps, so everything about the copy is read in the FIRST. */
   *#copyAndSend(reader: SnapshotReader, cluster: Cluster): Steps<void> {
     const [{ level }, takenAtMs] = [this.#node.state, this.#clock.wallMs()];
+    const blocks = this.#node.state.freezeSections();
     const copy = { ...(yield* this.#node.copyState()), level };
     const [totalBytes, sha256] = [copy.data.length, yield* sha256Of(copy.data)];
-    reader.onSent = () => this.#observe({ type: 'backupSent', index: copy.index, totalBytes, takenAtMs });
+    const [index, stateHash, peakPerSecond] = [copy.index, copy.stateHash, copy.growth?.maxSeqPerSecond ?? 0];
+    reader.onSent = () => {
+      this.watch.onSent(stateHash, { index, blocks, peakPerSecond });
+      this.#observe({ type: 'backupSent', index, totalBytes, takenAtMs });
+    };
     const metadata = { ...copy, clusterId: cluster.clusterId, version: cluster.version, takenAtMs, totalBytes, sha256 };
     reader.stream.write({ part: { $case: 'title', value: metadataToWire(metadata) } });
     yield;

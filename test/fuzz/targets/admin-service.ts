@@ -31,6 +31,8 @@ const NAMES = [
   'disarmAlarms',
   'raiseLevel',
   'holdLevel',
+  'checkBackup',
+  'requestBackup',
 ];
 const METHODS: readonly Method[] = NAMES.map((method) => ({ service: 'AdminService', method }));
 const LIMITS = { lastIndex: 1, limits: { messages: 1, bytes: 0 } };

@@ -29,7 +29,6 @@ describe('the default output of psql and mysql', () => {
   for (const [what, text, warning] of [
     ['psql', PSQL],
     ['psql in German, with timing', `${PSQL.replace('rows', 'Zeilen')}\nTime: 3.424 ms\n`],
-    ['psql without a footer', PSQL.replace('(5 rows)', ''), 'may be cut short'],
     ['mysql', MYSQL],
     ['mysql on Windows', MYSQL.replaceAll('\n', '\r\n')],
     ['a session', `mysql> select id, name, seq, note from t;${MYSQL}5 rows in set (0.02 sec)\n\nmysql> `, 'the title'],
@@ -40,6 +39,16 @@ describe('the default output of psql and mysql', () => {
       if (warning === undefined) expect(warnings).to.deep.equal([]);
       else expect(warnings.join()).to.include(warning);
     });
+
+  it('is rejected without its last line, unless the operator or a count vouches for it', async () => {
+    for (const text of [PSQL.replace('(5 rows)', ''), MYSQL.replace(/\+[-+]+\n$/, '')]) {
+      expect((await read(text)).error).to.match(/may be cut short.*--accept table-end/);
+      const { keys, warnings } = await read(text, { accepted: ['table-end'] });
+      expect([keys, warnings.length]).to.deep.equal([KEYS, 1]);
+    }
+    const counted = ' key | seq | expected_rows\n-----+-----+--------------\n a   |   5 |             1\n';
+    expect(await read(counted)).to.deep.include({ keys: ['a'], error: undefined });
+  });
 
   it('is read from several results', async () => {
     for (const text of [PSQL, MYSQL]) expect((await read(text + text)).keys).to.deep.equal([...KEYS, ...KEYS]);

@@ -213,6 +213,16 @@ describe('seqctl import', () => {
     expect([code, told.includes('no snapshot covers this import')], told).to.deep.equal([2, true]);
   });
 
+  it('changes nothing and reports no result in any mode while it doubts its input', async () => {
+    const args = ['--file', fileOf(Array.from({ length: 200 }, (_, uid) => `${uid},50\n`).join(''))];
+    for (const mode of ['--dry-run', '--shadow', '--yes']) {
+      const { code, out, told } = await run(...args, mode);
+      expect([code, out, told.includes('--accept row-count')], told).to.deep.equal([2, '', true]);
+    }
+    expect((await client.current(7n)).seq).to.equal(0n);
+    expect((await run(...args, '--accept', 'title', '--accept', 'row-count', '--yes')).out).to.include('NO OVERLAP');
+  });
+
   it('accepts the flags that its errors suggest', async () => {
     const args = ['--keys', '--file', fileOf('owner,name,seq\nada,why?,500\n')];
     await refused(args, "--columns=-,key,seq for 'name'");

@@ -100,6 +100,10 @@ const DAMAGED_KEYS = [
     'A&amp;B',
     'caf√©',
     '138001380001234000000000',
+    '\u001b[01;31m\u001b[Korder\u001b[m\u001b[K/eu',
+    '^[[31morder^[[0m',
+    'order\u001a',
+    '0x9F1C2E7A80B44D3EA5C6E1F203948576',
   ],
 ].flat();
 
@@ -145,10 +149,15 @@ describe('a table of keys', () => {
     expect((await read('name\tseq\nfull-key\t4\nlobby\0\0\0\t5\n')).error).to.match(/zero bytes.*TRIM/);
   });
 
-  it('warns if all keys are printed as mysql prints bytes, but only some are text', async () => {
-    const { warnings } = await read('0x6C6F626279,5\n0x9F3C11AA,6\n');
-    expect(warnings.join()).to.match(/0x6C6F626279.*--skip-binary-as-hex.*BIN_TO_UUID/);
-    expect((await read('0x9f3c11aa,5\n0x9F3C11AA,6\n')).warnings).to.deep.equal([]);
+  it('rejects keys that are all bytes or UUIDs in hexadecimal, but not hashes and addresses', async () => {
+    const uuid = '9f1c2e7a80b44d3ea5c6e1f203948576';
+    for (const keys of [['0x6C6F626279', '0x9F3C11AA'], [uuid], [uuid.toUpperCase()], [`0x${uuid}`]]) {
+      const text = keys.map((key) => `${key},5\n`).join('');
+      expect((await read(text)).error, text).to.match(/UUID.*--verbatim-keys/);
+      expect((await read(text, { hasVerbatimKeys: true })).keys).to.deep.equal(keys);
+    }
+    for (const text of ['0x9f3c11aa,5\n0x9F3C11AA,6\n', `${uuid},5\nd41d8cd98f00b204e9800998ecf8427e,6\n`])
+      expect(await read(text), text).to.deep.include({ error: undefined, warnings: [] });
   });
 
   it('names the export options for a layout that it cannot read', async () => {
@@ -180,14 +189,27 @@ describe('a table of keys', () => {
     ]);
   });
 
-  it('warns of a title, a row of totals and a result of 1,000 rows', async () => {
-    const rows = (count: number, rest = ''): string =>
-      Array.from({ length: count }, (_, at) => `k${at},5${rest}\n`).join('');
+  const rows = (count: number, rest = ''): string =>
+    Array.from({ length: count }, (_, at) => `k${at},5${rest}\n`).join('');
+
+  for (const [what, text, doubt] of [
+    ['exactly 1,000 rows', rows(1_000), 'row-count'],
+    ['500 rows in the first of two results', `key,seq\n${rows(500)}key,seq\n${rows(3)}`, 'row-count'],
+    ['a title that names a limit', `Showing the first 3 rows\nkey,seq\n${rows(3)}`, 'title'],
+    ['a row above the header', `order,"5,000"\nkey,seq\n${rows(3)}`, 'title'],
+    ['a coloured row above the header', `order,\u001b[31m5000\u001b[m\nkey,seq\n${rows(3)}`, 'title'],
+  ] as const)
+    it(`stops at ${what}, unless the operator accepts ${doubt}`, async () => {
+      expect((await read(text, { accepted: ['table-end'] })).error).to.include(`add --accept ${doubt} if`);
+      const { error, warnings } = await read(text, { accepted: [doubt] });
+      expect([error, warnings.length]).to.deep.equal([undefined, 1]);
+    });
+
+  it('warns of a title and a row of totals, which leave no counter too low', async () => {
     for (const [text, warning] of [
       ['Report\nkey,seq\na,5\n', "list:1: skipped the title 'Report'"],
       ['a,5\nTotal,5\n', "list:2: 'Total' looks like a row of totals"],
       [`${rows(3)}Yhteensä,15\n`, "list:4: 'Yhteensä' looks like a row of totals"],
-      [rows(1_000), 'list:1000: the result has exactly 1000 rows'],
     ] as const)
       expect((await read(text)).warnings.join('\n')).to.include(warning);
     for (const text of [rows(2), rows(999), `key,seq,expected_rows\n${rows(1_000, ',1000')}`])

@@ -175,7 +175,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     'uid,seq,note\n42,5000,"a\n43,7000,b\n',
     { refused: 'the quotes of this row do not match' },
   ],
-  ["psql's aligned format", ' uid | seq  \n-----+------\n  42 | 5000\n', '42:5000'],
+  ["psql's aligned format", ' uid | seq  \n-----+------\n  42 | 5000\n(1 row)\n', '42:5000'],
 
   ['thousands separators', '42\t1,234,567\n43\t2.345.678\n44\t3 456\n', '42:1234567 43:2345678 44:3456'],
   ['an ambiguous 1.234', 'uid;seq\n42;1.234\n', { refused: "got '1.234': are these thousands, or a fraction?" }],

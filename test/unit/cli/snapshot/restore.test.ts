@@ -76,11 +76,15 @@ describe('snapshot restore', function () {
     expect(said).not.to.include('abab');
   });
 
-  it('warns if the folder of the snapshot holds the backups of another cluster', async () => {
+  it('refuses a folder with the backups of another cluster, until the operator vouches for the file', async () => {
     const [other, clusterId] = [new TestReplica(), 'd'.repeat(32)];
     other.run({ ...INIT, clusterId });
     await writeSnapshot(at('20260101T000000000Z.snap'), other, { clusterId });
-    expect(await run(`snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`)).to.match(
+    const line = `snapshot restore ./seq.snap --hosts a.example ${BUNDLES} ${CONFIRMED}`;
+    const before = listFiles();
+    expect(await run(line, 5)).to.match(/nothing was done: .* holds another history .*--ignore-other-histories/);
+    expect(listFiles()).to.deep.equal(before);
+    expect(await run(`${line} --ignore-other-histories`)).to.match(
       new RegExp(`warning: .* holds another history .*${clusterId}`),
     );
   });

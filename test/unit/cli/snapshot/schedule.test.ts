@@ -7,6 +7,8 @@ import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { TestFolder } from '../../store/storage/disk.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import { untilTrue } from '../../../harness/until.js';
 
 const DAY_MS = 86_400_000;
 
@@ -53,36 +55,69 @@ describe('the age of a backup', () => {
 describe('snapshotSchedule in an empty folder', () => {
   const outage = new Error('no leader');
 
+  /** When each attempt of the last run began. */
+  let attemptsAtMs: number[];
+  let said: string[];
+
   /** Runs until each attempt has had its outcome. Returns the number of attempts, or the error that ended it. */
-  async function run(outcomes: readonly (Error | 'saved')[]): Promise<unknown> {
+  async function run(
+    outcomes: readonly (Error | 'saved')[],
+    { everyMs = 1_000, isDueAt = (_atMs: number): boolean => false } = {},
+  ): Promise<unknown> {
+    [attemptsAtMs, said] = [[], []];
     const folder = await TestFolder.make();
     const clock = new VirtualClock();
     let stop: (reason: string) => void;
     const requested = new Promise<string>((resolve) => (stop = resolve));
     let attemptCount = 0;
-    const takeBackup = async (): Promise<void> => {
+    const startMs = clock.nowMs();
+    const takeBackup = async (): Promise<string> => {
+      attemptsAtMs.push(clock.nowMs() - startMs);
       const outcome = outcomes[attemptCount++];
       if (attemptCount === outcomes.length) stop('SIGTERM');
       if (outcome instanceof Error) throw outcome;
+      return 'hash';
     };
     const connection = { endpoints: [], timeoutMs: 1, isTimeoutGiven: false, output: 'table' } as const;
-    const args = { ...connection, folder: folder.path, everyMs: 1_000, keep: 3, isOnce: false, metricsFile: undefined };
-    const streams = { output: { out: () => undefined, talk: () => undefined }, terminal: processTerminal };
+    const args = { ...connection, folder: folder.path, everyMs, keep: 3, isOnce: false, metricsFile: undefined };
+    const streams = {
+      output: { out: () => undefined, talk: (line: string) => void said.push(line) },
+      terminal: processTerminal,
+    };
     const ended = snapshotSchedule(args, streams, {
       clock,
       takeBackup,
+      isDue: async () => isDueAt(clock.nowMs() - startMs),
       listen: () => ({ requested, dispose: () => undefined }),
     }).then(
       () => attemptCount,
       (error: unknown) => error,
     );
-    await expectIdle(() => ended, clock);
+    // The clock stands still while the schedule reads its folder.
+    await untilTrue(() => attemptCount > 0);
+    await clock.elapse(outcomes.length * everyMs);
+    await ended;
+    await expectIdle(clock);
     await folder.remove();
     return ended;
   }
 
   it('ends if its first backup fails', async () => {
     expect(await run([outage, 'saved'])).to.equal(outage);
+  });
+
+  it('saves early when the leader finds a backup due, but at most once for each check', async () => {
+    await run(['saved', 'saved', 'saved'], { everyMs: 100_000, isDueAt: (atMs) => atMs >= 5_000 });
+    expect(attemptsAtMs).to.deep.equal([0, 10_000, 20_000]);
+  });
+
+  it('keeps its interval, and warns once, while it cannot ask the leader', async () => {
+    const isDueAt = (): never => {
+      throw new SeqError('UNAVAILABLE', 'no leader');
+    };
+    await run(['saved', 'saved'], { everyMs: 25_000, isDueAt });
+    expect(attemptsAtMs).to.deep.equal([0, 25_000]);
+    expect(said.filter((line) => line.includes('cannot check'))).to.have.length(1);
   });
 
   it('continues after failures once a backup has succeeded', async () => {

@@ -20,7 +20,7 @@ const MAY: Readonly<Record<Role, RegExp>> = {
   gateway: /^(SeqService\/|InspectService\/Explain|ConsoleService\/|RouteService\/|Health\/)/,
   alloc:
     /^(SeqService\/|InspectService\/Explain|ConsoleService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
-  store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot)$|RouteService\/|Health\/)/,
+  store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot|\w+Backup)$|RouteService\/|Health\/)/,
   admin: /^(SeqService\/|InspectService\/|RouteService\/|AdminService\/|PlacementService\/|LocalService\/|Health\/)/,
   monitor:
     /^(Inspect.*Explain|RouteService\/|AdminService\/(GetStatus|ListMembers)$|Placement.*\/(Get|List|Diff)|Health\/)/,

@@ -517,6 +517,30 @@ export interface SaveSnapshotResponse {
     | undefined;
 }
 
+export interface CheckBackupRequest {
+  /** The state hash of the newest snapshot that the schedule has stored and verified. */
+  stateHash: string;
+}
+
+export interface CheckBackupResponse {
+  /** The schedule should save a snapshot now. */
+  isDue: boolean;
+}
+
+export interface RequestBackupRequest {
+  /** The log index that the snapshot must include, from the first response. 0: everything committed so far. */
+  index: bigint;
+}
+
+export interface RequestBackupResponse {
+  /** The log index that the snapshot must include. */
+  index: bigint;
+  /** A schedule has stored such a snapshot. */
+  isSaved: boolean;
+  /** A schedule has checked with this leader recently. */
+  hasSchedule: boolean;
+}
+
 /** The metadata of a snapshot. */
 export interface SnapshotTitle {
   /** The cluster, 32 hex digits. */
@@ -3747,6 +3771,218 @@ export const SaveSnapshotResponse: MessageFns<SaveSnapshotResponse> = {
   },
 };
 
+function createBaseCheckBackupRequest(): CheckBackupRequest {
+  return { stateHash: "" };
+}
+
+export const CheckBackupRequest: MessageFns<CheckBackupRequest> = {
+  encode(message: CheckBackupRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.stateHash !== "") {
+      writer.uint32(10).string(message.stateHash);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CheckBackupRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCheckBackupRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.stateHash = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCheckBackupResponse(): CheckBackupResponse {
+  return { isDue: false };
+}
+
+export const CheckBackupResponse: MessageFns<CheckBackupResponse> = {
+  encode(message: CheckBackupResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.isDue !== false) {
+      writer.uint32(8).bool(message.isDue);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CheckBackupResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCheckBackupResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.isDue = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRequestBackupRequest(): RequestBackupRequest {
+  return { index: 0n };
+}
+
+export const RequestBackupRequest: MessageFns<RequestBackupRequest> = {
+  encode(message: RequestBackupRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.index !== 0n) {
+      if (BigInt.asUintN(64, message.index) !== message.index) {
+        throw new globalThis.Error("value provided for field message.index of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.index);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RequestBackupRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRequestBackupRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.index = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRequestBackupResponse(): RequestBackupResponse {
+  return { index: 0n, isSaved: false, hasSchedule: false };
+}
+
+export const RequestBackupResponse: MessageFns<RequestBackupResponse> = {
+  encode(message: RequestBackupResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.index !== 0n) {
+      if (BigInt.asUintN(64, message.index) !== message.index) {
+        throw new globalThis.Error("value provided for field message.index of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.index);
+    }
+    if (message.isSaved !== false) {
+      writer.uint32(16).bool(message.isSaved);
+    }
+    if (message.hasSchedule !== false) {
+      writer.uint32(24).bool(message.hasSchedule);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RequestBackupResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRequestBackupResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.index = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isSaved = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.hasSchedule = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseSnapshotTitle(): SnapshotTitle {
   return {
     clusterId: "",
@@ -4388,6 +4624,30 @@ export const AdminServiceService = {
     responseDeserialize: (value: Buffer): SaveSnapshotResponse => SaveSnapshotResponse.decode(value),
   },
   /**
+   * Tells a backup schedule whether it should save a snapshot now, because its newest one lacks an import or a large
+   * advance. The leader answers from its memory, so a new leader asks for one snapshot.
+   */
+  checkBackup: {
+    path: "/seqsvr.v1.AdminService/CheckBackup" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CheckBackupRequest): Buffer => Buffer.from(CheckBackupRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CheckBackupRequest => CheckBackupRequest.decode(value),
+    responseSerialize: (value: CheckBackupResponse): Buffer => Buffer.from(CheckBackupResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CheckBackupResponse => CheckBackupResponse.decode(value),
+  },
+  /** Asks the backup schedules for a snapshot, and tells whether one has saved it. Repeat the call to wait for that. */
+  requestBackup: {
+    path: "/seqsvr.v1.AdminService/RequestBackup" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RequestBackupRequest): Buffer => Buffer.from(RequestBackupRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RequestBackupRequest => RequestBackupRequest.decode(value),
+    responseSerialize: (value: RequestBackupResponse): Buffer =>
+      Buffer.from(RequestBackupResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RequestBackupResponse => RequestBackupResponse.decode(value),
+  },
+  /**
    * Raises the cluster level to the highest that the leader supports. Fails with INVALID_ARGUMENT if the cluster level
    * is on hold or some nodes do not support it; the message names those nodes.
    */
@@ -4458,6 +4718,13 @@ export interface AdminServiceServer extends UntypedServiceImplementation {
    * snapshot is being read, and with UNAVAILABLE if the reader stalls.
    */
   saveSnapshot: handleServerStreamingCall<SaveSnapshotRequest, SaveSnapshotResponse>;
+  /**
+   * Tells a backup schedule whether it should save a snapshot now, because its newest one lacks an import or a large
+   * advance. The leader answers from its memory, so a new leader asks for one snapshot.
+   */
+  checkBackup: handleUnaryCall<CheckBackupRequest, CheckBackupResponse>;
+  /** Asks the backup schedules for a snapshot, and tells whether one has saved it. Repeat the call to wait for that. */
+  requestBackup: handleUnaryCall<RequestBackupRequest, RequestBackupResponse>;
   /**
    * Raises the cluster level to the highest that the leader supports. Fails with INVALID_ARGUMENT if the cluster level
    * is on hold or some nodes do not support it; the message names those nodes.
@@ -4624,6 +4891,41 @@ export interface AdminServiceClient extends Client {
     metadata?: Metadata,
     options?: Partial<CallOptions>,
   ): ClientReadableStream<SaveSnapshotResponse>;
+  /**
+   * Tells a backup schedule whether it should save a snapshot now, because its newest one lacks an import or a large
+   * advance. The leader answers from its memory, so a new leader asks for one snapshot.
+   */
+  checkBackup(
+    request: CheckBackupRequest,
+    callback: (error: ServiceError | null, response: CheckBackupResponse) => void,
+  ): ClientUnaryCall;
+  checkBackup(
+    request: CheckBackupRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: CheckBackupResponse) => void,
+  ): ClientUnaryCall;
+  checkBackup(
+    request: CheckBackupRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: CheckBackupResponse) => void,
+  ): ClientUnaryCall;
+  /** Asks the backup schedules for a snapshot, and tells whether one has saved it. Repeat the call to wait for that. */
+  requestBackup(
+    request: RequestBackupRequest,
+    callback: (error: ServiceError | null, response: RequestBackupResponse) => void,
+  ): ClientUnaryCall;
+  requestBackup(
+    request: RequestBackupRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RequestBackupResponse) => void,
+  ): ClientUnaryCall;
+  requestBackup(
+    request: RequestBackupRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RequestBackupResponse) => void,
+  ): ClientUnaryCall;
   /**
    * Raises the cluster level to the highest that the leader supports. Fails with INVALID_ARGUMENT if the cluster level
    * is on hold or some nodes do not support it; the message names those nodes.
