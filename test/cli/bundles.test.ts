@@ -89,7 +89,7 @@ describe('the bundle for short commands', function () {
       'zod',
       '@bufbuild/protobuf',
     ]);
-    for (const notice of notices) expect(notice).to.match(/Permission|Apache License/);
+    for (const notice of notices) expect(notice).to.match(/Permission|Apache License|Redistribution and use/);
     expect(notices.join('')).to.include('Neither the name of Google Inc.');
   });
 });

@@ -194,7 +194,7 @@ export function isSameMap(one: SetMap, other: SetMap): boolean {
     isConfirmed = false,
     foundingId,
   }: SetEntry): string =>
-    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ` + `${isConfirmed} ${foundingId}`;
+    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ${isConfirmed} ${foundingId}`;
   const text = ({ version, home, sets }: SetMap): string => `${version} ${home} ${sets.map(entryText).join(' ')}`;
   return text(one) === text(other);
 }

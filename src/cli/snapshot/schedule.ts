@@ -115,8 +115,9 @@ async function waitUntilDue(
     check,
   }: { readonly clock: Clock; readonly signal: AbortSignal; check(this: void): Promise<boolean> },
 ): Promise<void> {
+  if (dueMs === 0) return;
   const leftMs = budgetOf(dueMs, clock);
-  for (let isFirst = true; dueMs > 0 && !signal.aborted; isFirst = false) {
+  for (let isFirst = true; !signal.aborted; isFirst = false) {
     if ((await check()) && !isFirst) return;
     if (leftMs() <= CHECK_EVERY_MS) return sleep(clock, leftMs(), signal);
     await sleep(clock, CHECK_EVERY_MS, signal);
