@@ -61,6 +61,7 @@ export class NodeProcess {
     this.#runCount++;
     const log = openSync(this.#logFile, 'w');
     const flags = this.configFiles.flatMap((file) => ['--config', file]);
+    if (this.configFiles.length > 1) flags.push('--combined');
     // A supervised process exits when its parent does, so no node outlives a test run that was killed.
     const [command = '', ...args] = [...this.#prefix, process.execPath, this.program, 'start', ...flags];
     const child = spawn(command, args, {
