@@ -108,6 +108,10 @@ keepLogEntries: 10000
 # sections, and later ones receive their share gradually.
 awaitAllocs: 0
 
+# After a stop of over two minutes, the data may be an old copy, so every counter skips at least this many numbers for
+# each second: 0 to 1000000. Default 1000. 0 turns that off. Use the same value for all stores.
+jumpRate: 1000
+
 # Starts a new cluster with the policy `primary-standby` and these AllocSvrs as standbys. If all are named, any one of
 # them is active. It has no effect once any policy was set. Default: none, which means the policy `balanced`.
 # standbys: [alloc-1, alloc-2, alloc-3]

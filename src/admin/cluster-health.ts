@@ -1,6 +1,7 @@
 import { type Clock, isoTime } from '../base/clock.js';
 import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.js';
 import { bareHostOf } from '../model/address.js';
+import { waitingJumpText } from '../model/jump.js';
 import type { RoutingTable } from '../model/routing.js';
 import { type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
@@ -187,6 +188,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     ...(split === undefined ? [] : [split.problem]),
     ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
+    ...(leader?.waitingJump === undefined ? [] : [waitingJumpText(leader.waitingJump)]),
     ...(known !== undefined && known.unassignedCount > 0
       ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`]
       : []),
@@ -436,6 +438,8 @@ function stepToServe(
           why: `to start ${store.name} on its machine (if most stores lost their data: 'seqctl snapshot restore')`,
         };
   }
+  if (leader.waitingJump !== undefined)
+    return { command: 'seqctl cluster jump', why: "once you have checked the clock of the leader's machine" };
   if (leader.pause !== undefined)
     return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
   if (

@@ -48,6 +48,8 @@ export interface StoreConfig extends ListenAddresses<'store'> {
   readonly writeTimeoutMs?: number;
   /** How many applied entries the log keeps, so that a member can catch up after a short absence. */
   readonly keepLogEntries: number;
+  /** The least numbers that old data jumps for each second of its age. 0 turns jumps off. */
+  readonly jumpRate: number;
   /** How many AllocSvrs a new set waits for before it assigns sections. 0 means no particular number. */
   readonly awaitAllocs: number;
   /** The standbys of a new cluster. Absent for the policy `balanced`. */
@@ -251,6 +253,7 @@ function toStoreConfig(raw: StoreSettings): Omit<StoreConfig, 'leaseInFile'> {
     advertise: advertised.address,
     peerAdvertise: advertised.peerAddress,
     keepLogEntries: raw.keepLogEntries,
+    jumpRate: raw.jumpRate,
     awaitAllocs: raw.awaitAllocs,
     ...optional('standbys', raw.standbys),
     heartbeatMs: raw.heartbeat,

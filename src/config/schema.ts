@@ -6,6 +6,7 @@ import { invalid, show } from '../base/errors.js';
 import { ENDPOINTS_MAX } from '../model/address.js';
 import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { parseName, UID_MAX } from '../model/ids.js';
+import { DEFAULT_JUMP_RATE, JUMP_RATE_MAX } from '../model/jump.js';
 import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.js';
 import {
   DEFAULT_LEASE_TERMS,
@@ -218,6 +219,12 @@ export const storeSchema = z.strictObject({
   keepLogEntries: fields
     .integerOr(DEFAULT_KEEP_LOG_ENTRIES, { from: 1, to: KEEP_LOG_ENTRIES_MAX })
     .describe('How many applied entries the log keeps. A member that falls further behind receives a snapshot.'),
+  jumpRate: fields
+    .integerOr(DEFAULT_JUMP_RATE, { from: 0, to: JUMP_RATE_MAX })
+    .describe(
+      'The least numbers that every counter skips for each second of a long stop, in case the data is an old copy. ' +
+        '0 turns that off. Use the same value for all stores.',
+    ),
   awaitAllocs: fields
     .integerOr(0, { from: 0, to: 1_000 })
     .describe(

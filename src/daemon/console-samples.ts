@@ -9,7 +9,7 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
-import { wasRemoved } from '../store/snapshot/restart-state.js';
+import { wasRemoved } from '../store/state/lift.js';
 import { fetchStatuses, type QueryOptions } from '../admin/cluster-health.js';
 import { fetchSighting, judgeHistories, withHistories } from '../admin/histories.js';
 

@@ -5,7 +5,7 @@ import { bareHostOf } from '../model/address.js';
 import { keepsTogether } from '../store/api/store-service.js';
 import type { MemberView } from '../store/membership.js';
 import type { StoreNode } from '../store/node.js';
-import { wasRemoved } from '../store/snapshot/restart-state.js';
+import { wasRemoved } from '../store/state/lift.js';
 import type { Alloc } from '../store/state/state.js';
 
 export const PLACEMENT_CHECK_EVERY_MS = 1_000;

@@ -72,22 +72,6 @@ export const LINE_DOCS = {
         'To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
       fields: ['found', 'tested', 'leftOut'],
     },
-    countersJumped: {
-      level: 'warn',
-      when: '`serve` added `bump` to every counter, because its data may be an old copy.',
-      fields: ['age', 'jumpRate', 'bump'],
-    },
-    dataAgeDoubted: {
-      level: 'warn',
-      when: 'The time that `serve` saved is damaged, in the future, or over a year old.',
-      fields: ['file', 'why'],
-    },
-    jumpRateExceeded: {
-      level: 'warn',
-      when: 'For an hour, a counter grew faster than `--jump-rate` allows for.',
-      fields: ['perSecond', 'jumpRate', 'advice'],
-    },
-    timeNotSaved: { level: 'warn', when: '`serve` could not save its time.', fields: ['error'] },
     clusterCreated: {
       level: 'warn',
       when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',
@@ -354,6 +338,15 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     when: 'The cluster level was raised. Versions that do not support it are rejected from now on.',
     fields: ['level', 'reason'],
   },
+  countersJumped: {
+    when: 'The leader added `bump` to every counter, because its data may be an old copy.',
+    fields: ['age', 'jumpRate', 'bump'],
+  },
+  jumpWaiting: {
+    when: 'The leader does not serve, because its jump would take counters past 2^31.',
+    fields: ['age', 'jumpRate', 'bump', 'advice'],
+  },
+  dataAgeDoubted: { when: "By the leader's clock, its data is from the future, or over a year old.", fields: ['why'] },
   fileNotUpdated: {
     when: 'A file that only helps could not be saved or removed. The store serves on.',
     fields: ['why'],

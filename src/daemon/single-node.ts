@@ -1,4 +1,5 @@
 import { dirname } from 'node:path';
+import { messageOf } from '../base/errors.js';
 import type { AllocConfig, GatewayConfig, StoreConfig } from '../config/config.js';
 import { GrpcGateway } from '../gateway/grpc/server.js';
 import type { StoreNode } from '../store/node.js';
@@ -8,9 +9,9 @@ import { type AllocContext, startBehindGateways } from './alloc.js';
 import { serveCombined } from './combined.js';
 import { budgetHostOf, gatewayPortsOf, withGateways } from './gateways.js';
 import { withLocalToken } from './local-token.js';
-import { OldDataGuard } from './old-data.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, withSecurity } from './security.js';
+import { readLastRunMs, removeLastRun, requireSoleMember } from './single-node-data.js';
 import { serveDataDir, type StoreContext } from './store.js';
 import { allocTelemetry, storeTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
@@ -27,8 +28,6 @@ export interface SingleNodeConfig {
   readonly gateway: GatewayConfig & { readonly listen: string; readonly adminListen: string };
   /** True if the directory holds no cluster yet. */
   readonly isNew: boolean;
-  /** See OldDataGuard. */
-  readonly jumpRate: number;
   /** Receives the bound `host:port` of each protocol, the admin port and the store, once the node serves. */
   readonly onReady?: ((addresses: Readonly<Record<string, string | undefined>>) => void) | undefined;
 }
@@ -74,12 +73,18 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
     });
   };
 
-  const guard = new OldDataGuard({ ...context, dataDir: config.store.dataDir, jumpRate: config.jumpRate });
-  const prepare = (opened: OpenedStorage) => guard.prepare(opened);
+  const prepare = (opened: OpenedStorage): Promise<number> => {
+    requireSoleMember(opened);
+    return readLastRunMs(config.store.dataDir, clock);
+  };
   const onOpened = (node: StoreNode): void => {
     const { cluster, dataDir } = config.store;
     if (config.isNew) context.log.write('warn', 'clusterCreated', { cluster, dataDir, advice: NEW_CLUSTER_ADVICE });
-    guard.watch(node);
+    const onLead = (): void =>
+      void removeLastRun(dataDir).catch((error: unknown) =>
+        context.log.component('store').write('warn', 'fileNotUpdated', { why: messageOf(error) }),
+      );
+    node.listen({ onLead, onFollow: () => undefined, onVersion: () => undefined });
     // A sole member need not wait for an election timeout.
     node.raft.campaign();
   };

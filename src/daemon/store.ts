@@ -44,6 +44,9 @@ export const STORE_LEVELS = {
   commandRefused: 'warn',
   settingIgnored: 'warn',
   fileNotUpdated: 'warn',
+  countersJumped: 'warn',
+  jumpWaiting: 'error',
+  dataAgeDoubted: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
 export interface StoreContext extends ProcessContext, Pick<StoreServerOptions, 'prepare'> {

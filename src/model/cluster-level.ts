@@ -7,7 +7,7 @@ import { SeqError } from '../base/errors.js';
  *
  * The compatibility page of the manual lists the formats of each level.
  */
-export const NEWEST_LEVEL = 3;
+export const NEWEST_LEVEL = 4;
 
 /**
  * The lowest cluster level at which this release serves. A leader raises older data to it first, and nodes that do not
@@ -23,6 +23,9 @@ export const FOUNDING_LEVEL = 3;
 
 /** The cluster level that lowering the write timeout requires. */
 export const LOWERING_LEVEL = 3;
+
+/** The cluster level from which the state records its age, and old data jumps. */
+export const AGE_LEVEL = 4;
 
 /** The data is intact but requires a newer release. This must never be treated as corruption. */
 export class UnknownLevelError extends SeqError {

@@ -8,6 +8,10 @@ import type { Index, NodeId, Snapshot } from './types.js';
 export function onAppend(raft: RaftState, message: MessageOf<'append'>): void {
   if (!acceptLeader(raft, message.from)) return;
   const { log } = raft;
+  const { previousIndex, previousTerm, entries } = message;
+  // By the log matching property, the last entry that is committed here stands for all before it.
+  const shared = entries[Math.min(log.commitIndex - previousIndex, entries.length) - 1];
+  log.requireSameHistory(shared ?? { index: previousIndex, term: previousTerm });
   // The append is stale. Our committed entries match every leader's log, so acknowledge those.
   if (message.previousIndex < log.commitIndex) return acknowledge(raft, message.from, log.commitIndex);
   if (!isWellFormed(message)) return;
@@ -39,6 +43,7 @@ export function onHeartbeat(raft: RaftState, message: MessageOf<'heartbeat'>): v
 /** Handles a snapshot, which the leader sends when it has compacted entries that this node needs (Raft 7). */
 export function onSnapshot(raft: RaftState, message: MessageOf<'snapshot'>): void {
   if (!acceptLeader(raft, message.from)) return;
+  raft.log.requireSameHistory(message.snapshot);
   const isRestored = tryRestore(raft, message.snapshot);
   acknowledge(raft, message.from, isRestored ? raft.log.lastIndex : raft.log.commitIndex);
 }

@@ -24,7 +24,7 @@ export interface LogReader {
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[];
 }
 
-/** This node no longer has entries that it acknowledged. Its disk was lost or replaced by an old copy. */
+/** This node, or a majority of the others, no longer has entries that it acknowledged, as after a return to old disks. */
 export class LogLostError extends Error {
   override readonly name = 'LogLostError';
 }
@@ -162,6 +162,22 @@ export class RaftLog {
       if (ours <= term) return { index: at, term: ours };
     }
     return { index: 0, term: 0 };
+  }
+
+  /**
+   * Throws LogLostError if this entry of the leader contradicts the entries that are committed here. That happens only
+   * if a majority has lost entries, as when its disks were replaced by old copies.
+   */
+  requireSameHistory({ index, term }: EntryId): void {
+    if (index > this.commitIndex) return;
+    // Terms never decrease along a log, so the last compacted entry bounds those before it.
+    const known = Math.max(index, this.firstIndex - 1);
+    const ownTerm = this.termAt(known) ?? term;
+    if (known === index ? ownTerm === term : ownTerm >= term) return;
+    throw new LogLostError(
+      `the leader has entry ${index} of term ${term}, but this node has committed entry ${known} of term ${ownTerm}: ` +
+        'the other stores have continued from old copies of their disks',
+    );
   }
 
   /** Throws LogLostError if `index` is beyond the end of the log. */

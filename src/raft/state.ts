@@ -14,6 +14,8 @@ export type RaftOptions = RequiredOptions & Partial<RaftModes> & Hooks;
 interface Hooks {
   /** Takes a snapshot for a follower that needs compacted entries. Returns `undefined` if none is available now. */
   readonly snapshot?: () => Snapshot | undefined;
+  /** Returns the lowest term in which this node may campaign. Terms must only grow, and may skip numbers. */
+  readonly leastTerm?: () => Term;
   /** Receives every state transition and message. */
   readonly trace?: (event: TraceEvent, raft: RaftState) => void;
 }
@@ -148,7 +150,7 @@ export class RaftState {
 
   becomeCandidate(): void {
     assert(this.role !== 'leader', 'a leader does not campaign');
-    this.#reset(this.term + 1);
+    this.#reset(Math.max(this.term + 1, this.options.leastTerm?.() ?? 0));
     this.role = 'candidate';
     this.votedFor = this.id;
     this.options.trace?.({ name: 'BecomeCandidate' }, this);

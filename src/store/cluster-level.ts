@@ -4,10 +4,11 @@ import type { Clock } from '../base/clock.js';
 import { writeFileDurably } from '../base/durable-file.js';
 import { hasCode, messageOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
-import { OLDEST_LEVEL, outdatedNodeError } from '../model/cluster-level.js';
+import { AGE_LEVEL, OLDEST_LEVEL, outdatedNodeError } from '../model/cluster-level.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import type { StoreEvent } from './events.js';
 import type { Command } from './state/command.js';
+import type { AgeOrigin } from './state/data-age.js';
 import type { ApplyResult } from './state/result.js';
 import { refusalError } from './state/result.js';
 
@@ -63,6 +64,8 @@ export interface LevelPort {
   /** The committed cluster level, as applied here. */
   level(): number;
   isLeading(): boolean;
+  /** The age that the data gets with cluster level 4. */
+  ageOrigin(servedAtMs: number): AgeOrigin;
   peers(): readonly LevelPeer[];
   /** The AllocSvrs of the set, each with its newest incarnation. */
   allocs(): readonly { readonly id: AllocId; readonly incarnation: Incarnation }[];
@@ -139,11 +142,18 @@ export class LevelKeeper {
     this.#allocLevels.set(incarnation, { knownLevel, atMs: this.#clock.nowMs() });
   }
 
-  /** The entry that a new leader must commit before it serves data below OLDEST_LEVEL. A hold does not prevent it. */
-  migration(): Command | undefined {
-    if (this.#port.level() >= OLDEST_LEVEL) return undefined;
-    const reason = `this release serves only from level ${OLDEST_LEVEL} on`;
-    return { type: 'raiseLevel', level: OLDEST_LEVEL, reason, atMs: this.#clock.wallMs() };
+  /**
+   * The entry that a new leader must commit before it serves. Data below OLDEST_LEVEL is raised to it despite a hold.
+   * A single node, which last served at `soleServedAtMs`, has no other nodes to wait for and goes on to the newest.
+   */
+  migration(soleServedAtMs?: number): Command | undefined {
+    const level = this.#port.level();
+    if (level < OLDEST_LEVEL) {
+      const reason = `this release serves only from level ${OLDEST_LEVEL} on`;
+      return { type: 'raiseLevel', level: OLDEST_LEVEL, reason, atMs: this.#clock.wallMs() };
+    }
+    if (soleServedAtMs === undefined || level >= this.#knownLevel || this.#notes.hold !== undefined) return undefined;
+    return this.#raiseCommand('a single node has no older nodes to wait for', soleServedAtMs);
   }
 
   /** Counts quiet time and raises the cluster level when due. Every store calls this once a second. */
@@ -218,8 +228,9 @@ export class LevelKeeper {
     await this.#saving;
   }
 
-  #raiseCommand(reason: string): Command {
-    return { type: 'raiseLevel', level: this.#knownLevel, reason, atMs: this.#clock.wallMs() };
+  #raiseCommand(reason: string, servedAtMs = this.#clock.wallMs()): Command {
+    const age = this.#port.level() < AGE_LEVEL ? { age: this.#port.ageOrigin(Math.round(servedAtMs)) } : {};
+    return { type: 'raiseLevel', level: this.#knownLevel, ...age, reason, atMs: this.#clock.wallMs() };
   }
 
   /** The next check retries a failed proposal. */

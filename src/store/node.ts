@@ -4,8 +4,9 @@ import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { inSlices, type Steps } from '../base/slices.js';
 import type { UnderWay } from '../base/under-way.js';
-import { NEWEST_LEVEL, OLDEST_LEVEL } from '../model/cluster-level.js';
+import { NEWEST_LEVEL } from '../model/cluster-level.js';
 import { sectionCountOf } from '../model/geometry.js';
+import { waitingJumpText } from '../model/jump.js';
 import type { LeaseTerms } from '../model/lease.js';
 import { isSame, showVersion, type Version } from '../model/version.js';
 import type { ConfChange } from '../raft/conf-change.js';
@@ -14,8 +15,10 @@ import { TRANSFER_MAX_ELECTIONS } from '../raft/driver/handover.js';
 import type { RaftEvent } from '../raft/driver/ports.js';
 import { mostCaughtUp } from '../raft/leader.js';
 import { LogLostError } from '../raft/log.js';
+import type { Message } from '../raft/message.js';
 import type { NodeId } from '../raft/types.js';
 import type { Transport } from '../rpc/transport.js';
+import { AgeGuard } from './age-guard.js';
 import { type Bootstrap, checkMembers, type ConfiguredMember, Bootstrapper } from './bootstrap.js';
 import { LevelKeeper, type LevelNotes, type LevelNotesFile, type LevelPeer } from './cluster-level.js';
 import type { StoreEvent } from './events.js';
@@ -24,6 +27,7 @@ import type { PeerMember } from './peer/handshake.js';
 import { PeerTransport } from './peer/transport.js';
 import { SharedProposals } from './shared-proposals.js';
 import { GrowthMeter } from './snapshot/growth.js';
+import { ageOriginOf } from './snapshot/restart-state.js';
 import type { StateCopy } from './snapshot/source.js';
 import type { Command, Member } from './state/command.js';
 import { Divergence } from './state/consistency-check.js';
@@ -67,6 +71,10 @@ export interface StoreNodeOptions {
   readonly knownLevel?: number | undefined;
   /** This store's saved notes on the cluster level, and their file. */
   readonly levelNotes: { readonly file: LevelNotesFile; readonly notes: LevelNotes };
+  /** The least numbers that old data jumps for each second of its age. 0 turns jumps off. */
+  readonly jumpRate: number;
+  /** Set only for `serve`: when its data last served, in Unix ms, in case that is below cluster level 4. */
+  readonly soleServedAtMs?: number | undefined;
   readonly bootstrap: Bootstrap;
   /** The lease terms that the config file sets explicitly. */
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
@@ -104,6 +112,7 @@ export class StoreNode {
   readonly transport: PeerTransport;
   readonly members: MembershipAdmin;
   readonly level: LevelKeeper;
+  readonly age: AgeGuard;
   readonly #options: StoreNodeOptions;
   readonly #replica: Replica;
   readonly #driver: RaftDriver<ApplyResult>;
@@ -117,6 +126,8 @@ export class StoreNode {
   #lastDecision:
     | { readonly arbiterTerm: number; readonly basedOn: Version; readonly cause: string | undefined }
     | undefined;
+  /** The last term in which this node has begun to serve as the leader. */
+  #servingTerm = 0;
   #isRemoved = false;
   #isDivergenceReported = false;
   #lastCheckpointSent = { index: 0, atMs: 0 };
@@ -129,8 +140,9 @@ export class StoreNode {
     this.#replica = new Replica(opened.state, (applied) => this.#onApplied(applied));
     if (this.state.cluster !== undefined) checkMembers(this.state, opened.confState);
     this.transport = this.#makeTransport();
+    this.age = this.#makeAgeGuard();
     this.#driver = new RaftDriver<ApplyResult>({
-      raft: { id: identity.nodeId, ...ticksOf(options), ...RAFT_LIMITS, random },
+      raft: { id: identity.nodeId, ...ticksOf(options), ...RAFT_LIMITS, random, leastTerm: () => this.age.leastTerm() },
       tickMs: tickMsOf(options),
       hardState: opened.hardState,
       appliedIndex: opened.appliedIndex,
@@ -174,7 +186,9 @@ export class StoreNode {
     this.transport.start();
     this.#driver.start();
     this.#cancelMemberCheck = every(this.#options.clock, MEMBER_CHECK_EVERY_MS, () => {
+      this.#beginServing();
       this.#reconcileMembers();
+      this.age.reconcile();
       this.transport.queryMembers();
       this.#sendCheckpoint();
       this.#reconcileLevel();
@@ -239,9 +253,9 @@ export class StoreNode {
     return this.#isRemoved;
   }
 
-  /** Whether this node is the leader, has applied an entry of its own term and needs no migration. */
+  /** Whether this node is the leader and has taken the steps of a new one, so that it may reply and plan. */
   get isLeading(): boolean {
-    return this.#driver.isReadyLeader && this.state.level >= OLDEST_LEVEL;
+    return this.#driver.isReadyLeader && this.#servingTerm === this.raft.term;
   }
 
   /** Throws NOT_LEADER, with a redirect if the leader is known, unless this node is the leader. */
@@ -336,6 +350,7 @@ export class StoreNode {
       port: {
         level: () => this.state.level,
         isLeading: () => this.isLeading,
+        ageOrigin: (servedAtMs) => ageOriginOf(this.state, servedAtMs),
         peers: () =>
           this.state.members
             .filter(({ id }) => id !== identity.nodeId)
@@ -350,6 +365,19 @@ export class StoreNode {
       observe,
       onFatal,
     });
+  }
+
+  #makeAgeGuard(): AgeGuard {
+    const port = {
+      state: () => this.state,
+      term: () => this.raft.term,
+      isLeading: () => this.isLeading,
+      requireLeading: () => this.requireLeading(),
+      isCaughtUp: () => this.isCaughtUp(),
+      propose: (command: Command) => this.propose(command),
+      wake: () => this.#beginServing(),
+    };
+    return new AgeGuard({ ...this.#options, port });
   }
 
   #levelPeer(id: NodeId, name: string): LevelPeer {
@@ -367,7 +395,7 @@ export class StoreNode {
       isJoining: () => isJoiningMember(identity) && this.state.cluster === undefined,
       knownLevel: this.#knownLevel,
       level: () => this.state.level,
-      receive: (message) => this.#driver.receive(message),
+      receive: (message) => this.#receive(message),
       onHello: () => this.#reconcileMembers(),
       onCheckpoint: (from, { appliedIndex, stateHash }) => this.#onCheckpoint(from, { index: appliedIndex, stateHash }),
       onLevelNotes: (from, notes) => this.level.merge(notes, { isLeader: from === this.raft.leaderId }),
@@ -429,6 +457,21 @@ export class StoreNode {
     return { id, name: reported.name, nodeUuid, peerAddress, address };
   }
 
+  /** A snapshot replaces the log, so only its generation can show that it would undo a jump that is committed here. */
+  #receive(message: Message): void {
+    const isNewSnapshot =
+      message.type === 'snapshot' &&
+      message.term >= this.raft.term &&
+      message.snapshot.index > this.raft.log.commitIndex;
+    const [sent, own] = [
+      isNewSnapshot && this.#replica.generationOf(message.snapshot.data),
+      this.state.version.generation,
+    ];
+    if (sent && sent < own)
+      return this.#fail(new CorruptionError(`the leader's state is of generation ${sent}, but this node has ${own}`));
+    this.#driver.receive(message);
+  }
+
   #withRedirect(error: unknown): unknown {
     return SeqError.is(error, 'NOT_LEADER') ? this.#notLeader() : error;
   }
@@ -437,8 +480,9 @@ export class StoreNode {
     const { leaderId } = this.#driver.core;
     const known = this.state.members.length > 0 ? this.state.members : this.#options.members;
     const leader = leaderId === this.identity.nodeId ? undefined : known.find(({ id }) => id === leaderId);
-    const message =
-      leader === undefined ? 'no leader is known' : `${this.#options.name} does not lead, ${leader.name} does`;
+    const { waitingJump } = this.age;
+    const withoutLeader = waitingJump === undefined ? 'no leader is known' : waitingJumpText(waitingJump);
+    const message = leader === undefined ? withoutLeader : `${this.#options.name} does not lead, ${leader.name} does`;
     return new SeqError(
       'NOT_LEADER',
       message,
@@ -449,10 +493,12 @@ export class StoreNode {
   #onRaft(event: RaftEvent): void {
     this.#options.observe(event);
     if (event.type === 'leaderReady') {
-      if (this.isLeading) this.#lead();
+      this.#beginServing();
       this.#reconcileMembers();
     } else if (event.type === 'roleChanged' && event.role !== 'leader') {
+      this.age.stepDown();
       for (const listener of this.#listeners) listener.onFollow();
+      this.#options.clock.defer(() => this.age.reconcile());
     }
   }
 
@@ -478,9 +524,10 @@ export class StoreNode {
       this.#bootstrapper.check();
       this.#membersChanged();
     }
-    const isFirstLevel = command.type === 'init' || (command.type === 'raiseLevel' && command.level === OLDEST_LEVEL);
-    if (isFirstLevel && result.type === 'done' && this.isLeading) this.#lead();
-    if (command.type !== 'raise' && result.type !== 'refused') this.#versionChanged();
+    if (command.type === 'init' || command.type === 'raiseLevel') this.#beginServing();
+    // A store may be elected at any moment, so it confirms at once that it is in service.
+    if (command.type === 'recordTime' || command.type === 'jump') this.#options.clock.defer(() => this.age.reconcile());
+    if (command.type !== 'raise' && command.type !== 'recordTime' && result.type !== 'refused') this.#versionChanged();
   }
 
   /** The cause of an applied decision, or `undefined` if this process did not propose it. */
@@ -492,7 +539,14 @@ export class StoreNode {
       : undefined;
   }
 
-  #lead(): void {
+  /** A new leader migrates older data and lets old data jump BEFORE it serves. This takes the next of those steps. */
+  #beginServing(): void {
+    if (!this.#driver.isReadyLeader || this.isLeading || this.state.cluster === undefined) return;
+    const migration = this.level.migration(this.#options.soleServedAtMs);
+    if (migration !== undefined) return void this.propose(migration).catch(refusalOf);
+    if (!this.age.mayServe()) return;
+    this.#servingTerm = this.raft.term;
+    this.age.reconcile();
     this.#bootstrapper.proposeFirstPolicy();
     for (const listener of this.#listeners) listener.onLead();
   }
@@ -510,10 +564,7 @@ export class StoreNode {
   #reconcileMembers(): void {
     if (!this.#driver.isReadyLeader) return;
     this.#bootstrapper.reconcile();
-    if (this.state.cluster === undefined) return;
-    const migration = this.level.migration();
-    if (migration === undefined) this.#group.reconcile();
-    else this.propose(migration).catch(refusalOf);
+    if (this.isLeading) this.#group.reconcile();
   }
 
   /** Sends the notes to peers only if the cluster level can still rise or has ever been held. */

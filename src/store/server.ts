@@ -1,5 +1,4 @@
 import type { Clock } from '../base/clock.js';
-import { messageOf } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
@@ -21,7 +20,6 @@ import { levelNotesFile } from './cluster-level.js';
 import type { StoreEvent } from './events.js';
 import { StoreNode, type StoreNodeListener, type StoreNodeOptions } from './node.js';
 import { type Identity, isJoiningMember, openDataDir } from './storage/data-dir.js';
-import { LastRunFile } from './storage/last-run.js';
 import { DiskStorage, type InitMode, type OpenedStorage } from './storage/raft-storage.js';
 
 /** The arbiter as the server sees it. It starts and stops with this node's leadership. */
@@ -42,8 +40,13 @@ export interface StoreServerOptions {
   /** The Raft id of an initial member. `undefined` for a joining node, whose new directory picks a random id. */
   readonly nodeId: number | undefined;
   readonly dataDir: string;
-  /** May change the data under the database's lock, before the store starts. Absent unless `serve` runs the store. */
-  readonly prepare?: ((opened: OpenedStorage) => Promise<OpenedStorage>) | undefined;
+  /**
+   * Absent unless `serve` runs the store. It may reject the data, under the database's lock. It resolves with when the
+   * data last served, in Unix ms.
+   */
+  readonly prepare?: ((opened: OpenedStorage) => Promise<number>) | undefined;
+  /** The least numbers that old data jumps for each second of its age. 0 turns jumps off. */
+  readonly jumpRate: number;
   /** `host:port` of the store API, used by AllocSvrs, tools and clients without a routing table. */
   readonly listen: string;
   /** `host:port` of the peer listener, used by other StoreSvrs. */
@@ -127,15 +130,10 @@ export class StoreServer {
       : { type: 'founding', voters: options.members.map(({ id }) => id) };
     const opened = await DiskStorage.open(dataDir, begin, options.onFatal);
     try {
-      // Only `serve` keeps its saved time current.
-      if (options.prepare === undefined)
-        await new LastRunFile(options.dataDir)
-          .remove()
-          .catch((error: unknown) => options.observe({ type: 'fileNotUpdated', why: messageOf(error) }));
-      const prepared = (await options.prepare?.(opened)) ?? opened;
+      const soleServedAtMs = await options.prepare?.(opened);
       const file = levelNotesFile(options.dataDir);
       const levelNotes = { file, notes: await file.read() };
-      return await StoreServer.serve({ ...options, levelNotes }, dataDir.identity, prepared);
+      return await StoreServer.serve({ ...options, levelNotes, soleServedAtMs }, dataDir.identity, opened);
     } catch (error) {
       await opened.storage.close();
       throw error;
@@ -145,7 +143,7 @@ export class StoreServer {
   /** Starts on storage that is already open. The caller owns the storage until this resolves. */
   static async serve(
     options: Omit<StoreServerOptions, 'clusterId' | 'dataDir' | 'nodeId'> &
-      Pick<StoreNodeOptions, 'knownLevel' | 'levelNotes'>,
+      Pick<StoreNodeOptions, 'knownLevel' | 'levelNotes' | 'soleServedAtMs'>,
     identity: Identity,
     opened: OpenedStorage,
   ): Promise<StoreServer> {

@@ -32,6 +32,15 @@ export const BREAKS: readonly Break[] = [
     step: 'give applications `SEQSVR_URL`',
     findings: { events: ['process.portFromVariable is gone', 'process.portVariableDoubted is gone'] },
   },
+  {
+    step: 'expect a gap after a stop of over two minutes',
+    findings: {
+      commands: [],
+      events: ['countersJumped', 'dataAgeDoubted', 'jumpRateExceeded', 'timeNotSaved'].map(
+        (event) => `process.${event} is gone`,
+      ),
+    },
+  },
 ];
 
 /** Fails if a check has found a difference that no break lists, or has not found one that is listed. */

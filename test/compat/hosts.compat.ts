@@ -2,7 +2,6 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { LastRunFile } from '../../src/store/storage/last-run.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { expectSeq } from '../harness/expect-seq.js';
@@ -95,17 +94,23 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   });
 
   if (release === PREVIOUS_RELEASE) {
-    it('rolls a serve directory back after a jump, healthy and without a gap', async () => {
-      await serve(PROGRAM);
-      await increment();
-      await running.get(1)!.stop('SIGKILL');
-      running.delete(1);
-      await new LastRunFile(pathOn(1, 'data/store-1')).write(Date.now() - 86_400_000);
-      await serve(PROGRAM);
-      lastSeq = await increment();
-      expect(Number(lastSeq)).to.be.above(864_000);
+    it('lets an old copy of a serve directory jump by the time that the release has saved', async () => {
       await serve(released.main);
-      expectSeq(await increment(), lastSeq + 1n);
+      await increment();
+      await stop(1);
+      running.clear();
+      writeFileSync(pathOn(1, 'data/store-1/last-run'), `${new Date(Date.now() - 86_400_000).toISOString()}\n`);
+      await serve(PROGRAM);
+      expect(Number(await increment())).to.be.within(86_000_000, 87_000_000);
+    });
+
+    it('rolls a serve directory back without a gap if its level is held', async () => {
+      await serve(released.main);
+      await seqctl(released.main, `cluster level hold --endpoints ${addressOf(1)}`);
+      for (const program of [PROGRAM, released.main]) {
+        await serve(program);
+        expectSeq(await increment(), (lastSeq += 1n));
+      }
       await seqctl(released.main, `cluster status --endpoints ${addressOf(1)}`);
     });
 

@@ -1,7 +1,9 @@
 import type { Clock } from '../../src/base/clock.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import type { Applied } from '../../src/raft/driver/driver.js';
+import { AgeGuard } from '../../src/store/age-guard.js';
 import { LevelKeeper, NO_LEVEL_NOTES } from '../../src/store/cluster-level.js';
+import { ageOriginOf } from '../../src/store/snapshot/restart-state.js';
 import { encodeCommand } from '../../src/store/state/command-codec.js';
 import type { Command } from '../../src/store/state/command.js';
 import type { ApplyResult } from '../../src/store/state/state-machine.js';
@@ -25,6 +27,7 @@ export class StageNode {
   readonly random = new SeededRandom(1);
   readonly isRemoved = false;
   readonly level: LevelKeeper;
+  readonly age: AgeGuard;
   proposedCount = 0;
   afterProposal: () => void = () => undefined;
 
@@ -45,10 +48,21 @@ export class StageNode {
     ];
     this.#run({ type: 'assign', arbiterTerm: 1, basedOn: this.state.version, runs, reason: 'stage', atMs: 0 });
     this.proposedCount = 0;
+    const port = {
+      state: () => this.state,
+      term: () => 1,
+      isLeading: () => true,
+      requireLeading: () => this.requireLeading(),
+      isCaughtUp: () => Promise.resolve(true),
+      propose: (command: Command) => this.propose(command),
+      wake: () => undefined,
+    };
+    this.age = new AgeGuard({ port, jumpRate: 1_000, clock, observe: () => undefined });
     this.level = new LevelKeeper({
       port: {
         level: () => this.state.level,
         isLeading: () => true,
+        ageOrigin: (servedAtMs) => ageOriginOf(this.state, servedAtMs),
         peers: () => [],
         allocs: () => this.state.allocs,
         requireLeading: () => this.requireLeading(),

@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { findIdentity } from '../../src/store/storage/data-dir.js';
-import { LastRunFile } from '../../src/store/storage/last-run.js';
 import { ServedNode } from '../harness/cluster/served-node.js';
+import { withDateShift } from '../harness/date-shift.js';
 import { expectSeq } from '../harness/expect-seq.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { skip } from '../harness/skip.js';
@@ -13,121 +13,290 @@ import { violation } from '../harness/violation.js';
 import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 import { Machines } from './machines.js';
 
-const NIGHT_MS = 12 * 3_600_000;
-/** The amount by which counters jump after NIGHT_MS of downtime, at the default jump rate. */
-const JUMP = 432_000;
+const MINUTE_MS = 60_000;
+const HOUR_MS = 60 * MINUTE_MS;
+const DAY_MS = 24 * HOUR_MS;
+/** The amount by which counters jump after a day, at the default jump rate. */
+const JUMP = 86_400_000;
+/** What a counter with 50 numbers a second uses in a day. */
+const DAILY_COUNT = 4_320_000;
 
-describe('a single node that starts from an old copy of its running disk', function () {
+/** A test begins with servers whose date is in the past, and lets time pass by starting them with a later one. */
+describe('old copies of disks', function () {
   this.timeout(300_000);
   let machines: Machines;
-  let client: SeqClient;
-  let data: string;
-  let lastRun: LastRunFile;
-  let lost: bigint;
 
   beforeEach(async () => {
     machines = await Machines.prepare();
-    data = machines.path('1/data');
-    lastRun = new LastRunFile(join(data, 'store-1'));
-    const node = launch();
-    await node.logged('processReady');
-    client = SeqClient.lazy({ endpoints: [`127.0.0.1:${machines.port}`] });
-    await next();
-    process.kill(node.pid, 'SIGSTOP');
-    cpSync(data, machines.path('copy'), { recursive: true });
-    process.kill(node.pid, 'SIGCONT');
-    await client.key('orders').advance(300_000n);
-    // Restart the node, so that the client also sees an epoch that the copy lacks.
-    await node.stop();
-    await launch().logged('processReady');
-    lost = await next();
   });
-  afterEach(async () => {
-    await client.close();
-    await machines.dispose();
-  });
+  afterEach(() => machines.dispose());
 
-  function launch(env = {}): ServedNode {
-    const node = new ServedNode(['serve', '--data', data, '--port', `${machines.port}`], { env });
+  const dataOf = (machine: number): string => machines.path(`${machine}/data`);
+  const copyOf = (machine: number): string => machines.path(`copy-${machine}`);
+  const increment = async (machine = 1): Promise<number> =>
+    Number(await eventually('INCR succeeds', async () => (await machines.increment(machine)) ?? expect.fail()));
+  const countOf = (event: string): number =>
+    [...machines.running.values()].filter(({ stderr }) => stderr.includes(`"event":"${event}"`)).length;
+
+  function serve(env = {}): ServedNode {
+    const node = new ServedNode(['serve', '--data', dataOf(1), '--port', `${machines.port}`], { env });
     machines.running.set(1, node);
     return node;
   }
 
-  const next = (): Promise<bigint> => eventually('the client gets a number', () => client.key('orders').next());
-  const increment = async (machine = 1): Promise<number> =>
-    Number(await eventually('INCR succeeds', async () => (await machines.increment(machine)) ?? expect.fail()));
-
-  async function returnToCopy(): Promise<void> {
-    await machines.kill(1);
-    rmSync(data, { recursive: true });
-    cpSync(machines.path('copy'), data, { recursive: true });
-    await lastRun.write((await lastRun.read())! - NIGHT_MS);
+  /** Takes a snapshot of each running disk. */
+  function copyDisks(): void {
+    for (const [machine, { pid }] of machines.running) {
+      process.kill(pid, 'SIGSTOP');
+      cpSync(dataOf(machine), copyOf(machine), { recursive: true });
+      process.kill(pid, 'SIGCONT');
+    }
   }
 
-  it('continues above its lost numbers for a running writer and reader, and grows to three machines', async () => {
-    const ranges = client.key('orders').follow(lost)[Symbol.asyncIterator]();
-    const range = ranges.next();
-    await returnToCopy();
-    await launch().logged('countersJumped');
-    const seq = await next();
-    expect(Number(seq), violation(`${seq} came after ${lost}`)).to.be.above(JUMP);
-    expect(Number((await range).value!.upTo)).to.be.above(JUMP);
-    await client.close();
-    expect(await machines.status([1])).to.include({ health: 'healthy', alarmCount: 0 });
-    await machines.running.get(1)!.stop();
-    await machines.init([1], '--adopt', (await findIdentity(join(data, 'store-1')))!.clusterId);
-    await machines.start(1);
-    expect(await lastRun.read(), 'start deletes the saved time').to.equal(undefined);
-    for (const machine of [2, 3]) await machines.add(machine);
-    await machines.seqctl('cluster status');
-    expect(await increment(3)).to.be.above(Number(seq));
-    await machines.kill(1);
-    expect([await launch().ended(), await lastRun.read()]).to.deep.equal([5, undefined]);
-  });
+  async function returnToCopy(machine = 1): Promise<void> {
+    await machines.kill(machine);
+    rmSync(dataOf(machine), { recursive: true });
+    cpSync(copyOf(machine), dataOf(machine), { recursive: true });
+  }
 
-  for (const cause of ['a kill', 'a power cut'])
-    it(`jumps exactly once if ${cause} ends the start at any of its syncs`, async function () {
-      const why = whyNoShim();
-      if (why !== undefined) skip(this, why);
-      const disk = new FaultyDisk({
-        library: buildShim(machines.path('.')),
-        folder: machines.path('.'),
-        dataDir: data,
+  async function stopAll(): Promise<void> {
+    await Promise.all([...machines.running.values()].map((node) => node.stop()));
+    machines.running.clear();
+  }
+
+  /** Takes `count` numbers in ranges, as traffic does, and returns the last. */
+  async function use(count: number): Promise<number> {
+    const client = SeqClient.lazy({ endpoints: [machines.addressOf(1)], timeoutMs: 30_000 });
+    try {
+      for (let left = count; left > 0; left -= 500_000) await client.key('orders').nextRange(Math.min(left, 500_000));
+    } finally {
+      await client.close();
+    }
+    return increment();
+  }
+
+  async function expectAbove(lost: number, machine = 1): Promise<number> {
+    const seq = await increment(machine);
+    expect(seq, violation(`${seq} came after ${lost}`)).to.be.above(lost);
+    return seq;
+  }
+
+  const layouts = [
+    {
+      name: 'a single node',
+      members: [1],
+      create: async (env: object) => void (await serve(env).logged('processReady')),
+      start: async (env: object) => void (await serve(env).logged('started')),
+      restore: async (flags: string, env: object) => {
+        await machines.kill(1);
+        rmSync(dataOf(1), { recursive: true });
+        await machines.offline(`snapshot restore ${flags} --data ${dataOf(1)}`);
+        await serve(env).logged('started');
+      },
+    },
+    {
+      name: 'three machines',
+      members: [1, 2, 3],
+      create: async (env: object) => {
+        await machines.init([1, 2, 3]);
+        await Promise.all([1, 2, 3].map((machine) => machines.start(machine, env)));
+      },
+      start: async (env: object) => void (await Promise.all([1, 2, 3].map((machine) => machines.start(machine, env)))),
+      restore: (flags: string) => machines.restore([1, 2, 3], flags),
+    },
+  ];
+
+  for (const { name, members, create, start, restore } of layouts)
+    describe(`on ${name}`, () => {
+      const expectHealthy = () =>
+        eventually('the cluster is healthy', async () =>
+          expect(await machines.status(members)).to.include({ health: 'healthy', alarmCount: 0 }),
+        );
+
+      it("continue above a busy counter's numbers after a return to yesterday's snapshots of the running disks", async () => {
+        await create(withDateShift(-DAY_MS));
+        await increment();
+        copyDisks();
+        const lost = await use(DAILY_COUNT);
+        for (const machine of members) await returnToCopy(machine);
+        await start({});
+        expect(await expectAbove(lost)).to.be.within(JUMP, 1.01 * JUMP);
+        await expectHealthy();
       });
-      const jumpedAtSecondStart = new Set<boolean>();
-      for (let after = 0, hasStarted = false; !hasStarted; after++) {
-        await returnToCopy();
-        disk.noteAllSynced();
-        disk.failSync({ after, once: false });
-        const interrupted = launch(disk.env);
-        await interrupted.ended();
-        hasStarted = interrupted.stderr.includes('"event":"started"');
-        if (cause === 'a power cut') disk.losePower(new SeededRandom(after));
-        const node = launch();
-        await node.logged('processReady');
-        const seq = await increment();
-        expect(seq, violation(`a number was repeated after sync ${after}`)).to.be.above(JUMP);
-        expect(seq).to.be.below(2 * JUMP);
-        jumpedAtSecondStart.add(node.stderr.includes('countersJumped'));
-      }
-      disk.close();
-      expect([...jumpedAtSecondStart]).to.deep.equal([true, false]);
+
+      it('continue above the lost numbers after a return to the copies of stopped nodes', async () => {
+        const yesterday = withDateShift(-DAY_MS);
+        await create(yesterday);
+        await use(100);
+        await stopAll();
+        for (const machine of members) cpSync(dataOf(machine), copyOf(machine), { recursive: true });
+        await start(yesterday);
+        const lost = await use(86_400);
+        await stopAll();
+        for (const machine of members) await returnToCopy(machine);
+        await start({});
+        await expectAbove(lost);
+        await expectHealthy();
+      });
+
+      it('leave no gap after a clean stop of two minutes', async () => {
+        await create(withDateShift(-115_000));
+        const last = await increment();
+        await stopAll();
+        await start({});
+        expectSeq(BigInt(await increment()), BigInt(last + 1));
+      });
+
+      it('start a second restore of one snapshot above the numbers of the first', async () => {
+        const file = machines.path('first.snap');
+        await create(withDateShift(-40 * MINUTE_MS));
+        await increment();
+        await machines.seqctl(`snapshot save ${file}`);
+        const flags = `${file} --bump auto --confirm ${(await machines.status(members)).clusterId}`;
+        // The first restore and its nodes have the date of 20 minutes ago.
+        const { env } = process;
+        process.env = { ...env, ...withDateShift(-20 * MINUTE_MS) };
+        await restore(flags, {}).finally(() => (process.env = env));
+        const lost = await use(200 * 20 * 60);
+        await restore(flags, {});
+        await expectAbove(lost);
+      });
+
+      it('wait for an administrator before they jump past 2^31', async () => {
+        await create(withDateShift(-30 * DAY_MS));
+        await increment();
+        await stopAll();
+        await start({});
+        await eventually('the leader waits', () => expect(countOf('jumpWaiting')).to.equal(1));
+        const status = await machines.status(members);
+        expect([status.health, status.next?.command]).to.deep.equal(['unavailable', 'seqctl cluster jump']);
+        expect(await machines.increment(1)).to.equal(undefined);
+        // A single node is reached through its documented port.
+        const endpoints = members.length === 1 ? `127.0.0.1:${machines.port}` : machines.addressOf(2);
+        const unconfirmed = await machines.ask(`cluster jump --endpoints ${endpoints}`);
+        expect([unconfirmed.code, unconfirmed.talk.includes('a jump of 2592')]).to.deep.equal([5, true]);
+        await machines.offline(`cluster jump --yes --endpoints ${endpoints}`);
+        await expectAbove(2 ** 31);
+        await expectHealthy();
+      });
     });
 
-  it('stays exact after a clean stop of a month, and does not jump after a quick restart', async () => {
-    await machines.running.get(1)!.stop();
-    await lastRun.write(Date.now() - 60 * NIGHT_MS);
-    await launch().logged('processReady');
-    expectSeq(await next(), lost + 1n);
-    await machines.kill(1);
-    const node = launch();
-    await next();
-    expect(node.stderr).to.not.include('countersJumped');
+  it('quarantine the healthy machine that returns after two others have continued from copies', async () => {
+    await layouts[1]!.create(withDateShift(-DAY_MS));
+    await increment();
+    copyDisks();
+    for (let round = 0; round < 4; round++) await machines.seqctl('leader transfer');
+    const lost = await use(DAILY_COUNT);
+    await machines.kill(3);
+    for (const machine of [1, 2]) await returnToCopy(machine);
+    await Promise.all([1, 2].map((machine) => machines.start(machine)));
+    const jumped = await expectAbove(lost);
+    // The store notes the fault and exits, and its next start is quarantined.
+    await (await machines.start(3)).ended();
+    await expectAbove(jumped);
+    const again = machines.start(3).catch(() => undefined);
+    await machines.running.get(3)!.logged('quarantined');
+    await machines.seqctl('member replace store-3 --yes');
+    await again;
+    await eventually('the cluster is healthy', async () =>
+      expect(await machines.status([1, 2, 3])).to.include({ health: 'healthy' }),
+    );
+    await expectAbove(jumped, 3);
   });
 
-  it('repeats numbers with SEQSVR_JUMP_RATE=0', async () => {
-    await returnToCopy();
-    launch({ SEQSVR_JUMP_RATE: '0' });
-    expect(await increment()).to.be.below(Number(lost));
+  for (const [direction, shiftMs] of [
+    ['ahead', HOUR_MS],
+    ['behind', -HOUR_MS],
+  ] as const)
+    it(`are not assumed in twenty elections with one clock an hour ${direction}`, async () => {
+      await machines.init([1, 2, 3]);
+      await Promise.all(
+        [1, 2, 3].map((machine) => machines.start(machine, machine === 3 ? withDateShift(shiftMs) : {})),
+      );
+      await increment();
+      const { generation } = (await machines.status([1])).routingVersion;
+      for (let round = 0; round < 20; round++) {
+        const { nodes } = await machines.status([1, 2, 3]);
+        const leader = Number(nodes.find(({ state }) => state === 'leader')?.name.at(-1) ?? 1);
+        if (round % 4 > 0) await machines.seqctl(`leader transfer store-${(leader % 3) + 1}`);
+        else {
+          await machines.kill(leader);
+          await machines.start(leader, leader === 3 ? withDateShift(shiftMs) : {});
+          await machines.seqctl('cluster can-stop store-1 --wait');
+        }
+      }
+      expect(await increment()).to.be.below(1_000_000);
+      expect((await machines.status([1])).routingVersion.generation).to.equal(generation);
+    });
+
+  describe("of a single node's running disk", () => {
+    let client: SeqClient;
+    let lost: bigint;
+
+    const next = (): Promise<bigint> => eventually('the client gets a number', () => client.key('orders').next());
+
+    beforeEach(async () => {
+      const yesterday = withDateShift(-DAY_MS);
+      await layouts[0]!.create(yesterday);
+      client = SeqClient.lazy({ endpoints: [`127.0.0.1:${machines.port}`] });
+      await next();
+      copyDisks();
+      await client.key('orders').advance(300_000n);
+      // Restart the node, so that the client also sees an epoch that the copy lacks.
+      await stopAll();
+      await serve(yesterday).logged('processReady');
+      lost = await next();
+    });
+    afterEach(() => client.close());
+
+    it('let a running writer and reader continue, and the node grow to three machines', async () => {
+      const ranges = client.key('orders').follow(lost)[Symbol.asyncIterator]();
+      const range = ranges.next();
+      await returnToCopy();
+      await serve().logged('countersJumped');
+      const seq = await next();
+      expect(Number(seq), violation(`${seq} came after ${lost}`)).to.be.above(JUMP);
+      expect(Number((await range).value!.upTo)).to.be.above(JUMP);
+      await client.close();
+      await machines.running.get(1)!.stop();
+      await machines.init([1], '--adopt', (await findIdentity(join(dataOf(1), 'store-1')))!.clusterId);
+      await machines.start(1);
+      for (const machine of [2, 3]) await machines.add(machine);
+      await machines.seqctl('cluster status');
+      await expectAbove(Number(seq), 3);
+      await machines.kill(1);
+      expect(await serve().ended()).to.equal(5);
+    });
+
+    for (const cause of ['a kill', 'a power cut'])
+      it(`jump exactly once if ${cause} ends the start at any of its syncs`, async function () {
+        const why = whyNoShim();
+        if (why !== undefined) skip(this, why);
+        const folder = machines.path('.');
+        const disk = new FaultyDisk({ library: buildShim(folder), folder, dataDir: dataOf(1) });
+        const jumpedAtSecondStart = new Set<boolean>();
+        for (let after = 0, hasJumped = false; !hasJumped; after++) {
+          await returnToCopy();
+          disk.noteAllSynced();
+          disk.failSync({ after, once: false });
+          const interrupted = serve(disk.env);
+          await interrupted.ended();
+          hasJumped = interrupted.stderr.includes('countersJumped');
+          if (cause === 'a power cut') disk.losePower(new SeededRandom(after));
+          const node = serve();
+          const seq = await increment();
+          expect(seq, violation(`a number was repeated after sync ${after}`)).to.be.above(JUMP);
+          expect(seq).to.be.below(2 * JUMP);
+          jumpedAtSecondStart.add(node.stderr.includes('countersJumped'));
+        }
+        disk.close();
+        expect([...jumpedAtSecondStart]).to.deep.equal([true, false]);
+      });
+
+    it('repeat numbers with SEQSVR_JUMP_RATE=0', async () => {
+      await returnToCopy();
+      serve({ SEQSVR_JUMP_RATE: '0' });
+      expect(await increment()).to.be.below(Number(lost));
+    });
   });
 });

@@ -1,4 +1,5 @@
 import { ACTIVE_MUTANTS } from './active-mutants.js';
+import { AGE_MUTANTS } from './age-mutants.js';
 import { ALLOC_MUTANTS } from './alloc-mutants.js';
 import { ARBITER_MUTANTS } from './arbiter-mutants.js';
 import { CEILING_MUTANTS } from './ceiling-mutants.js';
@@ -24,6 +25,7 @@ import type { Mutant } from './mutant.js';
 /** Every seeded bug, in the order in which they are tried. Names are unique. */
 export const MUTANTS: readonly Mutant[] = [
   ...ACTIVE_MUTANTS,
+  ...AGE_MUTANTS,
   ...ALLOC_MUTANTS,
   ...ARBITER_MUTANTS,
   ...CEILING_MUTANTS,

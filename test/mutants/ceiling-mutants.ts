@@ -77,7 +77,7 @@ export const CEILING_MUTANTS: readonly Mutant[] = [
   }),
   mutant('restore-skips-own-ceilings', {
     rule: 'rule 42: a restore bumps every ceiling',
-    file: 'store/snapshot/restart-state.ts',
+    file: 'store/state/lift.ts',
     from: '({ slot, ceiling: lift(slot) })',
     to: '({ slot, ceiling: ceilingOf(section, slot) })',
     test: [STORE_TEST, 'are all bumped by a restore'],

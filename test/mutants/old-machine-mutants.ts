@@ -2,26 +2,12 @@ import { type Mutant, mutant } from './mutant.js';
 
 /** Old disks, replaced machines, clones and firewalls. */
 export const OLD_MACHINE_MUTANTS: readonly Mutant[] = [
-  mutant('time-saved-before-the-jump', {
-    rule: 'the jump is durable before the time is renewed',
-    file: 'daemon/old-data.ts',
-    from: 'const jumped = await jump(',
-    to: 'await this.#file.write(wallMs); const jumped = await jump(',
-    test: ['daemon/old-data.test.ts', 'keeps the old time if the jump fails'],
-  }),
-  mutant('jump-forks-a-members-log', {
-    rule: 'several members are refused before any write',
-    file: 'daemon/old-data.ts',
-    from: 'requireSoleMember(replica.state.members.length);',
-    to: '',
-    test: ['daemon/old-data.test.ts', 'in the replayed state'],
-  }),
-  mutant('clean-stop-jumps', {
-    rule: 'a clean stop stays exact',
-    file: 'daemon/old-data.ts',
-    from: 'value.owner === undefined',
-    to: 'false',
-    test: ['daemon/old-data.test.ts', 'after a clean stop'],
+  mutant('serve-runs-a-member', {
+    rule: 'serve refuses the data of several members',
+    file: 'daemon/single-node-data.ts',
+    from: 'memberCount <= 1',
+    to: 'true',
+    test: ['daemon/single-node-data.test.ts', 'is refused if it belongs to several stores'],
   }),
   mutant('bump-counts-as-traffic', {
     rule: 'earlier bumps are no traffic',

@@ -14,7 +14,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('recovery-without-a-bump', {
     rule: 'rule 8: a recovery begins above everything that was handed out',
-    file: 'store/snapshot/restart-state.ts',
+    file: 'store/state/lift.ts',
     from: 'return toSeq(ceiling + bump);',
     to: 'return toSeq(ceiling);',
     test: ['store/snapshot/restart-state.test.ts', 'raises every section above its old ceiling'],
@@ -41,14 +41,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('recovery-keeps-runs', {
     rule: 'rule 8: a recovery retires every run',
-    file: 'store/snapshot/restart-state.ts',
+    file: 'store/state/lift.ts',
     from: "incarnation: NO_INCARNATION, former: [alloc.incarnation, ...alloc.former], state: 'gone',",
     to: '',
     test: ['store/snapshot/restart-state.test.ts', 'retires every incarnation'],
   }),
   mutant('recovery-keeps-digests', {
     rule: 'rule 15: a recovery clears the digests',
-    file: 'store/snapshot/restart-state.ts',
+    file: 'store/state/lift.ts',
     from: 'next: undefined, handoff: undefined, isPinned,',
     to: 'next: undefined, handoff: section.handoff, isPinned,',
     test: ['store/state/handoff.test.ts', 'is cleared by a forced recovery'],

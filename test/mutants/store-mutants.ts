@@ -304,7 +304,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('counters-below-an-import-not-lifted', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
-    file: 'store/snapshot/restart-state.ts',
+    file: 'store/state/lift.ts',
     from: '[bump + extraOf(slot),',
     to: '[bump,',
     test: [

@@ -2,6 +2,7 @@ import { optional, SeqError } from '../../src/base/errors.js';
 import { arbiterRole } from '../../src/daemon/arbiter.js';
 import { NEWEST_LEVEL, OLDEST_LEVEL } from '../../src/model/cluster-level.js';
 import type { Geometry } from '../../src/model/geometry.js';
+import { DEFAULT_JUMP_RATE } from '../../src/model/jump.js';
 import type { KeySlots } from '../../src/model/keys.js';
 import type { LeaseTerms } from '../../src/model/lease.js';
 import { QuarantineServer } from '../../src/store/api/quarantine-server.js';
@@ -181,6 +182,7 @@ export class StoreHost {
         heartbeatMs,
         electionMinMs,
         keepLogEntries,
+        jumpRate: DEFAULT_JUMP_RATE,
         knownLevel: isFoundedByOlder && this.isFirstRun ? OLDEST_LEVEL : NEWEST_LEVEL,
         levelNotes: { file: this.#levelNotes, notes: await this.#levelNotes.read() },
         build: BUILD,

@@ -65,6 +65,7 @@ const GUARANTEES: Stage = {
     files('sim/scenarios'),
     files('sim/outages'),
     files('sim/mistakes'),
+    files('sim/old-data'),
     files('model-checker/'),
   ],
 };

@@ -43,6 +43,7 @@ import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 import { clusterCanStop } from './can-stop.js';
+import { clusterJump, parseJump } from './jump.js';
 
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
 type LevelAction = (typeof LEVEL_ACTIONS)[number];
@@ -136,6 +137,24 @@ export const clusterCommand = defineNoun({
           isConfirmed: args.yes,
         };
         return clusterLevel({ ...parseConnection(args), ...flags }, streams);
+      },
+    }),
+    defineCommand({
+      usage: 'jump',
+      summary: 'Agree that counters jump past 2^31 after a long stop, now or in the future',
+      options: {
+        by: { type: 'string', requiresArg: true, describe: 'Jump by this much instead, and ask again next time' },
+        yes: YES,
+        reason: REASON,
+      },
+      isChange: true,
+      examples: {
+        '$0 cluster jump --yes': 'Agree, if all applications store the numbers in 64 bits',
+        '$0 cluster jump --by 0': 'Continue without a jump, if the data is certainly no old copy',
+      },
+      run(args, streams) {
+        const by = args.by === undefined ? undefined : parseJump(args.by);
+        return clusterJump({ ...parseConnection(args), by, reason: args.reason, isConfirmed: args.yes }, streams);
       },
     }),
   ],

@@ -160,6 +160,7 @@ export function configOf(
             address: addressOf(store.name),
           })),
           geometry: cluster.record.geometry,
+          jumpRate: 0,
           awaitAllocs: cluster.nodes.length - stores.length,
         };
   return `# Written by seqsvr dev at each start; edits are overwritten.\n${stringify(config)}`;

@@ -2,6 +2,7 @@ import { Socket } from 'node:net';
 import { invalid, show } from '../../base/errors.js';
 import { setUpHeap } from '../../daemon/heap.js';
 import { parseStopLimitMs } from '../../daemon/stop-limits.js';
+import { DEFAULT_JUMP_RATE } from '../../model/jump.js';
 import { defineNoun } from '../command.js';
 import { DEFAULT_PORT, parseInteger } from '../connect/connection.js';
 import { PROCESS_OPTIONS } from '../start/command.js';
@@ -19,8 +20,8 @@ export const serveCommand = defineNoun({
     },
     'jump-rate': {
       ...TEXT,
-      default: '10',
-      describe: 'After a crash, numbers to skip per second of downtime, in case the disk is an old copy (0: none)',
+      default: String(DEFAULT_JUMP_RATE),
+      describe: 'Least numbers to skip per second of a long stop, in case the data is an old copy (0: none)',
       hasVariable: true,
     },
     port: {

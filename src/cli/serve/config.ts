@@ -11,6 +11,7 @@ import { RefusedError, RESTORE_ADVICE } from '../../daemon/exit.js';
 import type { SingleNodeConfig } from '../../daemon/single-node.js';
 import { requireTls } from '../../daemon/tls-files.js';
 import { isDialable, isLoopback } from '../../model/address.js';
+import { JUMP_RATE_MAX } from '../../model/jump.js';
 import { findIdentity, readIdentityFile, wasUsed } from '../../store/storage/data-dir.js';
 import { parseInteger } from '../connect/connection.js';
 import { checkDataDir, makeFolder, withPathErrors } from '../dev/data-dir.js';
@@ -21,8 +22,6 @@ export const [STORE, ALLOC] = ['store-1', 'alloc-1'];
 /** How far the loopback ports lie above --port, as for the first nodes of a dev cluster. */
 const OWN_OFFSETS = [1, 11, 21];
 const PORT_MAX = 65_535 - Math.max(...OWN_OFFSETS);
-/** A year at this rate stays below the largest bump of a restore. */
-const JUMP_RATE_MAX = 1_000_000;
 const LOOPBACK = '127.0.0.1';
 
 export interface ServeFlags {
@@ -71,12 +70,13 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
     listen: address,
     peerListen: peerAddress,
     members: [{ id: 1, name: STORE, address, peerAddress }],
+    jumpRate,
     awaitAllocs: 1,
     // A node that grows then already has the policy of a small cluster.
     standbys: [ALLOC],
   });
   const alloc = configOf('alloc', { ...node(ALLOC), listen: allocAddress, stores: [address] });
-  return { gateway, store, alloc, isNew, jumpRate };
+  return { gateway, store, alloc, isNew };
 }
 
 function publicPortsOf({ port, redisPort, adminPort, httpPort }: ServeFlags): PublicPorts {

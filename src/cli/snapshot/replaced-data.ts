@@ -8,7 +8,7 @@ import { RefusedError } from '../../daemon/exit.js';
 import { type Ceilings, ceilingOf, highestOf, slotsOf } from '../../model/ceilings.js';
 import { counterCountOf } from '../../model/keys.js';
 import { applyAll } from '../../store/snapshot/recover.js';
-import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
+import { BUMP_MAX } from '../../model/jump.js';
 import { type Salvage, salvage } from '../../store/snapshot/salvage.js';
 import type { StoreState } from '../../store/state/state.js';
 import { dataDirOf, findIdentity } from '../../store/storage/data-dir.js';

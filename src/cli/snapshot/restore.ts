@@ -12,14 +12,9 @@ import { servedKeySlotsOf } from '../../model/keys.js';
 import { keySetOf, setOf } from '../../model/sets.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
-import {
-  BUMP_MAX,
-  BUMP_PER_SECOND_OF_AGE,
-  type BumpEstimate,
-  safeBump,
-  trafficOf,
-  wasRemoved,
-} from '../../store/snapshot/restart-state.js';
+import { BUMP_MAX } from '../../model/jump.js';
+import { type BumpEstimate, restoreRateOf, safeBump, trafficOf } from '../../store/snapshot/restart-state.js';
+import { wasRemoved } from '../../store/state/lift.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
 import { historyOf, otherHistoryWarnings, readBackups } from '../../store/snapshot/retention.js';
 import type { Cluster, StoreState } from '../../store/state/state.js';
@@ -331,7 +326,8 @@ function checkCluster(config: StoreConfig, { clusterId, geometry }: Cluster): vo
 
 function estimateBump({ takenAtMs, growth }: SnapshotHeader, state: StoreState): BumpEstimate | undefined {
   const { raiseBy } = countsOf(state);
-  return safeBump({ raiseBy, ...trafficOf(state), takenAtMs, growth, nowMs: systemClock.wallMs() });
+  const jumpRate = restoreRateOf(state, takenAtMs);
+  return safeBump({ raiseBy, ...trafficOf(state), jumpRate, takenAtMs, growth, nowMs: systemClock.wallMs() });
 }
 
 function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {
@@ -345,13 +341,13 @@ function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {
 function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
   if (estimate === undefined)
     return `bump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
-  const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least, byAge } = estimate;
+  const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least, jumpRate, byAge } = estimate;
   const seen = observedPerSecond === undefined ? 'no peak was recorded' : `${observedPerSecond} observed at most`;
   const lines = [
     `age of the snapshot: ${formatAge(ageMs)}; ` +
       `numbers per second in the busiest section: ${seen}, ${meanPerSecond} on average`,
-    `age x rate x ${safetyFactor} = ${byRate}; one window of a section = ${least}`,
-    `added to the larger of them: ${BUMP_PER_SECOND_OF_AGE} for each second of age = ${byAge}`,
+    `age x rate x ${safetyFactor} = ${byRate}; age x ${jumpRate}, the rate of a jump = ${byAge}`,
+    `added to the larger of them: one window of a section = ${least}`,
     `bump: ${bump}${bump === estimate.bump ? '' : `, as given; auto would be ${estimate.bump}`}`,
   ];
   return lines.join('\n');

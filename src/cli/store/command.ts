@@ -3,7 +3,7 @@ import { SeqError, show } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
+import { BUMP_MAX } from '../../model/jump.js';
 import { defineCommand, defineNoun } from '../command.js';
 import { joinOrWarn } from '../config/join.js';
 import { CONNECTION_OPTIONS, DRY_RUN, IGNORE_NODES, parseConnection, parseFormat } from '../connect/connection.js';

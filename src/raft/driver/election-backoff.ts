@@ -5,6 +5,8 @@ import type { NodeId, Term } from '../types.js';
 
 /** The longest extension of an election, in election timeouts. It is 20 s by default. */
 const EXTENSION_MAX_ELECTIONS = 40;
+/** No run of failed elections skips this many terms. */
+const LEAP_MIN_TERMS = 1_000;
 
 /**
  * Gives an election the time that slow disks need. The candidate persists its vote, and then each voter persists its
@@ -34,6 +36,8 @@ export class ElectionBackoff {
     if (hardState === undefined) return;
     if (this.#core.hasCommittedInTerm) this.#settledTerm = hardState.term;
     if (hardState.term === this.#vote.term && hardState.votedFor === this.#vote.votedFor) return;
+    // A candidate that leaps to a later term has failed no election in between.
+    if (hardState.term - this.#vote.term > LEAP_MIN_TERMS) this.#settledTerm = hardState.term - 1;
     this.#vote = hardState;
     this.#write = { work, startTick: tick };
   }

@@ -12,6 +12,8 @@ import {
   type AddMemberRequest,
   type AddMemberResponse,
   AdminServiceService,
+  type AgreeToJumpRequest,
+  type AgreeToJumpResponse,
   type AllocMember,
   type DisarmAlarmsRequest,
   type DisarmAlarmsResponse,
@@ -48,7 +50,10 @@ import type { LeaseAuthority, PlacementPort } from '../arbiter-port.js';
 import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
 import type { MembershipAdmin, MemberView } from '../membership.js';
-import { isRecovered, wasRemoved } from '../snapshot/restart-state.js';
+import type { AgeGuard } from '../age-guard.js';
+import { BUMP_MAX } from '../../model/jump.js';
+import { isRecovered } from '../snapshot/restart-state.js';
+import { wasRemoved } from '../state/lift.js';
 import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
 import type { StoreState } from '../state/state.js';
 import type { Identity } from '../storage/data-dir.js';
@@ -64,6 +69,7 @@ const REPLY_MARGIN_MS = 50;
 export interface AdministeredNode extends StatusNode, CopiedNode {
   readonly members: MembershipAdmin;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs' | 'raise' | 'hold'>;
+  readonly age: Pick<AgeGuard, 'waitingJump' | 'agree'>;
   /** Transfers leadership to `name` or the most caught-up active voter. Resolves once another node leads. */
   transferLeader(name: string | undefined): Promise<{ readonly name: string }>;
 }
@@ -125,6 +131,11 @@ export function storeAdminService(parts: AdminParts): Service {
       holdLevel: handlers.unary<HoldLevelRequest, HoldLevelResponse>(async ({ reason, isOver }) => {
         await node.level.hold({ reason: parseReason(reason), isOver });
         return {};
+      }),
+      agreeToJump: handlers.unary<AgreeToJumpRequest, AgreeToJumpResponse>(async ({ by, reason }, context) => {
+        if (by !== undefined && by > BUMP_MAX)
+          throw new SeqError('INVALID_ARGUMENT', `a jump must be at most ${BUMP_MAX}, got ${by}`);
+        return { bump: await bounded('the jump', context, node.age.agree({ by, reason: parseReason(reason) })) };
       }),
       rejoin: handlers.unary<RejoinRequest, RejoinResponse>(() => {
         throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: it has no data to move aside`);
@@ -272,6 +283,7 @@ export interface StatusNode {
   readonly work: { readonly stalledMs: number };
   readonly members: Pick<MembershipAdmin, 'list'>;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
+  readonly age: Pick<AgeGuard, 'waitingJump'>;
   /** Whether a peer has reported that this node was removed. */
   readonly isRemoved: boolean;
   /** Whether this node is the leader and its arbiter is running. */
@@ -399,12 +411,14 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
 }
 
 /** The conditions that need an operator's attention. Each is absent unless it applies. */
-function conditionsOf({ node: { state, isLeading = false }, placement, routes }: StatusParts) {
+function conditionsOf({ node: { state, age, isLeading = false }, placement, routes }: StatusParts) {
+  const jump = age.waitingJump;
   // A follower records only some of the tables.
   const sinceMs = isLeading ? routes?.unownedSinceMs : undefined;
   return {
     ...optional('unassignedSinceUnixMs', sinceMs === undefined ? undefined : BigInt(Math.floor(sinceMs))),
     ...optional('expiredCount', isLeading && placement !== undefined ? expiredCountOf(state, placement) : undefined),
+    ...optional('waitingJump', jump && { ageMs: BigInt(Math.round(jump.ageMs)), bump: jump.bump }),
     ...optional('pause', pauseOf(state)),
     ...optional('heldBackBy', placement?.blockedBy),
     ...(isRecovered(state) ? { isRecovered: true } : {}),

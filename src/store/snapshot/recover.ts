@@ -3,7 +3,9 @@ import { SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { decodeConfChange } from '../../raft/conf-change.js';
 import { EMPTY_CONF_STATE, type Index } from '../../raft/types.js';
+import { generationAfter } from '../state/lift.js';
 import { Replica } from '../state/replica.js';
+import { recordAudit } from '../state/result.js';
 import {
   dataDirOf,
   drawJoiningId,
@@ -14,7 +16,7 @@ import {
 } from '../storage/data-dir.js';
 import { CorruptionError } from '../storage/errors.js';
 import { DiskStorage, type OpenedStorage } from '../storage/raft-storage.js';
-import { generationAfter, recoverState, recoveryBump } from './restart-state.js';
+import { recoverState, recoveryBump } from './restart-state.js';
 
 export interface RecoverOptions {
   readonly dataDir: string;
@@ -115,7 +117,13 @@ async function recover(opened: OpenedStorage, identity: Identity, options: Recov
   const bump = options.bump ?? recoveryBump(cluster?.raiseBy ?? 0n);
   const member = { id: identity.nodeId, nodeUuid: identity.nodeUuid, ...options.member };
   const at = { index: storage.lastIndex + 1, term: hardState.term + 1 };
-  const sectionsLifted = replica.amend(at, (state) => recoverState(state, { generation: newGeneration, bump, member }));
+  const sectionsLifted = replica.amend(at, (state) => {
+    const sectionCount = recoverState(state, { generation: newGeneration, bump, member });
+    // A jump may follow at once, and would otherwise hide the recovery.
+    const reason = `forced on ${member.name}, lifted by ${bump}`;
+    recordAudit(state, { kind: 'recover', reason, atMs: Math.round(options.wallMs), term: at.term, sectionCount });
+    return sectionCount;
+  });
   const state = replica.parseSnapshot(replica.snapshot());
   assert(state !== undefined, 'a snapshot made here can be read here');
   const lastIndex = storage.lastIndex;

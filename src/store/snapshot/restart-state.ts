@@ -1,38 +1,24 @@
 import { optional, SeqError } from '../../base/errors.js';
 import { ceilingOf, slotsOf } from '../../model/ceilings.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type AllocId, type Incarnation, type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
+import type { AllocId } from '../../model/ids.js';
+import { DEFAULT_JUMP_RATE } from '../../model/jump.js';
 import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
-import { type ImportedSpan, importedInto, withSpans } from '../state/imports.js';
-import { type Alloc, AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
+import { type AgeOrigin, firstAge, jumpRateOf, SAFETY_FACTOR } from '../state/data-age.js';
+import { importedInto } from '../state/imports.js';
+import { type Lift, liftAll } from '../state/lift.js';
+import { AUDIT_MAX, type Cluster, type StoreState } from '../state/state.js';
 import { isJoiningMember } from '../storage/data-dir.js';
 import type { Growth } from './growth.js';
 
-/** A larger bump would only waste the 2^63 available numbers. */
-export const BUMP_MAX = 2n ** 48n;
 /** By default, a forced recovery allows for this many lost raises of the largest size. */
 const RECOVERY_RAISES = 100n;
-/** A restore assumes that numbers were used at most this many times faster than ever before the snapshot. */
-const SAFETY_FACTOR = 10;
-
-/** Added for each second of a snapshot's age, so that a later restore of it starts above an earlier one. */
-export const BUMP_PER_SECOND_OF_AGE = 100;
-
-/** A placeholder for the incarnation of a retired AllocSvr. */
-export const NO_INCARNATION = '0'.repeat(32) as Incarnation;
-
 /** The parameters that a forced recovery and a restore share. */
-interface RestartOptions {
+interface RestartOptions extends Lift {
   /** Must exceed the old generation, so that clients move to the new cluster and never back. */
   readonly generation: number;
-  /** Added to every ceiling. It must exceed what the lost entries can have granted. */
-  readonly bump: bigint;
-  /** Each ceiling also rises by this percentage of what was imported into it. See BumpEstimate. */
-  readonly importedPercent?: number | undefined;
-  /** A ceiling stops at 2^63-1, instead of failing the whole change. */
-  readonly isSaturating?: boolean;
 }
 
 export interface Recovery extends RestartOptions {
@@ -43,6 +29,8 @@ export interface Recovery extends RestartOptions {
 export interface Restoration extends RestartOptions {
   /** The id of the new cluster. */
   readonly clusterId: string;
+  /** The time of the restore, in Unix ms. The data ages from then on. */
+  readonly wallMs: number;
   /** The initial voters of the new cluster. */
   readonly members: readonly Member[];
   /** The old cluster is still live, so its clients must not accept the new cluster as its successor. */
@@ -58,6 +46,8 @@ export interface BumpInput {
   readonly maxSeq: bigint;
   /** The Unix time in seconds of the bootstrap, or of the oldest generation that the snapshot knows. */
   readonly generation: number;
+  /** See `restoreRateOf`. */
+  readonly jumpRate: number;
   readonly takenAtMs: number;
   readonly growth: Growth | undefined;
   /** The wall clock of the machine that performs the restore. */
@@ -75,6 +65,8 @@ export interface BumpEstimate {
   readonly byRate: bigint;
   /** One window, which a single raise may have added right after the snapshot. */
   readonly least: bigint;
+  readonly jumpRate: number;
+  /** The age times `jumpRate`. */
   readonly byAge: bigint;
   readonly bump: bigint;
   /**
@@ -85,11 +77,6 @@ export interface BumpEstimate {
   readonly importedPercent: number;
 }
 
-/** Whether an operator has removed an AllocSvr. A reported exit and a restore also leave one gone. */
-export function wasRemoved({ state, dead, incarnation }: Alloc): boolean {
-  return state === 'gone' && !dead.includes(incarnation) && incarnation !== NO_INCARNATION;
-}
-
 /**
  * Rewrites the state for a forced recovery (allocation rule 8). It retires all owners and incarnations, bumps every
  * section, and makes `member` the only member. Returns the number of sections. Throws INVALID_ARGUMENT if the state is
@@ -97,17 +84,9 @@ export function wasRemoved({ state, dead, incarnation }: Alloc): boolean {
  */
 export function recoverState(state: StoreState, { member, ...options }: Recovery): number {
   const cluster = requireCluster(state, options);
-  const liftedCount = retire(state, options);
+  const liftedCount = liftAll(state, options);
   for (const { id } of state.members) state.removeMember(id);
   setInitialMembers(state, [member]);
-  state.setCluster({ ...cluster, version: { generation: options.generation, value: 1 } });
-  return liftedCount;
-}
-
-/** Rewrites the state of a single node whose disk may be an old copy. Like `recoverState`, but the member stays. */
-export function jumpState(state: StoreState, options: RestartOptions): number {
-  const cluster = requireCluster(state, options);
-  const liftedCount = retire(state, { ...options, isSaturating: true });
   state.setCluster({ ...cluster, version: { generation: options.generation, value: 1 } });
   return liftedCount;
 }
@@ -115,11 +94,13 @@ export function jumpState(state: StoreState, options: RestartOptions): number {
 /** Rewrites a snapshot's state for a new cluster, which may reuse member ids. Otherwise works like `recoverState`. */
 export function restoreState(
   state: StoreState,
-  { clusterId, members, isRehearsal, isMember, ...options }: Restoration,
+  { clusterId, members, isRehearsal, isMember, wallMs, ...options }: Restoration,
 ): number {
   const cluster = requireCluster(state, options);
+  const servedAtMs = Math.round(wallMs);
+  state.setAge({ ...(state.age ?? firstAge(ageOriginOf(state, servedAtMs))), servedAtMs, servedInTerm: 0 });
   const oldAddresses = new Set([...state.members, ...state.allocs].map(({ address }) => address));
-  const liftedCount = retire(state, options);
+  const liftedCount = liftAll(state, options);
   for (const { id } of state.members) state.removeMember(id);
   // A rehearsal would take production's AllocSvrs for stray nodes until its own have registered.
   if (isRehearsal) for (const { id } of state.allocs) state.removeAlloc(id);
@@ -187,22 +168,34 @@ export function mayHaveLostEntries(state: StoreState): boolean {
 }
 
 /** Whether the state records a restore, a forced recovery or a jump. */
-function wasBumped({ audit, version, lineage }: StoreState): boolean {
+function wasBumped({ audit, version, lineage, age }: StoreState): boolean {
   return (
+    (age?.liftedBy ?? 0n) > 0n ||
     lineage.length > 0 ||
     audit.some((entry) => entry.kind === 'restore' || entry.version.generation !== version.generation)
   );
 }
 
-/** Whether the audit trail shows that the current generation began with a forced recovery. */
+/** Whether the audit trail shows a forced recovery since the last restore. Jumps begin generations too. */
 export function isRecovered({ audit, version }: StoreState): boolean {
-  const current = audit.filter((entry) => entry.version.generation === version.generation);
-  return current.length < audit.length && current[0]?.kind !== 'restore';
+  if (audit.length > 0 && audit.at(-1)?.version.generation !== version.generation) return true;
+  const firstOfGenerations = audit.filter(
+    ({ kind, version: { generation } }, at) =>
+      kind === 'recover' || (at > 0 && kind !== 'jump' && generation !== audit[at - 1]?.version.generation),
+  );
+  return (firstOfGenerations.at(-1)?.kind ?? 'restore') !== 'restore';
 }
 
-/** Returns a generation above the old one. Using the time also puts it above earlier restores of the same state. */
-export function generationAfter(oldGeneration: number, wallMs: number): number {
-  return Math.max(oldGeneration + 1, Math.floor(wallMs / 1000));
+/** Derives the first age of data below cluster level 4, which last served at `servedAtMs`. */
+export function ageOriginOf(state: StoreState, servedAtMs: number): AgeOrigin {
+  const { maxSeq, generation } = trafficOf(state);
+  return { foundedAtMs: generation * 1000, servedAtMs, liftedBy: highestTraffic(state) - maxSeq };
+}
+
+/** The least numbers that a restore adds for each second of age: those of a jump, even if jumps are off. */
+export function restoreRateOf(state: StoreState, takenAtMs: number): number {
+  const age = state.age ?? firstAge(ageOriginOf(state, takenAtMs));
+  return jumpRateOf(state, age, Math.max(DEFAULT_JUMP_RATE, age.jumpRate));
 }
 
 /**
@@ -214,14 +207,15 @@ export function recoveryBump(raiseBy: bigint): bigint {
 }
 
 /**
- * Computes max(one window, age x rate x safety factor), which covers the numbers issued since the snapshot unless the
- * rate grew by more than the safety factor, and adds BUMP_PER_SECOND_OF_AGE. Returns `undefined` if the clocks put the
- * snapshot in the future or before the bootstrap.
+ * Computes one window + age x max(rate x safety factor, jump rate). That covers the numbers issued since the snapshot
+ * unless the rate grew by more than the safety factor, and a later restore starts above an earlier one by as much.
+ * Returns `undefined` if the clocks put the snapshot in the future or before the bootstrap.
  */
 export function safeBump({
   raiseBy,
   maxSeq,
   generation,
+  jumpRate,
   takenAtMs,
   growth,
   nowMs,
@@ -236,18 +230,20 @@ export function safeBump({
   const least = largest(raiseBy, RAISE_AHEAD_MAX);
   const rates = { observedPerSecond: growth?.maxSeqPerSecond, meanPerSecond };
   const importedPercent = Math.min(100, Math.ceil((100 * SAFETY_FACTOR * ageMs) / Math.max(1000, lifeMs)));
-  const byAge = BigInt(Math.floor(ageMs / 1000) * BUMP_PER_SECOND_OF_AGE);
-  const bump = largest(byRate, least) + byAge;
-  return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, byAge, bump, importedPercent };
+  const byAge = BigInt(Math.floor(ageMs / 1000)) * BigInt(jumpRate);
+  const bump = least + largest(byRate, byAge);
+  return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, jumpRate, byAge, bump, importedPercent };
 }
 
 /**
- * The growth and the period of the average rate. Bumps lift all sections alike, so the least used section shows their
- * sum. The rest has grown since the bootstrap. Once the audit trail has lost that time, the rate errs upwards.
+ * The growth and the period of the average rate, without bumps and jumps. Below cluster level 4 their sum is not
+ * stored, but they lift all sections alike, so the least used one shows it. Once the audit trail has lost the time of
+ * the bootstrap, that rate errs upwards.
  */
 export function trafficOf(state: StoreState): Pick<BumpInput, 'maxSeq' | 'generation'> {
-  const { sections, imports, audit, version } = state;
+  const { sections, imports, audit, version, age } = state;
   const highest = highestTraffic(state);
+  if (age !== undefined) return { maxSeq: largest(0n, highest - age.liftedBy), generation: age.foundedAtMs / 1000 };
   if (!wasBumped(state)) return { maxSeq: highest, generation: version.generation };
   const bases = sections.map(({ base }, at) => largest(0n, base - importedInto(imports, at)));
   const lowest = bases.reduce((least, base) => (base < least ? base : least));
@@ -272,77 +268,6 @@ function requireCluster({ cluster }: StoreState, { generation }: RestartOptions)
       `the generation must be above ${cluster.version.generation}, got ${generation}`,
     );
   return cluster;
-}
-
-/** Also bumps sections that never had an owner, because a lost entry may have assigned them. */
-function retire(state: StoreState, { bump, importedPercent = 0, isSaturating }: RestartOptions): number {
-  // The extra lift is no traffic either, so it counts as imported.
-  const spans: ImportedSpan[] = [];
-  // Sections that shared a value also share the bumped value.
-  const known = new Map<Section, Section>();
-  for (const [number, section] of state.sections.entries()) {
-    const extraOf = (slot?: number): bigint =>
-      (importedInto(state.imports, number, slot) * BigInt(importedPercent)) / 100n;
-    const isPlain = extraOf() === 0n;
-    const bumpOf = (slot?: number): bigint => {
-      const [wanted, room] = [bump + extraOf(slot), SEQ_MAX - ceilingOf(section, slot)];
-      return isSaturating && wanted > room ? room : wanted;
-    };
-    const lifted = (isPlain ? known.get(section) : undefined) ?? liftedFrom(section, number, bumpOf);
-    if (isPlain) known.set(section, lifted);
-    state.setSection(number, lifted);
-    for (const slot of slotsOf(lifted)) {
-      // An own ceiling inherits the span of the shared one.
-      const extra = slot === undefined ? extraOf() : extraOf(slot) - extraOf();
-      if (extra > 0n)
-        spans.push({ section: number, slot, from: ceilingOf(lifted, slot) - extra, to: ceilingOf(lifted, slot) });
-    }
-  }
-  state.setImports(withSpans(state.imports, spans, state.sections));
-  for (const alloc of state.allocs) {
-    // It would otherwise count as absent, and no store could stop until it came back.
-    if (wasRemoved(alloc)) {
-      state.removeAlloc(alloc.id);
-      continue;
-    }
-    // No existing incarnation may return. A new incarnation registers as usual.
-    state.setAlloc({
-      ...alloc,
-      incarnation: NO_INCARNATION,
-      former: [alloc.incarnation, ...alloc.former],
-      state: 'gone',
-    });
-  }
-  return state.sections.length;
-}
-
-/** Lifts every ceiling, because any key may have become busy since the snapshot (allocation rule 42). */
-function liftedFrom(section: Section, number: number, bumpOf: (slot?: number) => bigint): Section {
-  const { epoch, isPinned } = section;
-  const lift = (slot?: number): Seq => {
-    const [ceiling, bump] = [ceilingOf(section, slot), bumpOf(slot)];
-    if (ceiling + bump <= SEQ_MAX) return toSeq(ceiling + bump);
-    throw new SeqError(
-      'OUT_OF_RANGE',
-      `section ${number} is at ${ceiling}: with ${bump} more it would pass ${SEQ_MAX}`,
-    );
-  };
-  // No earlier epoch issued a number above this base, except under an own ceiling.
-  const base = lift();
-  const own = optional(
-    'ceilings',
-    section.ceilings?.map(({ slot }) => ({ slot, ceiling: lift(slot) })),
-  );
-  return {
-    owner: undefined,
-    epoch: toEpoch(epoch + 1),
-    base,
-    maxSeq: base,
-    ...own,
-    next: undefined,
-    handoff: undefined,
-    isPinned,
-  };
 }
 
 function setInitialMembers(state: StoreState, members: readonly Member[]): void {

@@ -9,12 +9,13 @@ import type { Random } from '../../base/random.js';
 import type { AllocId } from '../../model/ids.js';
 import { EMPTY_CONF_STATE } from '../../raft/types.js';
 import type { ConfiguredMember } from '../bootstrap.js';
+import { generationAfter } from '../state/lift.js';
 import type { Replica } from '../state/replica.js';
 import { recordAudit } from '../state/result.js';
 import { type DataDir, isVolumeEntry, openDataDir } from '../storage/data-dir.js';
 import type { Disk } from '../storage/database.js';
 import { DiskStorage } from '../storage/raft-storage.js';
-import { generationAfter, keepAllocs, restoreState } from './restart-state.js';
+import { keepAllocs, restoreState } from './restart-state.js';
 
 /** The prefix of the folder in which the data directories are built. An interrupted restore leaves it behind. */
 const PARTIAL = '.restore-';
@@ -157,6 +158,7 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
       members: known,
       isRehearsal,
       isMember,
+      wallMs,
     });
     if (options.allocs !== undefined) keepAllocs(state, options.allocs);
     const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, lifted by ${bump}`;

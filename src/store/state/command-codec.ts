@@ -27,6 +27,8 @@ import {
 } from '../../rpc/codec/model.js';
 import { Command as CommandMessage } from '../../rpc/gen/seqsvr/v1/log.js';
 import type { Raise as WireRaise, ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.js';
+import { ageToWire, originFromWire } from './age-codec.js';
+import { firstAge } from './data-age.js';
 import type { Command, Member, AuditInfo, RaiseItem, ReleasedRange } from './command.js';
 
 export function encodeCommand(command: Command): Uint8Array {
@@ -111,7 +113,21 @@ function toWire(command: Command): WireCommand {
         value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) },
       };
     case 'raiseLevel':
-      return { $case: 'raiseLevel', value: { level: command.level, ...auditInfoToWire(command) } };
+      return {
+        $case: 'raiseLevel',
+        value: {
+          level: command.level,
+          age: command.age && ageToWire(firstAge(command.age)),
+          ...auditInfoToWire(command),
+        },
+      };
+    case 'recordTime':
+      return { $case: 'recordTime', value: { atUnixMs: BigInt(command.atMs), jumpRate: command.jumpRate } };
+    case 'jump':
+      return {
+        $case: 'jump',
+        value: { bump: command.bump, mayPassInt32: command.mayPassInt32, ...auditInfoToWire(command) },
+      };
     case 'enableKeys':
       return {
         $case: 'enableKeys',
@@ -202,9 +218,22 @@ function fromWire(wire: WireCommand): Command {
         leaseNumber: numberFromWire(leaseNumber, 'lease number'),
       };
     }
-    case 'raiseLevel':
-      requireKnownLevel(wire.value.level, 'the log');
-      return { type: 'raiseLevel', level: wire.value.level, ...auditInfoFromWire(wire.value) };
+    case 'raiseLevel': {
+      const { level, age } = wire.value;
+      requireKnownLevel(level, 'the log');
+      return {
+        type: 'raiseLevel',
+        level,
+        ...optional('age', age && originFromWire(age)),
+        ...auditInfoFromWire(wire.value),
+      };
+    }
+    case 'recordTime':
+      return { type: 'recordTime', atMs: numberFromWire(wire.value.atUnixMs, 'time'), jumpRate: wire.value.jumpRate };
+    case 'jump': {
+      const { bump, mayPassInt32 } = wire.value;
+      return { type: 'jump', bump: seqFromWire(bump), mayPassInt32, ...auditInfoFromWire(wire.value) };
+    }
     case 'enableKeys':
       return {
         type: 'enableKeys',

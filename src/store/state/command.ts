@@ -6,6 +6,7 @@ import type { LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
 import type { SetMap } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
+import type { AgeOrigin } from './data-age.js';
 import type { ImportedSpan } from './imports.js';
 
 /** One incarnation of an AllocSvr. */
@@ -54,7 +55,7 @@ export interface Member {
 export interface AuditInfo {
   /** A human-readable explanation of who requested the command and why. */
   readonly reason: string;
-  /** Unix time on the proposer's wall clock. It affects only the audit trail. */
+  /** Unix time on the proposer's wall clock. It affects only the audit trail, except in a jump. */
   readonly atMs: number;
 }
 
@@ -109,7 +110,11 @@ export type Command =
   /** Shortens the wait to fit lease `leaseNumber`, after the leader of `arbiterTerm` has waited out the old wait. */
   | { readonly type: 'settleWait'; readonly arbiterTerm: number; readonly leaseNumber: number }
   /** Enables the formats of a cluster level from this entry on (model/cluster-level.ts). */
-  | ({ readonly type: 'raiseLevel'; readonly level: number } & AuditInfo)
+  | ({ readonly type: 'raiseLevel'; readonly level: number; readonly age?: AgeOrigin } & AuditInfo)
+  /** Records that the leader serves at `atMs`, on its wall clock. */
+  | { readonly type: 'recordTime'; readonly atMs: number; readonly jumpRate: number }
+  /** Records the time, and adds `bump` to every ceiling. Unless that is 0, it retires all owners. */
+  | ({ readonly type: 'jump'; readonly bump: bigint; readonly mayPassInt32: boolean } & AuditInfo)
   /** Appends the key sections, once. Every key starts above `bump`. */
   | ({ readonly type: 'enableKeys'; readonly keySlots: KeySlots; readonly bump: bigint } & AuditInfo)
   /** Stops this set from serving keys, permanently. */

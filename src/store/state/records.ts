@@ -30,6 +30,7 @@ import {
 } from '../../rpc/codec/model.js';
 import { nested, WireCursor } from '../../rpc/codec/protobuf.js';
 import {
+  AgeRecord,
   AllocRecord,
   AuditRecord,
   ClusterRecord,
@@ -42,6 +43,7 @@ import {
   SectionRecord,
 } from '../../rpc/gen/seqsvr/v1/log.js';
 import { CorruptionError } from '../storage/errors.js';
+import { ageFromWire, ageToWire } from './age-codec.js';
 import type { Caller } from './command.js';
 import { SECTIONS_PER_BLOCK } from './frozen-block.js';
 import { ceilingIdOf, type Imported, type ImportedSpan, type Imports, spansOf } from './imports.js';
@@ -67,7 +69,7 @@ const encodings = new WeakMap<object, Uint8Array>();
 /**
  * Encodes the protobuf record for one key. The encoding is deterministic, so equal states yield equal bytes.
  *
- * Keys: cluster | level | lineage | imports | alloc/<id> | member/<id> | removed | audit/<index> | block/<number>
+ * Keys: cluster | level | lineage | imports | age | alloc/<id> | member/<id> | removed | audit/<index> | block/<number>
  */
 export function recordOf(state: StoreState, key: string): StateWrite {
   // Blocks come by the thousand, and splitting a key would cost more than encoding a uniform one.
@@ -88,6 +90,8 @@ export function recordOf(state: StoreState, key: string): StateWrite {
       };
     case 'imports':
       return { key, value: encodeOnce(state.imports, encodeImports) };
+    case 'age':
+      return { key, value: state.age && AgeRecord.encode(ageToWire(state.age)).finish() };
     case 'alloc': {
       const alloc = state.alloc(parseAllocId(name));
       return {
@@ -267,6 +271,8 @@ export function loadRecord(state: StoreState, key: string, value: Uint8Array): v
     }
     case 'imports':
       return state.setImports(new Map(ImportsRecord.decode(value).spans.map(importedFrom)));
+    case 'age':
+      return state.setAge(ageFromWire(AgeRecord.decode(value)));
     case 'alloc':
       return state.setAlloc(allocFrom(AllocRecord.decode(value)));
     case 'member': {

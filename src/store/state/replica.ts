@@ -130,6 +130,12 @@ export class Replica implements StateMachine<ApplyResult> {
     return records.size === snapshot.records.length && isValidState(records) ? records : undefined;
   }
 
+  /** The generation of a snapshot, or `undefined` if it is unreadable. */
+  generationOf(data: Uint8Array): number | undefined {
+    const records = this.parseSnapshot(data);
+    return records && parse(records).state.version.generation;
+  }
+
   restore(records: ReadonlyMap<string, Uint8Array>): void {
     const { state, hash } = parse(records);
     this.#state = state;

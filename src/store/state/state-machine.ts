@@ -1,7 +1,7 @@
 import { assert, unreachable } from '../../base/assert.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { ceilingCountMaxOf, ceilingOf, CEILINGS_LEVEL, maxSeqAfterRelease, withRaise } from '../../model/ceilings.js';
-import { FOUNDING_LEVEL, KEYS_LEVEL } from '../../model/cluster-level.js';
+import { AGE_LEVEL, FOUNDING_LEVEL, KEYS_LEVEL } from '../../model/cluster-level.js';
 import { type Seq, SEQ_MAX, toEpoch, toSectionId, toSeq } from '../../model/ids.js';
 import { keySectionCountOf, keySlotCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
 import { waitMsOf } from '../../model/lease.js';
@@ -18,7 +18,9 @@ import {
 import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
 import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
+import { firstAge, type RaisedSection, withAdvances } from './data-age.js';
 import { IMPORTS_LEVEL, withSpans } from './imports.js';
+import { applyJump, applyRecordTime } from './jump.js';
 import {
   bumpVersion,
   type Fold,
@@ -82,6 +84,10 @@ export function apply(state: StoreState, command: Command, entryTerm: number): A
       return applySettleWait(state, command, entryTerm);
     case 'raiseLevel':
       return applyRaiseLevel(state, command, entryTerm);
+    case 'recordTime':
+      return applyRecordTime(state, command, entryTerm);
+    case 'jump':
+      return applyJump(state, command, entryTerm);
     case 'enableKeys':
       return applyEnableKeys(state, command, entryTerm);
     case 'retireKeys':
@@ -123,6 +129,8 @@ function applyInit(state: StoreState, command: CommandOf<'init'>): ApplyResult {
   for (const member of members)
     state.setMember({ ...member, wantsVote: false, replacesId: undefined, isLeaving: false });
   if (level > 0) state.setLevel(level);
+  const foundedAtMs = generation * 1000;
+  if (level >= AGE_LEVEL) state.setAge(firstAge({ foundedAtMs, servedAtMs: foundedAtMs, liftedBy: 0n }));
   return { type: 'done' };
 }
 
@@ -230,6 +238,7 @@ function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: numbe
  */
 function applyRaise(state: StoreState, { allocId, incarnation, raises }: CommandOf<'raise'>): ApplyResult {
   const folds: Fold[] = [];
+  const raised: RaisedSection[] = [];
   const outcomes = raises.map((item): RaiseOutcome => {
     const section = state.sections[item.section];
     const refusal = refuseRaise(state, section, { allocId, incarnation }, item);
@@ -243,10 +252,14 @@ function applyRaise(state: StoreState, { allocId, incarnation, raises }: Command
     );
     if (maxSeq !== section.maxSeq || ceilings !== section.ceilings)
       state.setSection(item.section, { ...section, maxSeq, ...optional('ceilings', ceilings) });
+    const slots = item.ceilings?.map(({ slot }) => slot) ?? [];
+    raised.push({ section: item.section, before: section, after: { maxSeq, ceilings }, slots });
     if (foldedCount > 0)
       folds.push({ section: item.section, ceilingCount: foldedCount, formerMaxSeq: section.maxSeq, maxSeq });
     return { type: 'raised', maxSeq };
   });
+  const age = state.age && withAdvances(state.age, raised, clusterOf(state).raiseBy);
+  if (age !== undefined && age !== state.age) state.setAge(age);
   return { type: 'raises', outcomes, ...optional('folds', folds.length > 0 ? folds : undefined) };
 }
 
@@ -374,8 +387,12 @@ function applySettleWait(
 
 /** The cluster level never decreases, because the log and the state may already use its formats. */
 function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, entryTerm: number): ApplyResult {
-  const { level } = command;
+  const { level, age } = command;
   if (level <= state.level) return refuse('INVALID_ARGUMENT', `the cluster is at level ${state.level} already`);
+  if (level >= AGE_LEVEL && state.age === undefined) {
+    if (age === undefined) return refuse('INVALID_ARGUMENT', `level ${level} needs the age of the data`);
+    state.setAge(firstAge(age));
+  }
   state.setLevel(level);
   // AllocSvrs learn the cluster level with a new table.
   if (level >= CEILINGS_LEVEL) bumpVersion(state);

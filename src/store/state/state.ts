@@ -10,6 +10,7 @@ import { LINEAGE_MAX, type SetMap } from '../../model/sets.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
 import type { Caller, Member } from './command.js';
+import type { DataAge } from './data-age.js';
 import { type FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.js';
 import { type Imports, NO_IMPORTS } from './imports.js';
 import { isSameCeiling, type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
@@ -106,6 +107,7 @@ export class StoreState {
   #lineage: readonly string[] = [];
   #isRehearsal = false;
   #imports = NO_IMPORTS;
+  #age: DataAge | undefined;
   readonly #allocs = new Map<AllocId, Alloc>();
   readonly #members = new Map<number, MemberEntry>();
   #removed: readonly RemovedMember[] = [];
@@ -153,6 +155,16 @@ export class StoreState {
   setImports(imports: Imports): void {
     this.#imports = imports;
     if (imports.size > 0) this.#touched.add('imports');
+  }
+
+  /** `undefined` below cluster level 4. */
+  get age(): DataAge | undefined {
+    return this.#age;
+  }
+
+  setAge(age: DataAge): void {
+    this.#age = age;
+    this.#touched.add('age');
   }
 
   setLevel(level: number): void {
@@ -305,6 +317,7 @@ export class StoreState {
       ...(this.#level === 0 ? [] : [LEVEL_KEY]),
       ...(this.#lineage.length === 0 && !this.#isRehearsal ? [] : ['lineage']),
       ...(this.#imports.size === 0 ? [] : ['imports']),
+      ...(this.#age === undefined ? [] : ['age']),
       ...this.allocs.map(({ id }) => `alloc/${id}`),
       ...this.members.map(({ id }) => `member/${id}`),
       ...removed,

@@ -33,6 +33,7 @@ const NAMES = [
   'holdLevel',
   'checkBackup',
   'requestBackup',
+  'agreeToJump',
 ];
 const METHODS: readonly Method[] = NAMES.map((method) => ({ service: 'AdminService', method }));
 const LIMITS = { lastIndex: 1, limits: { messages: 1, bytes: 0 } };

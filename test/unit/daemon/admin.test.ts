@@ -400,6 +400,7 @@ function storeConfig(dataDir: string): StoreConfig {
     leaseInFile: {},
     raiseBy: 100n,
     keepLogEntries: 10_000,
+    jumpRate: 0,
     awaitAllocs: 0,
     heartbeatMs: 20,
     // A busy machine may hold its disk up for longer than a short election: then it leads anew, and counts anew.

@@ -42,6 +42,7 @@ describe('the level of a cluster', () => {
       port: {
         level: () => level,
         isLeading: () => isLeading,
+        ageOrigin: (servedAtMs) => ({ foundedAtMs: 0, servedAtMs, liftedBy: 0n }),
         peers: () => peers,
         allocs: () => [{ id: A.allocId, incarnation: A.incarnation }],
         requireLeading: () => {
@@ -178,6 +179,15 @@ describe('the level of a cluster', () => {
     expect(keeper.migration()).to.equal(undefined);
     await keeper.hold({ reason: 'test', isOver: false });
     for (level of [0, 1, 2]) expect(keeper.migration()).to.include({ type: 'raiseLevel', level: 3 });
+  });
+
+  it('rises at the start of a single node, with the time at which that last served, unless it is held', async () => {
+    expect(keeper.migration(5_000)).to.deep.include({
+      level: 4,
+      age: { foundedAtMs: 0, servedAtMs: 5_000, liftedBy: 0n },
+    });
+    await keeper.hold({ reason: 'test', isOver: false });
+    expect(keeper.migration(5_000)).to.equal(undefined);
   });
 
   it('rejects an AllocSvr that does not support level 3, also before the migration', () => {

@@ -50,6 +50,7 @@ describe('StoreServer', () => {
       advertise: '127.0.0.1:1',
       peerAdvertise: '127.0.0.1:1',
       keepLogEntries: 1_000,
+      jumpRate: 1_000,
       onRemoved: () => fatal.push('removed'),
       heartbeatMs: 20,
       electionMinMs: 60,

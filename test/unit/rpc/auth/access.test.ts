@@ -122,6 +122,7 @@ describe('access rules', () => {
           'RecordImport',
           'RaiseWriteTimeout',
           'HoldLevel',
+          'AgreeToJump',
           'RaiseLevel',
         ])
         .sort(),

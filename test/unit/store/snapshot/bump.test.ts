@@ -1,16 +1,16 @@
 import { expect } from 'chai';
 import { Preallocator } from '../../../../src/alloc/counters/preallocator.js';
-import { type Seq, SEQ_MAX } from '../../../../src/model/ids.js';
+import type { Seq } from '../../../../src/model/ids.js';
 import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
 import {
-  generationAfter,
   type BumpInput,
+  recoverState,
   recoveryBump,
-  jumpState,
   safeBump,
   trafficOf,
 } from '../../../../src/store/snapshot/restart-state.js';
-import { GENERATION, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { generationAfter } from '../../../../src/store/state/lift.js';
+import { GENERATION, INIT, MEMBER, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const HOUR_MS = 3_600_000;
 const FOUNDED_S = 1_700_000_000;
@@ -21,12 +21,13 @@ describe('safeBump for a restore', () => {
     raiseBy: 10_000n,
     maxSeq: 360_000n,
     generation: FOUNDED_S,
+    jumpRate: 1_000,
     takenAtMs: TAKEN_AT_MS,
     growth: { maxSeqPerSecond: 2_000, observedMs: HOUR_MS },
     nowMs: TAKEN_AT_MS + HOUR_MS,
   };
 
-  it('is the age times the fastest rate ever observed times ten, plus 100 for each second', () => {
+  it('is the age times the fastest rate ever observed times ten, plus one window', () => {
     expect(safeBump(past)).to.deep.equal({
       ageMs: HOUR_MS,
       observedPerSecond: 2_000,
@@ -34,10 +35,18 @@ describe('safeBump for a restore', () => {
       safetyFactor: 10,
       byRate: 72_000_000n,
       least: RAISE_AHEAD_MAX,
-      byAge: 360_000n,
-      bump: 72_360_000n,
+      jumpRate: 1_000,
+      byAge: 3_600_000n,
+      bump: 82_000_000n,
       importedPercent: 10,
     });
+  });
+
+  it('grows at least at the rate of a jump, so that a second restore of one snapshot starts above the first', () => {
+    const bumps = [20, 40].map((minutes) =>
+      safeBump({ ...past, growth: undefined, nowMs: TAKEN_AT_MS + minutes * 60_000 }),
+    );
+    expect(bumps.map((estimate) => estimate?.bump)).to.deep.equal([11_200_000n, 12_400_000n]);
   });
 
   it('caps importedPercent at 100', () => {
@@ -54,13 +63,13 @@ describe('safeBump for a restore', () => {
     expect(safeBump({ ...fast, growth: undefined })).to.deep.include({
       observedPerSecond: undefined,
       meanPerSecond: 1_000_000,
-      bump: 36_000_360_000n,
+      bump: 36_010_000_000n,
     });
-    expect(safeBump(fast)?.bump).to.equal(36_000_360_000n);
+    expect(safeBump(fast)?.bump).to.equal(36_010_000_000n);
   });
 
   it('grows with the snapshot age, and is undefined if the snapshot or bootstrap is in the future', () => {
-    expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 10 * HOUR_MS })?.bump).to.equal(723_600_000n);
+    expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 10 * HOUR_MS })?.bump).to.equal(730_000_000n);
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS - 1 })).to.equal(undefined);
     expect(safeBump({ ...past, generation: TAKEN_AT_MS / 1000 + 1 })).to.equal(undefined);
   });
@@ -94,31 +103,28 @@ describe('generationAfter', () => {
 });
 
 describe('earlier bumps', () => {
-  function used() {
-    const store = TestReplica.with(run('a1'));
+  function used(level: number) {
+    const store = new TestReplica();
+    store.run({ ...INIT, level });
+    store.register(run('a1'));
     store.assign(run('a1'), 3);
     store.raise(run('a1'), raiseOf(3, 1, 900n));
     return store;
   }
 
-  it('change neither the growth nor the period of the average rate', () => {
-    const { state } = used();
-    for (const later of [1_000, 2_000, 3_000]) {
-      expect(trafficOf(state)).to.deep.equal({ maxSeq: 900n, generation: GENERATION });
-      jumpState(state, { generation: GENERATION + later, bump: 10_000_000n });
-    }
-  });
+  for (const level of [3, 4])
+    it(`change neither the growth nor the period of the average rate at level ${level}`, () => {
+      const { state } = used(level);
+      for (const later of [1_000, 2_000, 3_000]) {
+        expect(trafficOf(state)).to.deep.equal({ maxSeq: 900n, generation: GENERATION });
+        recoverState(state, { generation: GENERATION + later, bump: 10_000_000n, member: MEMBER });
+      }
+    });
 
   it('are not assumed in a cluster whose sections are all in use', () => {
-    const store = used();
+    const store = used(3);
     for (let round = 0; round < 2; round++) store.assign(run('a1'), 0, 70);
     expect(store.section(0).base).to.not.equal(0n);
     expect(trafficOf(store.state).maxSeq).to.equal(store.section(3).maxSeq);
-  });
-
-  it('stop a jump at 2^63-1', () => {
-    const store = used();
-    jumpState(store.state, { generation: GENERATION + 1, bump: SEQ_MAX - 500n });
-    expect([store.section(0).maxSeq, store.section(3).maxSeq]).to.deep.equal([SEQ_MAX - 500n, SEQ_MAX]);
   });
 });

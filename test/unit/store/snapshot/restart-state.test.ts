@@ -80,6 +80,7 @@ describe('forced recovery', () => {
 describe('restoreState', () => {
   const members = [1, 2, 3].map((id) => ({ ...member, id, name: `n${id}`, nodeUuid: String(id + 3).repeat(32) }));
   const restoration = {
+    wallMs: 0,
     generation: GENERATION + 5,
     bump: 500n,
     clusterId: 'd'.repeat(32),

@@ -36,6 +36,7 @@ describe('the founding id of a cluster', () => {
     recoverState(store.state, { generation: GENERATION + 1, bump: 1n, member: { ...memberOf('2'), id: 70_000 } });
     expect(idOf(store)).to.equal(before);
     restoreState(store.state, {
+      wallMs: 0,
       generation: GENERATION + 2,
       bump: 1n,
       clusterId: 'd'.repeat(32),

@@ -50,7 +50,7 @@ describe('recordImport', () => {
   it('makes a restore bump only that section by importedPercent, which does not count as traffic', () => {
     const { state } = imported();
     const restoration = { generation: GENERATION + 1, clusterId: 'd'.repeat(32), members: [], isRehearsal: false };
-    restoreState(state, { ...restoration, bump: 1_000n, importedPercent: 50 });
+    restoreState(state, { wallMs: 0, ...restoration, bump: 1_000n, importedPercent: 50 });
     expect(state.sections.slice(0, 2).map(({ base }) => base)).to.deep.equal([
       IMPORTED + 1_200n + (IMPORTED - 700n) / 2n,
       1_100n,

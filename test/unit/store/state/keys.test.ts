@@ -33,7 +33,7 @@ const memberOf = (id: number) => ({
 const timeout = (writeTimeoutMs: number): Command => ({ type: 'raiseWriteTimeout', writeTimeoutMs, ...MOTIVE });
 const recover = ({ state }: TestReplica) => recoverState(state, { ...RESTART, member: memberOf(70_000) });
 const restore = ({ state }: TestReplica) =>
-  restoreState(state, { ...RESTART, clusterId: 'e'.repeat(32), members: [memberOf(1)], isRehearsal: false });
+  restoreState(state, { wallMs: 0, ...RESTART, clusterId: 'e'.repeat(32), members: [memberOf(1)], isRehearsal: false });
 
 function joinMap(home: 'own' | 'other'): Command {
   const own = { name: 'own', firstUid: 0n, lastUid: 699n, seeds: ['s:1'], clusterId: CLUSTER_ID };

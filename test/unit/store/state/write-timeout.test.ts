@@ -6,10 +6,9 @@ import { restoreState } from '../../../../src/store/snapshot/restart-state.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import { Replica } from '../../../../src/store/state/replica.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
-import { dump, GENERATION, INIT, MOTIVE, TestReplica } from '../../../harness/fixtures/store.js';
+import { dump, GENERATION, INIT, MOTIVE, TestReplica, MEMBER } from '../../../harness/fixtures/store.js';
 
 const TERM = 4;
-const MEMBER = { id: 1, name: 's1', nodeUuid: '1'.repeat(32), peerAddress: 's:2', address: 's:1' };
 const raise = (writeTimeoutMs: number): Command => ({ type: 'raiseWriteTimeout', writeTimeoutMs, ...MOTIVE });
 const lower = (writeTimeoutMs: number): Command => ({ type: 'lowerWriteTimeout', writeTimeoutMs, ...MOTIVE });
 const settle = (leaseNumber: number, arbiterTerm = TERM): Command => ({
@@ -90,6 +89,7 @@ describe('lowering the write timeout', () => {
     const { replica } = storeAfter([lower(1_000)]);
     const restored = stateOf(replica.snapshot());
     restoreState(restored, {
+      wallMs: 0,
       generation: GENERATION + 1,
       bump: 5n,
       clusterId: 'e'.repeat(32),

@@ -81,6 +81,12 @@ export interface Command {
     | //
     /** Shortens the readers' wait after the write timeout was lowered. Requires cluster level 3. */
     { $case: "settleWriteTimeout"; value: SettleWaitCommand }
+    | //
+    /** Records that the leader serves at this time. Requires cluster level 4. */
+    { $case: "recordTime"; value: RecordTimeCommand }
+    | //
+    /** Lifts every ceiling, because the data may be an old copy. Requires cluster level 4. */
+    { $case: "jump"; value: JumpCommand }
     | undefined;
 }
 
@@ -384,6 +390,27 @@ export interface RaiseLevelCommand {
   reason: string;
   /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
+  /** The first age of the data. Set if this entry takes the cluster to level 4. Only the times and lifted_by count. */
+  age?: AgeRecord | undefined;
+}
+
+export interface RecordTimeCommand {
+  /** The leader's wall time, in Unix ms. */
+  atUnixMs: bigint;
+  /** The leader's configured jump rate, in numbers per second. */
+  jumpRate: number;
+}
+
+/** Records the time. Unless bump is 0, it also retires all owners and handoffs, and begins a new generation. */
+export interface JumpCommand {
+  /** Added to every ceiling, which stops at 2^63-1. */
+  bump: bigint;
+  /** If true, an administrator has agreed that this and later jumps may take counters past 2^31. */
+  mayPassInt32: boolean;
+  /** The cause, for the audit trail. */
+  reason: string;
+  /** The leader's wall time, in Unix ms. */
+  atUnixMs: bigint;
 }
 
 /** Appends the key sections to the set. Rejected if it already has key slots. */
@@ -605,6 +632,31 @@ export interface LevelRecord {
   level: number;
 }
 
+/** The age of the data, and what the rate of a jump leaves out. Requires cluster level 4. */
+export interface AgeRecord {
+  /** When the cluster was founded, in Unix ms. */
+  foundedAtUnixMs: bigint;
+  /** When a leader last served, in Unix ms. */
+  servedAtUnixMs: bigint;
+  /** The term of that leader, or 0 if the time is not that of a serving leader. */
+  servedInTerm: bigint;
+  /** That leader's configured jump rate, in numbers per second. */
+  jumpRate: number;
+  /** The sum of all jumps and bumps. */
+  liftedBy: bigint;
+  /** The ceilings that large advances have lifted most, largest first. */
+  advanced: AdvancedCeiling[];
+  /** Whether an administrator has agreed that jumps may take counters past 2^31. */
+  mayPassInt32: boolean;
+}
+
+export interface AdvancedCeiling {
+  /** The section, plus 2^21 times (slot + 1) for an own ceiling. */
+  id: bigint;
+  /** The sum of its large advances. */
+  amount: bigint;
+}
+
 /** The clusters that this one was restored from. Requires cluster level 1. */
 export interface LineageRecord {
   /** Ids of 32 hex digits, newest first. Empty only for a rehearsal. */
@@ -706,6 +758,12 @@ export const Command: MessageFns<Command> = {
         break;
       case "settleWriteTimeout":
         SettleWaitCommand.encode(message.command.value, writer.uint32(186).fork()).join();
+        break;
+      case "recordTime":
+        RecordTimeCommand.encode(message.command.value, writer.uint32(194).fork()).join();
+        break;
+      case "jump":
+        JumpCommand.encode(message.command.value, writer.uint32(202).fork()).join();
         break;
     }
     return writer;
@@ -912,6 +970,22 @@ export const Command: MessageFns<Command> = {
             }
 
             message.command = { $case: "settleWriteTimeout", value: SettleWaitCommand.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 24: {
+            if (tag !== 194) {
+              break;
+            }
+
+            message.command = { $case: "recordTime", value: RecordTimeCommand.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 25: {
+            if (tag !== 202) {
+              break;
+            }
+
+            message.command = { $case: "jump", value: JumpCommand.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2756,7 +2830,7 @@ export const PinCommand: MessageFns<PinCommand> = {
 };
 
 function createBaseRaiseLevelCommand(): RaiseLevelCommand {
-  return { level: 0, reason: "", atUnixMs: 0n };
+  return { level: 0, reason: "", atUnixMs: 0n, age: undefined };
 }
 
 export const RaiseLevelCommand: MessageFns<RaiseLevelCommand> = {
@@ -2772,6 +2846,9 @@ export const RaiseLevelCommand: MessageFns<RaiseLevelCommand> = {
         throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
       }
       writer.uint32(24).uint64(message.atUnixMs);
+    }
+    if (message.age !== undefined) {
+      AgeRecord.encode(message.age, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2807,6 +2884,159 @@ export const RaiseLevelCommand: MessageFns<RaiseLevelCommand> = {
           }
           case 3: {
             if (tag !== 24) {
+              break;
+            }
+
+            message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.age = AgeRecord.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRecordTimeCommand(): RecordTimeCommand {
+  return { atUnixMs: 0n, jumpRate: 0 };
+}
+
+export const RecordTimeCommand: MessageFns<RecordTimeCommand> = {
+  encode(message: RecordTimeCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.atUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.atUnixMs) !== message.atUnixMs) {
+        throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.atUnixMs);
+    }
+    if (message.jumpRate !== 0) {
+      writer.uint32(16).uint32(message.jumpRate);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecordTimeCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecordTimeCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.jumpRate = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseJumpCommand(): JumpCommand {
+  return { bump: 0n, mayPassInt32: false, reason: "", atUnixMs: 0n };
+}
+
+export const JumpCommand: MessageFns<JumpCommand> = {
+  encode(message: JumpCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.bump !== 0n) {
+      if (BigInt.asUintN(64, message.bump) !== message.bump) {
+        throw new globalThis.Error("value provided for field message.bump of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.bump);
+    }
+    if (message.mayPassInt32 !== false) {
+      writer.uint32(16).bool(message.mayPassInt32);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    if (message.atUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.atUnixMs) !== message.atUnixMs) {
+        throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.atUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JumpCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJumpCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.bump = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.mayPassInt32 = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
               break;
             }
 
@@ -4234,6 +4464,201 @@ export const LevelRecord: MessageFns<LevelRecord> = {
             }
 
             message.level = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAgeRecord(): AgeRecord {
+  return {
+    foundedAtUnixMs: 0n,
+    servedAtUnixMs: 0n,
+    servedInTerm: 0n,
+    jumpRate: 0,
+    liftedBy: 0n,
+    advanced: [],
+    mayPassInt32: false,
+  };
+}
+
+export const AgeRecord: MessageFns<AgeRecord> = {
+  encode(message: AgeRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.foundedAtUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.foundedAtUnixMs) !== message.foundedAtUnixMs) {
+        throw new globalThis.Error("value provided for field message.foundedAtUnixMs of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.foundedAtUnixMs);
+    }
+    if (message.servedAtUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.servedAtUnixMs) !== message.servedAtUnixMs) {
+        throw new globalThis.Error("value provided for field message.servedAtUnixMs of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.servedAtUnixMs);
+    }
+    if (message.servedInTerm !== 0n) {
+      if (BigInt.asUintN(64, message.servedInTerm) !== message.servedInTerm) {
+        throw new globalThis.Error("value provided for field message.servedInTerm of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.servedInTerm);
+    }
+    if (message.jumpRate !== 0) {
+      writer.uint32(32).uint32(message.jumpRate);
+    }
+    if (message.liftedBy !== 0n) {
+      if (BigInt.asUintN(64, message.liftedBy) !== message.liftedBy) {
+        throw new globalThis.Error("value provided for field message.liftedBy of type uint64 too large");
+      }
+      writer.uint32(40).uint64(message.liftedBy);
+    }
+    for (const v of message.advanced) {
+      AdvancedCeiling.encode(v!, writer.uint32(50).fork()).join();
+    }
+    if (message.mayPassInt32 !== false) {
+      writer.uint32(56).bool(message.mayPassInt32);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AgeRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAgeRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.foundedAtUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.servedAtUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.servedInTerm = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.jumpRate = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.liftedBy = reader.uint64() as bigint;
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.advanced.push(AdvancedCeiling.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.mayPassInt32 = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAdvancedCeiling(): AdvancedCeiling {
+  return { id: 0n, amount: 0n };
+}
+
+export const AdvancedCeiling: MessageFns<AdvancedCeiling> = {
+  encode(message: AdvancedCeiling, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0n) {
+      if (BigInt.asUintN(64, message.id) !== message.id) {
+        throw new globalThis.Error("value provided for field message.id of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.id);
+    }
+    if (message.amount !== 0n) {
+      if (BigInt.asUintN(64, message.amount) !== message.amount) {
+        throw new globalThis.Error("value provided for field message.amount of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.amount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AdvancedCeiling {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAdvancedCeiling();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.amount = reader.uint64() as bigint;
             continue;
           }
         }

@@ -1,0 +1,217 @@
+import type { Clock, Instant } from '../base/clock.js';
+import { formatAge } from '../base/duration.js';
+import { invalid, refusalOf, SeqError } from '../base/errors.js';
+import type { Observer } from '../base/observer.js';
+import { JUMP_ADVICE } from '../model/jump.js';
+import type { Term } from '../raft/types.js';
+import type { StoreEvent } from './events.js';
+import type { Command } from './state/command.js';
+import { AGE_MAX_MS, type DataAge, jumpFor, jumpRateOf, passesInt32, YOUNG_MAX_MS } from './state/data-age.js';
+import { clusterOf, type StoreState } from './state/state.js';
+
+/** How often a serving leader commits its wall time. With two minutes of downtime, the data is still young. */
+export const RECORD_TIME_EVERY_MS = 25_000;
+/** A store that was in touch with a serving leader this recently knows that its data is no old copy. */
+export const IN_SERVICE_MAX_MS = 120_000;
+/** How often a store confirms that it is in touch with a serving leader. */
+const CONFIRM_EVERY_MS = 5_000;
+/** A candidate already counts as one that would jump if its data turns old within this time. */
+const ELECTION_MAX_MS = 20_000;
+
+/** A jump that a new leader must commit before it serves. */
+export interface DueJump {
+  readonly ageMs: number;
+  /** Numbers for each second of age. */
+  readonly rate: number;
+  readonly bump: bigint;
+}
+
+/** What the AgeGuard needs from its node. */
+export interface AgePort {
+  state(): StoreState;
+  term(): Term;
+  /** Whether this node leads and serves. */
+  isLeading(): boolean;
+  /** Throws NOT_LEADER with a redirect unless this node leads and serves. */
+  requireLeading(): void;
+  /** Whether a quorum confirms a leader, and this store applies in time all that was committed before the call. */
+  isCaughtUp(): Promise<boolean>;
+  propose(command: Command): Promise<unknown>;
+  /** Asks the node to call mayServe() again. */
+  wake(): void;
+}
+
+export interface AgeGuardOptions {
+  readonly port: AgePort;
+  /** The least numbers for each second of age. 0 turns jumps off. */
+  readonly jumpRate: number;
+  readonly clock: Clock;
+  readonly observe: Observer<StoreEvent>;
+}
+
+/**
+ * Keeps an old copy of the data from repeating numbers (allocation rule 43). A copy cannot be told from a long stop, so
+ * in both cases a new leader first lifts every ceiling by the age of the data.
+ */
+export class AgeGuard {
+  readonly #options: AgeGuardOptions;
+  readonly #port: AgePort;
+  /** When this store last knew that it had all entries of a serving leader. */
+  #inServiceAt: Instant | undefined;
+  #isConfirming = false;
+  #isProposing = false;
+  /** When the leases of earlier leaders are over, once this leader has found its data old. */
+  #leasesEndMs: number | undefined;
+  #waiting: DueJump | undefined;
+
+  constructor(options: AgeGuardOptions) {
+    this.#options = options;
+    this.#port = options.port;
+  }
+
+  /** The jump for which this leader waits for an administrator. */
+  get waitingJump(): DueJump | undefined {
+    return this.#waiting;
+  }
+
+  /**
+   * The lowest term in which this store may campaign. One that would jump uses the Unix time in seconds, which no
+   * term of the lost history reaches. A peer with that history then cannot win an election, and undo the jump.
+   */
+  leastTerm(): Term {
+    const wallMs = this.#options.clock.wallMs();
+    return this.#ageIfOld(wallMs + ELECTION_MAX_MS) === undefined ? 0 : Math.floor(wallMs / 1000);
+  }
+
+  /** Takes the next step of a new leader, which must not serve until this returns true. */
+  mayServe(): boolean {
+    if (this.#isProposing) return false;
+    const jump = this.#dueJump();
+    if (jump === undefined) {
+      this.#waiting = undefined;
+      this.#doubtFutureTime();
+      return true;
+    }
+    if (!this.#areLeasesOver()) return false;
+    const state = this.#port.state();
+    if (state.age?.mayPassInt32 === true || !passesInt32(state, jump.bump)) {
+      this.#jump(jump, { mayPassInt32: false }).catch(refusalOf);
+      return false;
+    }
+    const { ageMs, rate: jumpRate, bump } = jump;
+    if (this.#waiting === undefined)
+      this.#options.observe({ type: 'jumpWaiting', age: formatAge(ageMs), jumpRate, bump, advice: JUMP_ADVICE });
+    this.#waiting = jump;
+    return false;
+  }
+
+  /** Call when this node stops leading. */
+  stepDown(): void {
+    this.#waiting = undefined;
+    this.#leasesEndMs = undefined;
+  }
+
+  /** Commits the time when it is due, and confirms that this store is in service. Every store calls it once a second. */
+  reconcile(): void {
+    const { clock, jumpRate } = this.#options;
+    const { age } = this.#port.state();
+    if (age === undefined) return;
+    const isServed = age.servedInTerm === this.#port.term();
+    const atMs = Math.round(clock.wallMs());
+    const isDue = !isServed || Math.abs(atMs - age.servedAtMs) >= RECORD_TIME_EVERY_MS;
+    if (isDue && this.#port.isLeading() && !this.#isProposing)
+      this.#propose({ type: 'recordTime', atMs, jumpRate }).catch(refusalOf);
+    if (isServed && this.#sinceInServiceMs() >= CONFIRM_EVERY_MS) void this.#confirmInService();
+  }
+
+  /**
+   * Commits the waiting jump, or one of `by` instead, and resolves with its size. Without `by`, later jumps may pass
+   * 2^31 too, and no jump needs to be waiting. Throws NOT_LEADER, or INVALID_ARGUMENT if there is nothing to change.
+   */
+  async agree({ by, reason }: { readonly by: bigint | undefined; readonly reason: string }): Promise<bigint> {
+    if (this.#isProposing) throw new SeqError('UNAVAILABLE', 'the leader is committing its time', { definite: true });
+    const waiting = this.#waiting && this.#dueJump();
+    if (waiting === undefined) {
+      this.#port.requireLeading();
+      if (by !== undefined) throw invalid(`no jump is waiting, so none can be changed to ${by}`);
+      const { age, level } = this.#port.state();
+      if (age === undefined) throw invalid(`counters jump only from cluster level 4 on, and it is ${level}`);
+    }
+    const jump = waiting ?? { ageMs: 0, rate: 0, bump: 0n };
+    const bump = by ?? jump.bump;
+    await this.#jump({ ...jump, bump }, { mayPassInt32: by === undefined, reason });
+    return bump;
+  }
+
+  #ageIfOld(wallMs: number): DataAge | undefined {
+    const { age } = this.#port.state();
+    if (age === undefined || this.#options.jumpRate === 0 || wallMs - age.servedAtMs <= YOUNG_MAX_MS) return undefined;
+    // Otherwise one wrong clock would make an ordinary election an outage.
+    return this.#sinceInServiceMs() <= IN_SERVICE_MAX_MS ? undefined : age;
+  }
+
+  #dueJump(): DueJump | undefined {
+    const wallMs = this.#options.clock.wallMs();
+    const age = this.#ageIfOld(wallMs);
+    if (age === undefined) return undefined;
+    const [ageMs, rate] = [wallMs - age.servedAtMs, jumpRateOf(this.#port.state(), age, this.#options.jumpRate)];
+    return { ageMs, rate, bump: jumpFor({ ageMs, rate }) };
+  }
+
+  /** The jump retires all owners, and with a wrong clock they may still hold leases. */
+  #areLeasesOver(): boolean {
+    const { clock } = this.#options;
+    const state = this.#port.state();
+    if (state.ownedRanges().every(({ ownerId }) => ownerId === undefined)) return true;
+    this.#leasesEndMs ??= clock.nowMs() + clusterOf(state).waitMs;
+    return clock.nowMs() >= this.#leasesEndMs;
+  }
+
+  async #jump(
+    { ageMs, rate: jumpRate, bump }: DueJump,
+    { mayPassInt32, reason }: { readonly mayPassInt32: boolean; readonly reason?: string },
+  ): Promise<void> {
+    const { clock, observe } = this.#options;
+    const [age, atMs] = [formatAge(ageMs), Math.round(clock.wallMs())];
+    if (ageMs > AGE_MAX_MS)
+      observe({ type: 'dataAgeDoubted', why: `the data is ${age} old, of which only a year counts; check the clock` });
+    const what = ageMs === 0 ? 'jumps may pass 2^31' : `the data was ${age} old, lifted by ${bump}`;
+    await this.#propose({ type: 'jump', bump, mayPassInt32, atMs, reason: reason ? `${what}; ${reason}` : what });
+    if (bump > 0n) observe({ type: 'countersJumped', age, jumpRate, bump });
+    this.#port.wake();
+  }
+
+  #doubtFutureTime(): void {
+    const { clock, observe, jumpRate } = this.#options;
+    const aheadMs = (this.#port.state().age?.servedAtMs ?? 0) - clock.wallMs();
+    if (aheadMs <= YOUNG_MAX_MS || jumpRate === 0) return;
+    const why = `the data is dated ${formatAge(aheadMs)} in the future, so counters do not jump; check the clocks`;
+    observe({ type: 'dataAgeDoubted', why });
+  }
+
+  async #propose(command: Command): Promise<void> {
+    this.#isProposing = true;
+    try {
+      await this.#port.propose(command);
+    } finally {
+      this.#isProposing = false;
+    }
+  }
+
+  /** Counts from BEFORE the question, because the machine may be suspended while the answer is on its way. */
+  async #confirmInService(): Promise<void> {
+    if (this.#isConfirming) return;
+    const [askedAt, term] = [this.#options.clock.now(), this.#port.term()];
+    this.#isConfirming = true;
+    const isCaughtUp = await this.#port.isCaughtUp();
+    this.#isConfirming = false;
+    if (isCaughtUp && this.#port.term() === term) this.#inServiceAt = askedAt;
+  }
+
+  /** The monotonic clock stops during a suspend, which only the uptime counts. */
+  #sinceInServiceMs(): number {
+    if (this.#inServiceAt === undefined) return Number.POSITIVE_INFINITY;
+    const now = this.#options.clock.now();
+    return Math.max(now.monoMs - this.#inServiceAt.monoMs, now.uptimeMs - this.#inServiceAt.uptimeMs);
+  }
+}

@@ -1,0 +1,100 @@
+import { type Mutant, mutant } from './mutant.js';
+
+const GUARD = 'store/age-guard.ts';
+const GUARD_TEST = 'store/age-guard.test.ts';
+const STATE_TEST = 'store/state/jump.test.ts';
+const SIMULATED = '../sim/old-data.test.ts';
+
+export const AGE_MUTANTS: readonly Mutant[] = [
+  mutant('old-data-serves-at-once', {
+    rule: 'rule 43: old data jumps before it serves',
+    file: 'store/node.ts',
+    from: 'if (!this.age.mayServe())',
+    to: 'if (false)',
+    test: [SIMULATED, 'repeat no number if every disk returns to a copy'],
+  }),
+  mutant('jump-ignores-leases', {
+    rule: 'rule 43: a jump waits for the leases of the owners',
+    file: GUARD,
+    from: 'if (!this.#areLeasesOver())',
+    to: 'if (false)',
+    test: [SIMULATED, 'keep the order of numbers if all stores restart'],
+  }),
+  mutant('time-committed-before-the-jump', {
+    rule: 'rule 43: the jump is durable before the time is renewed',
+    file: GUARD,
+    from: 'isDue && this.#port.isLeading() &&',
+    to: 'isDue &&',
+    test: [GUARD_TEST, 'commits the time only while it serves'],
+  }),
+  mutant('jump-keeps-its-generation', {
+    rule: 'rule 43: a jump begins a generation',
+    file: 'store/state/jump.ts',
+    from: 'generationAfter(version.generation, atMs)',
+    to: 'version.generation',
+    test: [STATE_TEST, 'is renewed by a jump'],
+  }),
+  mutant('wrong-clock-jumps', {
+    rule: 'rule 44: a store that was just in service does not jump',
+    file: GUARD,
+    from: 'this.#sinceInServiceMs() <= IN_SERVICE_MAX_MS',
+    to: 'false',
+    test: [SIMULATED, 'do not jump in twenty elections'],
+  }),
+  mutant('suspend-counts-as-service', {
+    rule: 'rule 44: the time since a store was in service includes a suspend',
+    file: GUARD,
+    from: 'now.uptimeMs - this.#inServiceAt.uptimeMs',
+    to: '0',
+    test: [GUARD_TEST, 'does not trust old data after a suspend'],
+  }),
+  mutant('any-leader-counts-as-service', {
+    rule: 'rule 44: only a leader that has served vouches for the data',
+    file: GUARD,
+    from: 'if (isServed && ',
+    to: 'if (',
+    test: [GUARD_TEST, 'does not trust old data for following a leader that has not served'],
+  }),
+  mutant('jump-in-a-low-term', {
+    rule: 'rule 45: a store that would jump campaigns in a term of the Unix time',
+    file: GUARD,
+    from: 'Math.floor(wallMs / 1000)',
+    to: '0',
+    test: [SIMULATED, 'which was stopped, returns'],
+  }),
+  mutant('forked-log-goes-unnoticed', {
+    rule: 'rule 45: a store whose committed entries differ from those of the leader is quarantined',
+    file: 'raft/log.ts',
+    from: 'if (known === index ? ownTerm === term : ownTerm >= term)',
+    to: 'if (true)',
+    test: [SIMULATED, 'which was stopped, returns'],
+  }),
+  mutant('snapshot-undoes-a-jump', {
+    rule: 'rule 45: a store does not install a snapshot of an earlier generation',
+    file: 'store/node.ts',
+    from: 'sent < own',
+    to: 'false',
+    test: [SIMULATED, 'instead of installing a snapshot from before their jump'],
+  }),
+  mutant('advance-counts-as-traffic', {
+    rule: 'rule 46: one advance does not make all other counters jump',
+    file: 'store/state/data-age.ts',
+    from: 'if (growth <= trafficMax)',
+    to: 'if (true)',
+    test: [STATE_TEST, 'leaves jumps and large advances out of the rate'],
+  }),
+  mutant('jump-passes-32-bits-unasked', {
+    rule: 'rule 46: a jump past 2^31 waits for an administrator',
+    file: GUARD,
+    from: '!passesInt32(state, jump.bump)',
+    to: 'true',
+    test: [GUARD_TEST, 'waits without committing anything'],
+  }),
+  mutant('second-restore-starts-below-the-first', {
+    rule: 'a bump grows with the age of its snapshot from the first second on',
+    file: 'store/snapshot/restart-state.ts',
+    from: 'least + largest(byRate, byAge)',
+    to: 'largest(least, largest(byRate, byAge))',
+    test: ['store/snapshot/bump.test.ts', 'grows at least at the rate of a jump'],
+  }),
+];

@@ -1,0 +1,184 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../src/base/errors.js';
+import { AgeGuard, IN_SERVICE_MAX_MS, RECORD_TIME_EVERY_MS } from '../../../src/store/age-guard.js';
+import type { StoreEvent } from '../../../src/store/events.js';
+import type { Command } from '../../../src/store/state/command.js';
+import { YOUNG_MAX_MS } from '../../../src/store/state/data-age.js';
+import { run, TestReplica } from '../../harness/fixtures/store.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+
+describe('AgeGuard', () => {
+  let clock: VirtualClock;
+  let store: TestReplica;
+  let isLeading: boolean;
+  let isCaughtUp: () => Promise<boolean>;
+  let proposed: Command['type'][];
+  let events: StoreEvent['type'][];
+
+  beforeEach(() => {
+    clock = new VirtualClock();
+    store = TestReplica.with(run('a1'));
+    isLeading = false;
+    isCaughtUp = () => Promise.resolve(true);
+    proposed = [];
+    events = [];
+  });
+
+  /** A guard whose data last served `ageMs` ago, in the present term. */
+  function guardAfter(ageMs: number, jumpRate = 1_000): AgeGuard {
+    store.run({ type: 'recordTime', atMs: Math.round(clock.wallMs() - ageMs), jumpRate });
+    const term = store.state.age!.servedInTerm;
+    const port = {
+      state: () => store.state,
+      term: () => term,
+      isLeading: () => isLeading,
+      requireLeading: () => {
+        if (!isLeading) throw new SeqError('NOT_LEADER', 'no leader is known');
+      },
+      isCaughtUp: () => isCaughtUp(),
+      propose: async (command: Command) => {
+        proposed.push(command.type);
+        await Promise.resolve();
+        store.run(command);
+      },
+      wake: () => undefined,
+    };
+    return new AgeGuard({ port, jumpRate, clock, observe: ({ type }) => void events.push(type) });
+  }
+
+  it('serves young data at once, and any data with a rate of 0', () => {
+    expect([guardAfter(YOUNG_MAX_MS - 1).mayServe(), guardAfter(DAY_MS, 0).mayServe()]).to.deep.equal([true, true]);
+    expect([proposed, events]).to.deep.equal([[], []]);
+  });
+
+  it('keeps data young through a stop of two minutes just before the next time is due', () => {
+    expect(guardAfter(RECORD_TIME_EVERY_MS + 1_000 + 120_000).mayServe()).to.equal(true);
+  });
+
+  it('serves old data only after one jump by its age', async () => {
+    const guard = guardAfter(HOUR_MS);
+    expect([guard.mayServe(), guard.mayServe()]).to.deep.equal([false, false]);
+    await clock.settle();
+    expect([guard.mayServe(), proposed, events]).to.deep.equal([true, ['jump'], ['countersJumped']]);
+    expect(store.section(0).base).to.equal(3_600_000n);
+  });
+
+  it('waits for the leases of the owners before it jumps, and again after it has lost the leadership', () => {
+    store.assign(run('a1'), 0);
+    const [guard, { waitMs }] = [guardAfter(HOUR_MS), store.state.cluster!];
+    for (let round = 0; round < 2; round++) {
+      guard.stepDown();
+      guard.mayServe();
+      clock.advance(waitMs - 1);
+      guard.mayServe();
+      expect(proposed).to.deep.equal([]);
+    }
+    clock.advance(1);
+    guard.mayServe();
+    expect(proposed).to.deep.equal(['jump']);
+  });
+
+  it('counts at most a year, and doubts an older or a future time', async () => {
+    guardAfter(1_000 * DAY_MS, 1).mayServe();
+    await clock.settle();
+    expect(store.section(0).base).to.equal(365n * 86_400n);
+    expect(guardAfter(-HOUR_MS).mayServe()).to.equal(true);
+    expect(events).to.deep.equal(['dataAgeDoubted', 'countersJumped', 'dataAgeDoubted']);
+  });
+
+  it('campaigns in a term of the Unix time only if it would jump', () => {
+    expect([guardAfter(1_000).leastTerm(), guardAfter(HOUR_MS, 0).leastTerm()]).to.deep.equal([0, 0]);
+    expect(guardAfter(YOUNG_MAX_MS - 1_000).leastTerm()).to.equal(Math.floor(clock.wallMs() / 1000));
+  });
+
+  it('trusts old data for two minutes after it was caught up with a serving leader', async () => {
+    const guard = guardAfter(HOUR_MS);
+    guard.reconcile();
+    await clock.settle();
+    clock.advance(IN_SERVICE_MAX_MS);
+    expect([guard.leastTerm(), guard.mayServe()]).to.deep.equal([0, true]);
+    clock.advance(1);
+    expect(guard.mayServe()).to.equal(false);
+  });
+
+  it('does not trust old data after a suspend, even if the confirmation arrives afterwards', async () => {
+    const guard = guardAfter(HOUR_MS);
+    isCaughtUp = async () => {
+      clock.suspend(IN_SERVICE_MAX_MS + 1);
+      return true;
+    };
+    guard.reconcile();
+    await clock.settle();
+    expect(guard.mayServe()).to.equal(false);
+  });
+
+  it('does not trust old data for following a leader that has not served, or without a quorum', async () => {
+    const guard = guardAfter(HOUR_MS);
+    isCaughtUp = () => Promise.resolve(false);
+    guard.reconcile();
+    await clock.settle();
+    isCaughtUp = () => Promise.resolve(true);
+    store.state.setAge({ ...store.state.age!, servedInTerm: 0 });
+    guard.reconcile();
+    await clock.settle();
+    expect(guard.mayServe()).to.equal(false);
+  });
+
+  it('commits the time only while it serves, when that is due or the clock was set', async () => {
+    const guard = guardAfter(RECORD_TIME_EVERY_MS);
+    const countAfter = async (change: () => void): Promise<number> => {
+      change();
+      guard.reconcile();
+      await clock.settle();
+      return proposed.length;
+    };
+    expect(await countAfter(() => undefined)).to.equal(0);
+    expect(await countAfter(() => (isLeading = true))).to.equal(1);
+    expect(await countAfter(() => clock.advance(RECORD_TIME_EVERY_MS - 1_000))).to.equal(1);
+    expect(await countAfter(() => clock.jumpWall(-HOUR_MS))).to.equal(2);
+  });
+
+  describe('before a jump past 2^31', () => {
+    it('waits without committing anything, and says so once', () => {
+      const guard = guardAfter(25 * DAY_MS);
+      expect([guard.mayServe(), guard.mayServe(), guard.waitingJump?.bump]).to.deep.equal([
+        false,
+        false,
+        2_160_000_000n,
+      ]);
+      guard.reconcile();
+      expect([proposed, events]).to.deep.equal([[], ['jumpWaiting']]);
+    });
+
+    it('does not wait if an administrator has agreed in advance', async () => {
+      isLeading = true;
+      expect(await guardAfter(0).agree({ by: undefined, reason: '' })).to.equal(0n);
+      guardAfter(25 * DAY_MS).mayServe();
+      await clock.settle();
+      expect(store.section(0).base).to.equal(2_160_000_000n);
+    });
+
+    it('keeps the owners if the administrator gives 0, and asks again next time', async () => {
+      store.assign(run('a1'), 0);
+      const [guard, before] = [guardAfter(25 * DAY_MS), store.section(0)];
+      guard.mayServe();
+      clock.advance(store.state.cluster!.waitMs);
+      guard.mayServe();
+      await guard.agree({ by: 0n, reason: '' });
+      expect([guard.mayServe(), store.section(0), store.state.age!.mayPassInt32]).to.deep.equal([true, before, false]);
+    });
+
+    it('rejects an amount if no jump is waiting, and any agreement on a follower', async () => {
+      const codeOf = (by?: bigint) =>
+        guardAfter(0)
+          .agree({ by, reason: '' })
+          .catch((error: SeqError) => error.code);
+      expect(await codeOf()).to.equal('NOT_LEADER');
+      isLeading = true;
+      expect([await codeOf(5n), proposed]).to.deep.equal(['INVALID_ARGUMENT', []]);
+    });
+  });
+});
