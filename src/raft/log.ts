@@ -24,7 +24,7 @@ export interface LogReader {
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[];
 }
 
-/** This node, or a majority of the others, no longer has entries that it acknowledged, as after a return to old disks. */
+/** This node, or a majority of the others, has lost entries that it acknowledged, as after a return to old disks. */
 export class LogLostError extends Error {
   override readonly name = 'LogLostError';
 }

@@ -111,7 +111,7 @@ export class AgeGuard {
     this.#leasesEndMs = undefined;
   }
 
-  /** Commits the time when it is due, and confirms that this store is in service. Every store calls it once a second. */
+  /** Commits the time when it is due, and confirms that this store is in service. Call it once a second. */
   reconcile(): void {
     const { clock, jumpRate } = this.#options;
     const { age } = this.#port.state();

@@ -113,7 +113,7 @@ describe('old copies of disks', function () {
           expect(await machines.status(members)).to.include({ health: 'healthy', alarmCount: 0 }),
         );
 
-      it("continue above a busy counter's numbers after a return to yesterday's snapshots of the running disks", async () => {
+      it("continue above a busy counter after a return to yesterday's snapshots of the running disks", async () => {
         await create(withDateShift(-DAY_MS));
         await increment();
         copyDisks();

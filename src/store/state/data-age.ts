@@ -3,7 +3,7 @@ import { DEFAULT_JUMP_RATE } from '../../model/jump.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import { ceilingIdOf, type Imports, importedInto } from './imports.js';
 
-/** Data up to this age is that of an ordinary restart: two minutes, plus the interval at which the time is committed. */
+/** Data up to this age is that of an ordinary restart: two minutes, plus the interval of the committed time. */
 export const YOUNG_MAX_MS = 150_000;
 /** The most age that counts for a jump, which limits the harm of a wrong clock. */
 export const AGE_MAX_MS = 365 * 86_400_000;

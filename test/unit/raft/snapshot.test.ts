@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { LogLostError } from '../../../src/raft/log.js';
 import type { ConfState, Snapshot } from '../../../src/raft/types.js';
 import { Cluster } from '../../harness/fixtures/raft-cluster.js';
 import {
@@ -273,7 +274,7 @@ describe('snapshots (Raft 7)', () => {
     });
 
     const ignored: readonly [why: string, message: Heard, commitIndex: number][] = [
-      ['is not beyond its commit index', install(2), 2],
+      ['is not beyond its commit index', install(2, { term: 1 }), 2],
       ['does not have it as a member', install(11, { confState: membersOf({ voters: [2, 3], learners: [4] }) }), 2],
       ['has an invalid configuration', install(11, { confState: membersOf({ voters: [1, 2], learners: [2] }) }), 2],
       ['has no voters', install(11, { confState: membersOf({ learners: [1] }) }), 2],
@@ -293,6 +294,22 @@ describe('snapshots (Raft 7)', () => {
         ]);
       });
     }
+
+    it('fails if a snapshot or an append contradicts what it has committed', () => {
+      const append: Heard = {
+        from: 2,
+        term: 4,
+        type: 'append',
+        previousIndex: 1,
+        previousTerm: 1,
+        commitIndex: 2,
+        entries: [{ index: 2, term: 4, type: 'normal', data: Uint8Array.of(97) }],
+      };
+      for (const message of [install(2), append]) {
+        const node = following({ terms: [1, 1, 1], hardState: { commitIndex: 2 } });
+        expect(() => node.hear(message)).to.throw(LogLostError, 'continued from old copies of their disks');
+      }
+    });
 
     it('only advances its commit index if its log has the last entry of the snapshot', () => {
       const node = following({ terms: [1, 1, 1, 1] });

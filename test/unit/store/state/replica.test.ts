@@ -78,7 +78,7 @@ describe('replica', () => {
       type: 'normal' as const,
       data: encodeCommand({ type: 'register', ...A, address: 'h:1', zone: '' }),
     });
-    expect(replica.takeWrites().map(({ key }) => key)).to.have.members(['cluster', 'level', 'hash', 'alloc/a1']);
+    expect(replica.takeWrites().map(({ key }) => key)).to.have.members(['age', 'cluster', 'level', 'hash', 'alloc/a1']);
     expect(replica.takeWrites()).to.deep.equal([]);
   });
 
