@@ -1,6 +1,7 @@
 import { DrainDeadline } from '../alloc/drain-deadline.js';
 import { type Clock, every, sleep } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
+import { waitingJumpText } from '../model/jump.js';
 import type { StoreNode } from '../store/node.js';
 import type { AllocContext } from './alloc.js';
 import { QUARANTINED } from './exit.js';
@@ -86,7 +87,11 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
     onDrained: () => void stopStore().catch(fail),
     requireMember: async () => own && requireMember(own.node, { clock, endMs: peerWaitEndMs }),
   };
-  const alloc = roles.alloc({ ...context, besideStore, whyNotStarted: () => whyNotStarted });
+  const obstacle = (): string | undefined => {
+    const jump = own?.node.age.waitingJump;
+    return jump === undefined ? whyNotStarted : waitingJumpText(jump);
+  };
+  const alloc = roles.alloc({ ...context, besideStore, whyNotStarted: obstacle });
   const ready = alloc.then(({ address }) => {
     startingAlloc = undefined;
     whyNotStarted = undefined;

@@ -54,7 +54,7 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
 
   const startAlloc = (own: AllocContext) => {
     const host = { context: own, security, telemetry: alloc };
-    const localStore = { id: config.store.name, address: config.store.listen };
+    const localStore = { id: config.store.name, address: config.store.listen, clusterId: config.store.cluster };
     const grpcOptions = {
       address: gateway.listen,
       localStore,

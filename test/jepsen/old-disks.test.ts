@@ -81,6 +81,18 @@ describe('old copies of disks', function () {
     return seq;
   }
 
+  /** Shifts the date of seqctl, which runs in this process, and of the servers that `work` starts. */
+  function atDate(shiftMs: number, work: () => Promise<unknown>): Promise<unknown> {
+    const { env } = process;
+    const { now } = Date;
+    process.env = { ...env, ...withDateShift(shiftMs) };
+    Date.now = () => now() + shiftMs;
+    return work().finally(() => {
+      process.env = env;
+      Date.now = now;
+    });
+  }
+
   const layouts = [
     {
       name: 'a single node',
@@ -99,10 +111,16 @@ describe('old copies of disks', function () {
       members: [1, 2, 3],
       create: async (env: object) => {
         await machines.init([1, 2, 3]);
+        cpSync(machines.path('nodes'), machines.path('first-nodes'), { recursive: true });
         await Promise.all([1, 2, 3].map((machine) => machines.start(machine, env)));
       },
       start: async (env: object) => void (await Promise.all([1, 2, 3].map((machine) => machines.start(machine, env)))),
-      restore: (flags: string) => machines.restore([1, 2, 3], flags),
+      restore: (flags: string) => {
+        // The folder remembers a restore, and would refuse the second. This one is another operator's copy.
+        rmSync(machines.path('nodes'), { recursive: true });
+        cpSync(machines.path('first-nodes'), machines.path('nodes'), { recursive: true });
+        return machines.restore([1, 2, 3], flags);
+      },
     },
   ];
 
@@ -151,12 +169,9 @@ describe('old copies of disks', function () {
         const file = machines.path('first.snap');
         await create(withDateShift(-40 * MINUTE_MS));
         await increment();
-        await machines.seqctl(`snapshot save ${file}`);
+        await atDate(-40 * MINUTE_MS, () => machines.seqctl(`snapshot save ${file}`));
         const flags = `${file} --bump auto --confirm ${(await machines.status(members)).clusterId}`;
-        // The first restore and its nodes have the date of 20 minutes ago.
-        const { env } = process;
-        process.env = { ...env, ...withDateShift(-20 * MINUTE_MS) };
-        await restore(flags, {}).finally(() => (process.env = env));
+        await atDate(-20 * MINUTE_MS, () => restore(flags, {}));
         const lost = await use(200 * 20 * 60);
         await restore(flags, {});
         await expectAbove(lost);

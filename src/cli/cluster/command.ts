@@ -146,6 +146,7 @@ export const clusterCommand = defineNoun({
         by: { type: 'string', requiresArg: true, describe: 'Jump by this much instead, and ask again next time' },
         yes: YES,
         reason: REASON,
+        'dry-run': DRY_RUN,
       },
       isChange: true,
       examples: {
@@ -154,7 +155,8 @@ export const clusterCommand = defineNoun({
       },
       run(args, streams) {
         const by = args.by === undefined ? undefined : parseJump(args.by);
-        return clusterJump({ ...parseConnection(args), by, reason: args.reason, isConfirmed: args.yes }, streams);
+        const flags = { by, reason: args.reason, isDryRun: args['dry-run'], isConfirmed: args.yes };
+        return clusterJump({ ...parseConnection(args), ...flags }, streams);
       },
     }),
   ],

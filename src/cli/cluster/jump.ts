@@ -8,12 +8,13 @@ import { AdminServiceService as Admin, type WaitingJump } from '../../rpc/gen/se
 import type { ConnectionArgs } from '../connect/connection.js';
 import { withSession } from '../connect/session.js';
 import { print } from '../print/output.js';
-import { confirm, type Streams } from '../print/terminal.js';
+import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 
 interface JumpArgs extends ConnectionArgs {
   /** Replaces the size of the waiting jump. */
   readonly by: bigint | undefined;
   readonly reason: string;
+  readonly isDryRun: boolean;
   readonly isConfirmed: boolean;
 }
 
@@ -21,7 +22,10 @@ interface JumpArgs extends ConnectionArgs {
 export async function clusterJump(args: JumpArgs, streams: Streams): Promise<number> {
   const { by, isConfirmed } = args;
   const waiting = await withSession(args, async ({ finder }) => leaderOf(await finder.search())?.store.waitingJump);
-  await confirm({ consequence: consequenceOf(waiting, by), word: 'jump', isConfirmed, flag: '--yes' }, streams);
+  const consequence = consequenceOf(waiting, by);
+  if (args.isDryRun)
+    return printDryRun(streams, args, { command: 'cluster jump', change: `you would agree to this: ${consequence}` });
+  await confirm({ consequence, word: 'jump', isConfirmed, flag: '--yes' }, streams);
   const request = { by, reason: reasonFor('agree to the jump', args.reason) };
   const { bump } = await withSession(args, ({ finder }) =>
     finder.callLeader((channel, options) => channel.call(Admin.agreeToJump, request, options)),

@@ -42,10 +42,17 @@ export function withLocalStore({ wire, plain }: Readonly<Record<'wire' | 'plain'
     if (refusal === undefined || refusal.code === 'PROTOCOL') return undefined;
     const address = leaderAddressIn(refusal);
     if (address === undefined || !isLoopback(address)) throw refusal;
-    const cluster = (await gateway.call(Route.getRoute, ROUTE_REQUEST, rest())).routing?.clusterId;
-    if (!cluster) return undefined;
     const granted = await gateway.call(Local.getLocalToken, {}, rest()).catch(refusalOf);
-    const node = { cluster, token: granted instanceof SeqError ? undefined : granted.token };
+    // Only an administrator is answered. The routing table names the cluster too, but only once the node serves.
+    const { clusterId: cluster, token } =
+      granted instanceof SeqError
+        ? {
+            clusterId: (await gateway.call(Route.getRoute, ROUTE_REQUEST, rest())).routing?.clusterId,
+            token: undefined,
+          }
+        : granted;
+    if (!cluster) return undefined;
+    const node = { cluster, token };
     const own = await routeOf(channelTo({ address, clock: systemClock }, node), rest());
     // A cluster that was restored from this one accepts its id too.
     if (own?.routing?.clusterId !== cluster) return undefined;

@@ -42,7 +42,7 @@ import { GatewayDrain, DRAIN_LIMITS } from '../drain.js';
 import { ExchangeRelay } from './exchange.js';
 import { GatewayRoutes } from './routes.js';
 import { WatchRelay } from './watch.js';
-import { LocalServiceService } from '../../rpc/gen/seqsvr/v1/local.js';
+import { type GetLocalTokenResponse, LocalServiceService } from '../../rpc/gen/seqsvr/v1/local.js';
 
 /** The part of a call's time that the gateway uses, so that its error still reaches the caller. */
 const TIMEOUT_SHARE = 0.95;
@@ -70,7 +70,7 @@ export interface GrpcGatewayOptions extends BudgetHost, StartObstacle {
   /** The address in the routing tables. Defaults to the bound one. */
   readonly advertise?: string | undefined;
   /** The store of `serve`, at its loopback address. No call is forwarded to it. */
-  readonly localStore?: Redirect;
+  readonly localStore?: Redirect & { readonly clusterId: string };
   /** The token of that address. Set only with TLS, which gives it to administrators alone. */
   readonly localToken?: string | undefined;
   readonly wire: Transport;
@@ -193,8 +193,9 @@ export class GrpcGateway implements Gateway {
       inspectService(inspected, handlers),
       { definition: RouteServiceService, implementation: { getRoute } },
       this.#health.service(handlers),
-      ...(localStore === undefined ? [] : [storeRedirect(localStore, handlers)]),
-      ...(localToken === undefined ? [] : [localService(localToken, handlers)]),
+      ...(localStore === undefined
+        ? []
+        : [storeRedirect(localStore, handlers), localService({ ...localStore, token: localToken }, handlers)]),
     ];
   }
 
@@ -339,6 +340,7 @@ function closingError(): SeqError {
   return new SeqError('UNAVAILABLE', 'this gateway is closing', { definite: false });
 }
 
-function localService(token: string, handlers: Handlers): Service {
-  return { definition: LocalServiceService, implementation: { getLocalToken: handlers.unary(() => ({ token })) } };
+function localService({ token, clusterId }: GetLocalTokenResponse, handlers: Handlers): Service {
+  const getLocalToken = handlers.unary(() => ({ token, clusterId }));
+  return { definition: LocalServiceService, implementation: { getLocalToken } };
 }

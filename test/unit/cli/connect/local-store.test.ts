@@ -5,6 +5,7 @@ import { withLocalStore } from '../../../../src/cli/connect/local-store.js';
 import type { Channel } from '../../../../src/rpc/client/channel.js';
 import { ChannelPool, type Dialer } from '../../../../src/rpc/client/channel-pool.js';
 import { AdminServiceService as Admin } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { LocalServiceService as Local } from '../../../../src/rpc/gen/seqsvr/v1/local.js';
 import { discoverStatus } from '../../../../src/admin/discovery.js';
 
 describe('withLocalStore', () => {
@@ -17,6 +18,7 @@ describe('withLocalStore', () => {
       channel: ({ address }) => {
         const call = (method: object): Promise<object> => {
           if (method === Admin.getStatus) asked.push(address);
+          if (method === Local.getLocalToken) return Promise.resolve({ clusterId: routing.clusterId });
           const reply = method === Admin.getStatus ? replies.status : replies.route;
           return reply instanceof SeqError ? Promise.reject(reply) : Promise.resolve(reply);
         };

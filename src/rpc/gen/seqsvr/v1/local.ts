@@ -23,8 +23,12 @@ export interface GetLocalTokenRequest {
 }
 
 export interface GetLocalTokenResponse {
-  /** A bearer token, which allows every call on those ports. */
-  token: string;
+  /** A bearer token, which allows every call on those ports. Absent if the node has no TLS, and so requires none. */
+  token?:
+    | string
+    | undefined;
+  /** The id of the node's cluster. */
+  clusterId: string;
 }
 
 function createBaseGetLocalTokenRequest(): GetLocalTokenRequest {
@@ -63,13 +67,16 @@ export const GetLocalTokenRequest: MessageFns<GetLocalTokenRequest> = {
 };
 
 function createBaseGetLocalTokenResponse(): GetLocalTokenResponse {
-  return { token: "" };
+  return { token: undefined, clusterId: "" };
 }
 
 export const GetLocalTokenResponse: MessageFns<GetLocalTokenResponse> = {
   encode(message: GetLocalTokenResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.token !== "") {
+    if (message.token !== undefined) {
       writer.uint32(10).string(message.token);
+    }
+    if (message.clusterId !== "") {
+      writer.uint32(18).string(message.clusterId);
     }
     return writer;
   },
@@ -95,6 +102,14 @@ export const GetLocalTokenResponse: MessageFns<GetLocalTokenResponse> = {
             message.token = reader.string();
             continue;
           }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.clusterId = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -108,7 +123,7 @@ export const GetLocalTokenResponse: MessageFns<GetLocalTokenResponse> = {
   },
 };
 
-/** Served on the main port of `seqsvr serve`, if it has TLS. */
+/** Served on the main port of `seqsvr serve`, also while its AllocSvr cannot start. */
 export type LocalServiceService = typeof LocalServiceService;
 export const LocalServiceService = {
   /** Returns the token that the loopback ports require until the node stops. */
