@@ -12,9 +12,10 @@ const CHART = 'deploy/helm/seqsvr';
 const HEADER = `# Generated from ${CHART} by scripts/chart-copies.mjs.\n`;
 /** The chart refuses the example id of the kustomize files, so it is rendered with this one. */
 const RENDERED_ID = 'ad'.repeat(16);
-const EXAMPLE_ID_LINES =
-  '# Generate your own with `openssl rand -hex 16`, and use it in all three files.\n' +
-  "cluster: 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6'\n";
+const ID_COMMENT = '# Generate your own with `openssl rand -hex 16`, and use it in all three files.\n';
+const EXAMPLE_ID = 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6';
+/** No store starts with this, so two production clusters cannot share an id by accident. */
+const MISSING_ID = 'YOUR-CLUSTER-ID';
 
 /**
  * Turns rendered text into the form that the kustomize files have had since their first release. Running deployments
@@ -53,8 +54,8 @@ function kustomizeFiles() {
     ['components/pod-monitor/pod-monitors.yaml', HEADER + plain('monitoring')],
     ...configFiles('base', plain),
     ...configFiles('overlays/tls', render('tls.mode=secret,alloc.replicas=3')),
-    ...configFiles('overlays/prod', render('tls.mode=none,alloc.replicas=5')).filter(([path]) =>
-      /alloc-[34]/.test(path),
+    ...configFiles('overlays/prod', render('tls.mode=secret,alloc.replicas=5'), MISSING_ID).filter(([path]) =>
+      /store-|alloc-[34]/.test(path),
     ),
   ].map(([path, text]) => [`deploy/k8s/${path}`, text]);
 }
@@ -87,12 +88,12 @@ function withoutPrefix(text) {
 }
 
 /** Users set their cluster id in the files of the stores only, so those of the AllocSvrs have none. */
-function configFiles(folder, output) {
+function configFiles(folder, output, id = EXAMPLE_ID) {
   return withoutPrefix(output('config'))
     .split(/^---\n/m)
     .flatMap((text) => Object.entries(parse(text).data))
     .map(([name, text]) => [
       `${folder}/config/${name}`,
-      text.replace(/^cluster: .*\n/m, name.startsWith('store') ? EXAMPLE_ID_LINES : ''),
+      text.replace(/^cluster: .*\n/m, name.startsWith('store') ? `${ID_COMMENT}cluster: '${id}'\n` : ''),
     ]);
 }

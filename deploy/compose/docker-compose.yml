@@ -2,6 +2,7 @@
 # This cluster survives the loss of a process, but not of the machine.
 #
 #   docker compose -f deploy/compose/docker-compose.yml up -d --build
+#   docker compose -f deploy/compose/docker-compose.yml run --rm seqctl cluster create   # the first time only
 #   docker compose -f deploy/compose/docker-compose.yml run --rm seqctl cluster status
 #   docker compose -f deploy/compose/docker-compose.yml run --rm seqctl seq next 42
 #   curl -X POST localhost:7080/v1/uids/42:next

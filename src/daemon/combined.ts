@@ -2,6 +2,7 @@ import { DrainDeadline } from '../alloc/drain-deadline.js';
 import { type Clock, every, sleep } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
 import { waitingJumpText } from '../model/jump.js';
+import { NO_CLUSTER } from '../model/no-cluster.js';
 import type { StoreNode } from '../store/node.js';
 import type { AllocContext } from './alloc.js';
 import { QUARANTINED } from './exit.js';
@@ -22,6 +23,7 @@ const DRAIN_POLL_EVERY_MS = 100;
 /** How long a starting AllocSvr waits for a peer to accept the store beside it. After that, it registers anyway. */
 export const PEER_WAIT_MS = 10_000;
 const PEER_POLL_EVERY_MS = 10;
+const CREATION_POLL_EVERY_MS = 100;
 
 /** Starts each role with the given context. */
 interface CombinedRoles {
@@ -40,6 +42,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
   /** `undefined` while the store is quarantined. */
   let own: CombinedStore | undefined;
   let startingAlloc = roles.allocId;
+  let isAllocStarting = true;
   let whyNotStarted: string | undefined;
   let stopBeganMs = 0;
   let stopPlacing: (() => void) | undefined;
@@ -88,12 +91,14 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
     requireMember: async () => own && requireMember(own.node, { clock, endMs: peerWaitEndMs }),
   };
   const obstacle = (): string | undefined => {
+    if (isAllocStarting && own?.node.awaitsCreation) return NO_CLUSTER;
     const jump = own?.node.age.waitingJump;
     return jump === undefined ? whyNotStarted : waitingJumpText(jump);
   };
   const alloc = roles.alloc({ ...context, besideStore, whyNotStarted: obstacle });
   const ready = alloc.then(({ address }) => {
     startingAlloc = undefined;
+    isAllocStarting = false;
     whyNotStarted = undefined;
     return address;
   });
@@ -105,6 +110,8 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
  * AllocSvr had registered by then, the cluster would wait for it to come back. Throws UNAVAILABLE for a removed store.
  */
 async function requireMember(node: StoreNode, { clock, endMs }: { clock: Clock; endMs: number }): Promise<void> {
+  // A sole store has no peer to register with, and failed attempts would bury its question under warnings.
+  while (node.awaitsCreation && node.raft.voters[0].length === 1) await sleep(clock, CREATION_POLL_EVERY_MS);
   const isAccepted = (): boolean => {
     const peers = node.state.members.filter(({ id }) => id !== node.identity.nodeId);
     return peers.length === 0 || peers.some(({ id }) => node.transport.isConnected(id));

@@ -72,10 +72,10 @@ export const LINE_DOCS = {
         'To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
       fields: ['found', 'tested', 'leftOut'],
     },
-    clusterCreated: {
+    noCluster: {
       level: 'warn',
-      when: '`serve` found no data, so every counter starts at 1. Unless this is the first start, stop the node.',
-      fields: ['cluster', 'dataDir', 'advice'],
+      when: "A store's directory holds no cluster. It waits for its volume, a restore or `seqctl cluster create`.",
+      fields: ['dataDir', 'address', 'advice'],
     },
     passwordIgnored: {
       level: 'warn',

@@ -37,7 +37,7 @@ export interface ProcessContext {
   readonly stopLimitMs?: number;
   /** The process runs `serve`, which has no config file and no other nodes. */
   readonly isSingleNode?: boolean;
-  /** Returns a message for callers while a quarantined store keeps the AllocSvr of this process from starting. */
+  /** Returns a message for callers while a quarantined or empty store keeps this process's AllocSvr from starting. */
   readonly whyNotStarted?: () => string | undefined;
   /** Exits immediately, for example after a storage error, a broken invariant or a superseded incarnation. */
   readonly fail: (error: unknown) => never;

@@ -1,5 +1,6 @@
 import { dirname } from 'node:path';
-import { messageOf } from '../base/errors.js';
+import { sleep } from '../base/clock.js';
+import { invalid, messageOf } from '../base/errors.js';
 import type { AllocConfig, GatewayConfig, StoreConfig } from '../config/config.js';
 import { GrpcGateway } from '../gateway/grpc/server.js';
 import type { StoreNode } from '../store/node.js';
@@ -7,6 +8,7 @@ import type { OpenedStorage } from '../store/storage/raft-storage.js';
 import { withAdmin } from './admin.js';
 import { type AllocContext, startBehindGateways } from './alloc.js';
 import { serveCombined } from './combined.js';
+import { QUARANTINED } from './exit.js';
 import { budgetHostOf, gatewayPortsOf, withGateways } from './gateways.js';
 import { withLocalToken } from './local-token.js';
 import type { ProcessContext, Running } from './process.js';
@@ -16,9 +18,8 @@ import { serveDataDir, type StoreContext } from './store.js';
 import { allocTelemetry, storeTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
-const NEW_CLUSTER_ADVICE =
-  'this is a new cluster, and every counter starts at 1; if you expected data, stop the node and check its volume; ' +
-  'use --require-data from now on to make an empty directory an error';
+/** The question follows the log lines of the start, so that it stays the last thing on the screen. */
+const QUESTION_DELAY_MS = 500;
 
 export interface SingleNodeConfig {
   /** These two listen on loopback without TLS, so the data holds no address that a new container would lack. */
@@ -26,8 +27,10 @@ export interface SingleNodeConfig {
   readonly alloc: AllocConfig;
   /** The ports and certificates that callers see. */
   readonly gateway: GatewayConfig & { readonly listen: string; readonly adminListen: string };
-  /** True if the directory holds no cluster yet. */
-  readonly isNew: boolean;
+  /** What to do if the directory holds no cluster. An error ends the start. */
+  readonly whenEmpty: 'create' | 'wait' | Error;
+  /** Asks the user while the node waits, and resolves to true if it may create the cluster. */
+  readonly askToCreate?: ((signal: AbortSignal) => Promise<boolean>) | undefined;
   /** Receives the bound `host:port` of each protocol, the admin port and the store, once the node serves. */
   readonly onReady?: ((addresses: Readonly<Record<string, string | undefined>>) => void) | undefined;
 }
@@ -46,6 +49,13 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   const security = { ...outer, transport, peerTransport: transport };
 
   let grpc: GrpcGateway | undefined;
+  /** `undefined` while the store is quarantined. */
+  let storeNode: StoreNode | undefined;
+  const createCluster = () => storeNode?.createCluster() ?? Promise.reject(invalid(QUARANTINED));
+  const ask = async (signal: AbortSignal): Promise<void> => {
+    await sleep(clock, QUESTION_DELAY_MS);
+    if (storeNode?.awaitsCreation && (await config.askToCreate?.(signal))) storeNode.permitCreation();
+  };
   const shared = { version: programVersion(), clock, alarms: outer.alarms, certificatesLeft: outer.certificatesLeft };
   const store = storeTelemetry({ ...shared, dataDir: config.store.dataDir });
   const alloc = allocTelemetry({ ...shared, name: config.alloc.name, grpcStats: () => grpc?.stats });
@@ -54,7 +64,8 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
 
   const startAlloc = (own: AllocContext) => {
     const host = { context: own, security, telemetry: alloc };
-    const localStore = { id: config.store.name, address: config.store.listen, clusterId: config.store.cluster };
+    const { name: id, listen: address, cluster: clusterId } = config.store;
+    const localStore = { id, address, clusterId, createCluster };
     const grpcOptions = {
       address: gateway.listen,
       localStore,
@@ -66,7 +77,10 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
     const openGrpc = async () => (grpc = await GrpcGateway.start({ ...grpcOptions, whyNotStarted: own.whyNotStarted }));
     const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
     return withGateways({ ports, context }, async (opened) => {
+      const question = new AbortController();
+      ask(question.signal).catch(onBug);
       const running = await startBehindGateways(config.alloc, own, security, alloc);
+      question.abort();
       const addresses = Object.fromEntries(ports.map(({ protocol }, index) => [protocol, opened[index]?.address]));
       config.onReady?.({ ...addresses, admin: alloc.adminStatus().adminAddress, store: config.store.listen });
       return { ...running, address: grpc?.address ?? '' };
@@ -78,10 +92,11 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
     return readLastRunMs(config.store.dataDir, clock);
   };
   const onOpened = (node: StoreNode): void => {
-    const { cluster, dataDir } = config.store;
-    if (config.isNew) context.log.write('warn', 'clusterCreated', { cluster, dataDir, advice: NEW_CLUSTER_ADVICE });
+    if (node.awaitsCreation && config.whenEmpty instanceof Error) throw config.whenEmpty;
+    if (config.whenEmpty === 'create') node.permitCreation();
+    storeNode = node;
     const onLead = (): void =>
-      void removeLastRun(dataDir).catch((error: unknown) =>
+      void removeLastRun(config.store.dataDir).catch((error: unknown) =>
         context.log.component('store').write('warn', 'fileNotUpdated', { why: messageOf(error) }),
       );
     node.listen({ onLead, onFollow: () => undefined, onVersion: () => undefined });
@@ -92,7 +107,13 @@ export function serveSingleNode(config: SingleNodeConfig, context: ProcessContex
   // The store starts first, so that a second process fails on the directory's lock, whatever its ports.
   const admin = { address: gateway.adminListen, config: gateway, telemetry, security: outer.callers };
   const roles = {
-    store: (own: StoreContext) => serveDataDir(config.store, { ...own, prepare, onOpened }, security, store),
+    store: (own: StoreContext) => {
+      const onBoth: StoreContext['onOpened'] = (node, arbiter) => {
+        own.onOpened?.(node, arbiter);
+        onOpened(node);
+      };
+      return serveDataDir(config.store, { ...own, prepare, onOpened: onBoth }, security, store);
+    },
     alloc: (own: AllocContext) => withAdmin({ ...admin, context: own, start: () => startAlloc(own) }),
   };
   return withSecurity(outer, () => serveCombined(roles, context));

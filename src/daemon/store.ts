@@ -3,6 +3,7 @@ import { messageOf } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { StoreConfig } from '../config/config.js';
 import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots } from '../model/keys.js';
+import { NO_CLUSTER } from '../model/no-cluster.js';
 import type { Transport } from '../rpc/transport.js';
 import { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
@@ -203,6 +204,8 @@ async function startStore(
   const mustJoin = (): boolean =>
     node.state.members.length > 1 || node.state.lineage.length > 0 || node.identity.nodeId !== config.nodeId;
   founder = watchFounder({ config, file: context.configFile, mustJoin, alarms, clock });
+  if (server.node.awaitsCreation)
+    log.write('warn', 'noCluster', { dataDir: config.dataDir, address: server.address, advice: NO_CLUSTER });
   telemetry?.watch(server);
   disk = new DiskMonitor({ alarms, clock, observe, folder: config.dataDir });
   probe = new SyncProbe({ clock, dataDir: config.dataDir, onFatal });

@@ -12,6 +12,7 @@ import { type BudgetName, BUDGETS } from '../gateway/budget.js';
 import type { GatewayEvent, HttpGateway } from '../gateway/http/server.js';
 import type { ActiveAlarms } from '../model/alarms.js';
 import { storeFaultOf } from '../model/store-health.js';
+import { NO_CLUSTER } from '../model/no-cluster.js';
 import { alarmsToWire } from '../rpc/codec/model.js';
 import type { CallCounts, GatewayStatus, NodeVitals, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Handlers, Service } from '../rpc/server/service.js';
@@ -323,7 +324,7 @@ export function storeTelemetry(options: {
       if (quarantined === undefined) return storeSample(server, query);
       throw new SeqError('UNAVAILABLE', QUARANTINED);
     },
-    whyNotStarted: () => quarantined && QUARANTINED,
+    whyNotStarted: () => (server?.node.awaitsCreation ? NO_CLUSTER : quarantined && QUARANTINED),
     pages: storePages(() => server),
     observe: observeAll(
       storeObserver(store, () => server?.node.isLeading === true),

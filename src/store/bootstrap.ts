@@ -10,7 +10,8 @@ import type { ConfState } from '../raft/types.js';
 import type { StoreEvent } from './events.js';
 import type { Command, Member } from './state/command.js';
 import { AUDIT_MAX, type StoreState } from './state/state.js';
-import type { Identity } from './storage/data-dir.js';
+import type { ApplyResult } from './state/state-machine.js';
+import { type Identity, isJoiningMember } from './storage/data-dir.js';
 import { CorruptionError } from './storage/errors.js';
 
 /** A member as listed in the configuration. The uuid of its data directory arrives with its hello. */
@@ -45,18 +46,27 @@ export interface BootstrapperOptions {
   readonly identityOf: (id: number) => Member | undefined;
   /** Whether a member currently replies to this leader. */
   readonly isActive: (id: number) => boolean;
+  /** Whether this node has a connection to another member. */
+  readonly isConnected: (id: number) => boolean;
+  /** Throws NOT_LEADER unless this node is the Raft leader and has applied its log. */
+  readonly requireReadyLeader: () => void;
+  /** Whether the log has any command, applied or not. */
+  readonly hasCommands: () => boolean;
   /** The highest cluster level that a member supports. Called only for members that have sent a hello. */
   readonly knownLevelOf: (id: number) => number;
   /** Raft's current configuration. */
   readonly confState: () => ConfState;
   /** Rejects with a SeqError if the command was not committed or its outcome is unknown. */
-  readonly propose: (command: Command) => Promise<unknown>;
+  readonly propose: (command: Command) => Promise<{ readonly result: ApplyResult }>;
   readonly observe: Observer<StoreEvent>;
   readonly onFatal: (error: unknown) => void;
 }
 
 /**
  * Bootstraps the cluster and updates each member's addresses from what that member reports about itself.
+ *
+ * Empty directories may be lost volumes, so the bootstrap needs an administrator's call or permitCreation(). Neither is
+ * stored, or it would apply again after a loss.
  *
  * The bootstrap waits for a hello from EVERY configured member and commits their directory uuids in the same entry.
  * Otherwise a wiped and a never-used directory could form a majority while an intact one is down, and bootstrap a
@@ -65,9 +75,40 @@ export interface BootstrapperOptions {
 export class Bootstrapper {
   readonly #options: BootstrapperOptions;
   #isProposing = false;
+  #mayCreate = false;
 
   constructor(options: BootstrapperOptions) {
     this.#options = options;
+  }
+
+  /** Whether this initial member holds no cluster, and will not create one by itself. */
+  get awaitsCreation(): boolean {
+    const { state, identity, hasCommands } = this.#options;
+    return state().cluster === undefined && !this.#mayCreate && !isJoiningMember(identity) && !hasCommands();
+  }
+
+  /** Lets reconcile() create the cluster, for as long as this process runs. */
+  permitCreation(): void {
+    this.#mayCreate = true;
+  }
+
+  /**
+   * Creates the cluster now, and resolves to false if it exists already. Rejects with NOT_LEADER, with UNAVAILABLE
+   * while an initial member is missing, and with INVALID_ARGUMENT on a joining store.
+   */
+  async create(): Promise<boolean> {
+    const { state, identity, members, isConnected, requireReadyLeader, propose } = this.#options;
+    if (state().cluster !== undefined) return false;
+    if (isJoiningMember(identity))
+      throw invalid('a store with join: true cannot create a cluster: add it to one, or restore a snapshot');
+    const missing = members.filter(({ id }) => id !== identity.nodeId && !isConnected(id)).map(({ name }) => name);
+    const command = missing.length === 0 ? this.#initCommand() : undefined;
+    if (command === undefined) {
+      const message = `all initial stores must run and reach each other; waiting for ${missing.join(', ') || 'them'}`;
+      throw new SeqError('UNAVAILABLE', message, { definite: true });
+    }
+    requireReadyLeader();
+    return (await propose(command)).result.type === 'done';
   }
 
   /** Proposes the command that is due, if any. The leader calls this periodically, which also retries failures. */
@@ -112,7 +153,7 @@ export class Bootstrapper {
 
   #dueCommand(): Command | undefined {
     const state = this.#options.state();
-    if (state.cluster === undefined) return this.#initCommand();
+    if (state.cluster === undefined) return this.#mayCreate ? this.#initCommand() : undefined;
     for (const known of state.members) {
       const reported = this.#options.identityOf(known.id);
       if (reported === undefined || reported.nodeUuid !== known.nodeUuid) continue;

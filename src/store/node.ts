@@ -8,6 +8,7 @@ import { NEWEST_LEVEL } from '../model/cluster-level.js';
 import { sectionCountOf } from '../model/geometry.js';
 import { waitingJumpText } from '../model/jump.js';
 import type { LeaseTerms } from '../model/lease.js';
+import { NO_CLUSTER } from '../model/no-cluster.js';
 import { isSame, showVersion, type Version } from '../model/version.js';
 import type { ConfChange } from '../raft/conf-change.js';
 import { type Applied, RaftDriver } from '../raft/driver/driver.js';
@@ -169,6 +170,11 @@ export class StoreNode {
       state: () => this.state,
       identityOf: (id) => this.#identityOf(id),
       isActive: (id) => this.members.list().some((member) => member.id === id && member.isActive),
+      isConnected: (id) => this.transport.isConnected(id),
+      requireReadyLeader: () => {
+        if (!this.#driver.isReadyLeader) throw this.#notLeader();
+      },
+      hasCommands: () => hasCommands(opened.storage),
       knownLevelOf: (id) =>
         id === identity.nodeId ? this.#knownLevel : (this.transport.identityOf(id)?.knownLevel ?? 0),
       confState: () => this.#driver.core.confState,
@@ -246,6 +252,22 @@ export class StoreNode {
 
   get underWay(): UnderWay {
     return { ...this.#driver.underWay, ...this.transport.underWay };
+  }
+
+  /** See Bootstrapper.awaitsCreation. */
+  get awaitsCreation(): boolean {
+    return this.#bootstrapper.awaitsCreation;
+  }
+
+  /** Lets this process create its cluster by itself. Only for data that may be lost, or with the operator's consent. */
+  permitCreation(): void {
+    this.#bootstrapper.permitCreation();
+    this.#reconcileMembers();
+  }
+
+  /** Rejects like Bootstrapper.create(). */
+  async createCluster(): Promise<{ readonly clusterId: string; readonly isCreated: boolean }> {
+    return { clusterId: this.identity.clusterId, isCreated: await this.#bootstrapper.create() };
   }
 
   /** Whether a peer has reported that this node was removed. */
@@ -485,7 +507,7 @@ export class StoreNode {
     const message = leader === undefined ? withoutLeader : `${this.#options.name} does not lead, ${leader.name} does`;
     return new SeqError(
       'NOT_LEADER',
-      message,
+      this.awaitsCreation ? NO_CLUSTER : message,
       optional('redirect', leader && { id: leader.name, address: leader.address }),
     );
   }
@@ -682,4 +704,11 @@ function emitCommand(command: Command, result: ApplyResult, { version, cause, ob
       releasedCount: result.releasedCount,
       refusedCount: result.refusedCount,
     });
+}
+
+/** Before a cluster is created, the log has only the empty entry of each election. */
+function hasCommands(log: OpenedStorage['storage']): boolean {
+  for (let index = log.firstIndex; index <= log.lastIndex; index += 1)
+    if (log.entries(index, index, 0).some(({ data }) => data.length > 0)) return true;
+  return false;
 }

@@ -43,6 +43,7 @@ describe('a cluster from the files of seqctl init', function () {
       seqctl() { '${process.execPath}' '${PROGRAM}' "$@"; }
       seqctl init --peers s1=six.test:7071 --insecure --out nodes --data data >&2
       for file in nodes/*.yaml; do seqctl start --config "$file" >&2 & done
+      seqctl cluster create --yes --endpoints six.test:7071 >&2
       seqctl seq next 7 --endpoints six.test:7091 --timeout 1m`);
     expect(stdout, stderr).to.equal('1\n');
   });
@@ -66,9 +67,10 @@ describe('a cluster from the files of seqctl init', function () {
       writeFileSync(configFile, stringify({ ...config, tls: { ...config.tls, tokens } }));
       return new NodeProcess({ name: config.name, configFile, logFolder: folder });
     });
-    await Promise.all(nodes.map((node) => node.start()));
     const tls = `${folder}/tls/admin`;
-    const list = `alarm list --endpoints ${store} --ca ${tls}/ca.crt --cert ${tls}/admin.crt --key ${tls}/admin.key`;
+    const connection = `--endpoints ${store} --ca ${tls}/ca.crt --cert ${tls}/admin.crt --key ${tls}/admin.key`;
+    await Promise.all([...nodes.map((node) => node.start()), expectExit(`cluster create --yes ${connection}`, 0)]);
+    const list = `alarm list ${connection}`;
 
     grant('order service');
     await expectExit(`config check ${folder}/a1.yaml`, 2, `${tokens}:1`);

@@ -94,6 +94,7 @@ const STEPS: readonly Step[] = [
   { line: 'top --once', kind: 'Overview' },
   { line: 'cluster info', kind: 'ClusterInfo' },
   { line: 'cluster version', kind: 'ClusterVersion' },
+  { line: 'cluster create', kind: 'ClusterCreation' },
   { line: 'cluster level', kind: 'ClusterLevel' },
   { line: 'cluster level hold --reason night', kind: 'ClusterLevel' },
   { line: 'cluster level release', kind: 'ClusterLevel' },

@@ -1,7 +1,16 @@
 import { expect } from 'chai';
 
 /** The comparisons with the previous release that report their differences to expectOnlyIntended(). */
-export const CHECKS = ['types', 'packageTypes', 'commands', 'json', 'transcript', 'metrics', 'events'] as const;
+export const CHECKS = [
+  'types',
+  'packageTypes',
+  'commands',
+  'json',
+  'start',
+  'transcript',
+  'metrics',
+  'events',
+] as const;
 export type Check = (typeof CHECKS)[number];
 
 /** A change that breaks some program written for the previous release, on purpose. */
@@ -40,6 +49,10 @@ export const BREAKS: readonly Break[] = [
         (event) => `process.${event} is gone`,
       ),
     },
+  },
+  {
+    step: 'run `seqctl cluster create`',
+    findings: { start: ['serve logs noCluster'], events: ['process.clusterCreated is gone'] },
   },
 ];
 

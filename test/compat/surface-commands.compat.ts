@@ -7,6 +7,8 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
+import { freeServePort, ServedNode } from '../harness/cluster/served-node.js';
+import { until } from '../harness/until.js';
 import { figure } from '../harness/figure.js';
 import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { expectOnlyIntended } from './breaks.js';
@@ -91,6 +93,24 @@ describePreviousRelease('a script for the released commands', function (release)
       figure(this, `${Object.keys(files).length} cases`);
     } finally {
       taken.close();
+      rmSync(folder, { recursive: true });
+    }
+  });
+
+  it('gets a serving node from `serve` on an empty directory', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
+    const node = new ServedNode(['serve', '--data', folder, '--port', `${await freeServePort()}`], {
+      staysEmpty: true,
+    });
+    try {
+      const [event] = await until(
+        'it serves or waits',
+        30_000,
+        () => /processReady|noCluster/.exec(node.stderr) ?? undefined,
+      );
+      expectOnlyIntended('start', event === 'processReady' ? [] : [`serve logs ${event}`]);
+    } finally {
+      await node.stop('SIGKILL');
       rmSync(folder, { recursive: true });
     }
   });

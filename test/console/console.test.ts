@@ -23,6 +23,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { sampleOf } from '../harness/fixtures/console.js';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { skip } from '../harness/skip.js';
+import { creating } from '../harness/fixtures/creating.js';
 
 const MARKUP = '<img src=x><b>bold</b>';
 const fail = (error: unknown): never => expect.fail(String(error));
@@ -301,7 +302,9 @@ async function startSecureCluster() {
   const running: Running[] = [];
   for (const config of configs)
     running.unshift(
-      await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config as AllocConfig, context)),
+      await (config.role === 'store'
+        ? serveStore(config, creating(context))
+        : serveAlloc(config as AllocConfig, context)),
     );
   const gateway = {
     role: 'gateway',

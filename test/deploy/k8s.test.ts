@@ -5,8 +5,13 @@ import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { clusterIn, discordIn } from './configs.js';
 import { checkCertificates, describeDeployment } from './k8s-rules.js';
-import { makeSecrets, render } from './manifests.js';
+import { makeSecrets, parseManifests, render } from './manifests.js';
 import { need, run } from '../harness/processes/tools.js';
+
+/** Renders an overlay whose user has set the id that `prod` asks for. */
+function renderWithId(folder: string) {
+  return parseManifests(run('kubectl', ['kustomize', folder]).text.replaceAll('YOUR-CLUSTER-ID', '3c'.repeat(16)));
+}
 
 describe('the config files of the kustomize base', () => {
   it('form one cluster, whose id appears only in the store configs', () => {
@@ -26,7 +31,7 @@ for (const { overlay, allocs, monitors, hasBackups } of [
 ]) {
   describeDeployment(`deploy/k8s/${overlay}`, {
     tool: 'kubectl',
-    render: () => render(`deploy/k8s/${overlay}`),
+    render: () => renderWithId(`deploy/k8s/${overlay}`),
     namespace: 'seqsvr',
     domain: '',
     set: 'main',
@@ -41,7 +46,7 @@ describe('the kustomize files', () => {
     expect(run(process.execPath, ['scripts/chart-copies.mjs', '--check'])).to.deep.equal({ code: 0, text: '' });
   });
 
-  it('keep the immutable fields of 0.2.0, and its rolling update', function () {
+  it('keep the immutable fields of running deployments, and their rolling update', function () {
     need(this, 'kubectl');
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-overlay-'));
     try {
@@ -90,11 +95,18 @@ describe('the kustomize files', () => {
     ]);
   });
 
+  it('have no cluster id and no insecure node in the overlay prod', function () {
+    need(this, 'kubectl');
+    const { text } = run('kubectl', ['kustomize', 'deploy/k8s/overlays/prod']);
+    expect(text.match(/\bcluster: .*/g)).to.deep.equal(Array(3).fill("cluster: 'YOUR-CLUSTER-ID'"));
+    expect(text).not.to.include('insecure');
+  });
+
   it('mount valid certificates from secrets.sh in every pod of the TLS overlays', function () {
     need(this, 'kubectl');
     this.timeout(120_000);
-    const secrets = makeSecrets({});
-    for (const overlay of ['tls', 'tls-backup'])
-      checkCertificates(render(`deploy/k8s/overlays/${overlay}`), secrets, ['seqsvr.seqsvr']);
+    const secrets = makeSecrets({ ALLOCS: '5' });
+    for (const overlay of ['tls', 'tls-backup', 'prod'])
+      checkCertificates(renderWithId(`deploy/k8s/overlays/${overlay}`), secrets, ['seqsvr.seqsvr']);
   });
 });

@@ -25,7 +25,10 @@ describe('a grown cluster whose first machine founds again on an empty disk', fu
   async function restartFirstMachine(change: (dataDir: string) => void): Promise<void> {
     for (const name of STRAYS) await cluster.kill(name);
     for (const name of STRAYS) change(cluster.dataDirOf(name));
-    for (const name of STRAYS) await cluster.start(name);
+    await cluster.start('store-1');
+    // This is the mistake that makes a second history. On the former data it changes nothing.
+    expect((await seqctl([1], 'cluster', 'create', '--yes')).code).to.equal(0);
+    await cluster.start('alloc-1');
   }
 
   before(async () => {

@@ -53,6 +53,7 @@ describe('a real cluster whose stores lose their directories', function () {
   it('allocates nothing after all stores start on empty directories, until the old ones are back', async () => {
     expect(await cluster.stop('alloc-1')).to.equal(0);
     await restartStores((dataDir) => renameSync(dataDir, `${dataDir}-unmounted`));
+    await cluster.create();
     const started = cluster.start('alloc-1');
     await until(
       'the AllocSvr names the cure',
@@ -84,6 +85,7 @@ describe('a real cluster whose stores lose their directories', function () {
   it('starts at 1 again only after start-over, and never for a client that ran before', async () => {
     await cluster.kill('alloc-1');
     await restartStores(() => undefined);
+    await cluster.create();
     expect((await cluster.run('start-over', '--config', cluster.configOf('alloc-1'))).code).to.equal(5);
     expect((await cluster.run('start-over', '--config', cluster.configOf('alloc-1'), '--yes')).code).to.equal(0);
     await cluster.start('alloc-1');

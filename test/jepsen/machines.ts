@@ -28,6 +28,8 @@ export class Machines {
   readonly hostsFiles = new Map<number, string>();
   /** The TLS flags that seqctl needs. The string is empty if the cluster has no TLS. */
   #credentials = '';
+  /** The initial machines that have not started yet. The start of the last one creates their cluster. */
+  #unstarted = new Set<number>();
   readonly #scratch = makeScratch('machines');
   readonly #seqctl: Seqctl;
   readonly #network: Network | undefined;
@@ -92,6 +94,7 @@ export class Machines {
     const hosts = machines.map((machine) => this.addressOf(machine)).join();
     await this.offline(['init --hosts', hosts, this.bundleFlags, ...flags].join(' '));
     for (const machine of machines) this.install(machine);
+    this.#unstarted = new Set(flags.includes('--adopt') ? [] : machines);
     const admin = this.path('nodes/tls/admin');
     if (flags.includes('--tls'))
       this.#credentials = ` --ca ${admin}/ca.crt --cert ${admin}/admin.crt --key ${admin}/admin.key`;
@@ -109,6 +112,7 @@ export class Machines {
   async restore(machines: readonly number[], flags: string): Promise<void> {
     for (const machine of this.running.keys()) await this.kill(machine);
     const hosts = machines.map((machine) => this.addressOf(machine)).join();
+    this.#unstarted.clear();
     await this.offline(`snapshot restore ${flags} --hosts ${hosts} ${this.bundleFlags}`);
     for (const machine of machines) {
       this.install(machine);
@@ -144,6 +148,7 @@ export class Machines {
     });
     this.running.set(machine, node);
     await node.logged('started');
+    if (this.#unstarted.delete(machine) && this.#unstarted.size === 0) await this.seqctl('cluster create --yes');
     return node;
   }
 

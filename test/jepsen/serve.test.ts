@@ -164,13 +164,13 @@ describe('seqsvr serve', function () {
     await expectRefusal(launch(['--data', cluster.path('')]), 5, 'a cluster of 3 stores');
   });
 
-  it('warns of a new cluster only on the first start, and continues with --require-data', async () => {
+  it('warns of an empty directory only on the first start, and continues with --require-data', async () => {
     const first = await serve([], { env: { SEQSVR_REQUIRE_DATA: 'false' } });
-    expect(await first.logged('clusterCreated')).to.include({ level: 'warn', dataDir: join(data, 'store-1') });
+    expect(await first.logged('noCluster')).to.include({ level: 'warn', dataDir: join(data, 'store-1') });
     expect(await new RespClient(at(redis)).say('INCR orders')).to.equal(1n);
     await first.stop();
     const second = await serve(['--require-data']);
-    expect(second.stderr).not.to.include('clusterCreated');
+    expect(second.stderr).not.to.include('noCluster');
     expect(first.stderr).not.to.include('passwordIgnored');
     expect(await new RespClient(at(redis)).say('INCR orders'), violation('a number was repeated')).to.equal(2n);
     await second.stop();

@@ -21,6 +21,7 @@ import {
 
 const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'] };
 const SEQCTL = 'kubectl exec deployment/seqctl -- seqctl';
+const CREATE = `kubectl rollout status deployment/seqctl; ${SEQCTL} cluster create --yes --timeout 5m`;
 const STRATEGIES = "kubectl get statefulsets --output 'jsonpath={.items[*].spec.updateStrategy.type}'";
 
 describe('kustomize:', function () {
@@ -56,9 +57,7 @@ describe('kustomize:', function () {
   });
 
   it('runs the overlay with TLS, and its backup', async () => {
-    await cluster.run(
-      'kubectl apply -k deploy/k8s/overlays/tls-backup; deploy/k8s/overlays/tls/secrets.sh certificates | sh',
-    );
+    await cluster.run(procedureOf('Install with kustomize', { OVERLAY: 'deploy/k8s/overlays/tls-backup' }));
     await untilReady(cluster, 6);
     await cluster.run(
       'kubectl create job now --from cronjob/backup; kubectl wait job/now --for condition=complete --timeout 5m',
@@ -68,6 +67,7 @@ describe('kustomize:', function () {
 
   it('replaces a lost volume, although the apply deletes the pod of a healthy store', async function () {
     await cluster.run('rm -rf joining; cp -rL deploy/k8s/base joining; kubectl apply -k joining');
+    await cluster.run(CREATE);
     await untilReady(cluster, 6);
     const file = join(cluster.home, 'joining/config/store-0.yaml');
     const config = parse(readFileSync(file, 'utf8'));
@@ -84,7 +84,7 @@ describe('kustomize:', function () {
   });
 
   it("keeps holding a store's stop after a second deletion, until the operator ends the hold", async () => {
-    await cluster.run('kubectl apply -k deploy/k8s/base');
+    await cluster.run(`kubectl apply -k deploy/k8s/base; ${CREATE}`);
     await untilReady(cluster, 6);
     await cluster.run(`
       kubectl cordon ${[...NODES.keys()].join(' ')}

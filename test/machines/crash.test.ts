@@ -25,6 +25,7 @@ describe('a crash under the systemd units', function () {
       ${RELEASE}/bin/seqctl init --hosts 10.0.0.1 --out nodes --tls --release ${RELEASE}.tgz --save-context prod
       scp -r nodes/hosts/10.0.0.1 10.0.0.1:`);
     step('10.0.0.1/install.sh; systemctl stop seqsvr-backup');
+    site.run(`${RELEASE}/bin/seqctl cluster create --yes`);
     await logged('processReady');
   });
 
@@ -53,7 +54,7 @@ describe('a crash under the systemd units', function () {
 
   it('of serve needs no wait for the lease', async () => {
     run('systemctl stop seqsvr-alloc seqsvr-store; rm -r /var/lib/seqsvr/*');
-    step('systemctl start seqsvr-serve');
+    step('systemctl start seqsvr-serve; seqctl cluster create --yes --endpoints 127.0.0.1:7200');
     await logged('sectionsAssigned');
     await logged('processReady');
     crash('seqsvr-serve');

@@ -16,7 +16,7 @@ import { Engine, STEP_LIMIT_MS, systemFolder } from './engine.js';
 import { ONE_NODE, scriptsOf, VERSION } from './manual.js';
 
 const [SET_UP = '', BACK_UP = '', RESTORE = ''] = scriptsOf('In a container', ONE_NODE);
-const [, START = '', STATUS = ''] = SET_UP.split('\n');
+const [, START = '', CREATE = ''] = SET_UP.split('\n');
 const [COMPOSE_BACK_UP = '', COMPOSE_RESTORE = '', CLUSTER_RESTORE = ''] = scriptsOf('With Compose', [
   'deploy/README.md',
 ]);
@@ -71,7 +71,7 @@ describe('Docker in an emulated machine', function () {
     expectSeq(await next(), 2n);
     expect(await engine.run('docker exec seqsvr grep version /opt/seqsvr/package.json')).to.include(`"${VERSION}"`);
     await expectHealthy(1);
-    await engine.run(STATUS);
+    expect(await engine.run(CREATE.replace(' -it', ''))).to.include('nothing was changed');
   });
 
   it('backs it up to the host, and fails if the snapshot does not fit there', async () => {
@@ -108,7 +108,7 @@ describe('Docker in an emulated machine', function () {
 
   it('runs, backs up and restores the Compose file of one node', async () => {
     const [file, name] = ['deploy/compose/single/docker-compose.yml', 'seqsvr-single-seqsvr-1'];
-    await engine.run(`docker compose -f ${file} up -d`);
+    await engine.run(`docker compose -f ${file} up -d; docker exec ${name} seqctl cluster create --yes --timeout 5m`);
     expectSeq(await next(), 1n);
     await expectHealthy(1);
     await engine.run(`${OLD_BACK_UP.replaceAll('NAME', name)}; mv old-backup/*.snap seq.snap`);

@@ -22,6 +22,8 @@ const SIGUSR2_BIT = 1n << 11n;
 let site: Site;
 let image: Image;
 const containers: Container[] = [];
+const [, CREATE] = /exec SERVICE (seqctl cluster create[^`]*)/.exec(readFileSync('deploy/README.md', 'utf8'))!;
+const COMPOSE_CREATE = `${CREATE} --yes`;
 
 describe('the image, built by buildah and run without a container engine', function () {
   this.timeout(10 * UNTIL_LIMIT_MS);
@@ -51,10 +53,11 @@ describe('the image, built by buildah and run without a container engine', funct
 
   it('serves as the manual says, is unhealthy while frozen, and repeats no number after a stop or a kill', async () => {
     let node = serve();
+    await create(node);
     expectSeq(await next(1), 1n);
     for (const program of ['seqctl', image.Entrypoint.join(' ')])
       expect(node.exec(`${program} version`)).to.include(VERSION);
-    await eventually('it is healthy', () => node.exec(fromManual(/docker exec seqsvr (.*)/)));
+    await eventually('it is healthy', () => node.exec('seqctl cluster status'));
     checkHealth(node);
     node.signal('SIGTERM');
     expect(await exitOf(node)).to.equal(0);
@@ -78,6 +81,12 @@ describe('the image, built by buildah and run without a container engine', funct
     }
   });
 
+  it('serves without a command as the service of a CI job', async () => {
+    const [, words = ''] = /command: \[(serve.*)\]/.exec(readFileSync('clients/README.md', 'utf8'))!;
+    start({ number: 1, command: words.replaceAll("'", '').split(', '), binds: [] });
+    expectSeq(await next(1), 1n);
+  });
+
   it('ends if it is stopped while it loads its modules', async () => {
     const node = serve();
     await eventually('the program has begun', () => {
@@ -90,6 +99,7 @@ describe('the image, built by buildah and run without a container engine', funct
 
   it('restores a snapshot onto its own volume', async () => {
     const node = serve();
+    await create(node);
     await next(1);
     node.exec(`seqctl ${fromManual(/ seqsvr (snapshot schedule .*)/).replace('/backup', '/tmp')}`);
     const file = node.exec('find /tmp -name *.snap');
@@ -108,6 +118,7 @@ describe('the image, built by buildah and run without a container engine', funct
   for (const folder of ['deploy/compose/single', 'deploy/compose/small']) {
     it(`listens on every published port of ${folder}, and serves one counter through every node`, async () => {
       const nodes = composeUp(folder);
+      await create(containers[0]!, COMPOSE_CREATE);
       for (const [at, [name, { ports }]] of servicesOf(folder).entries()) {
         expectSeq(await next(at + 1), BigInt(at + 1));
         for (const port of ports) site.run(`bash -c ': </dev/tcp/10.0.0.${at + 1}/${port.split(':').at(-1)}'`);
@@ -118,6 +129,7 @@ describe('the image, built by buildah and run without a container engine', funct
 
   it("serves again soon after three nodes were killed and returned with each other's addresses", async () => {
     composeUp('deploy/compose/small');
+    await create(containers[0]!, COMPOSE_CREATE);
     await eventually('all are ready', () => containers.map((node) => checkHealth(node, '/readyz')));
     const last = await next(1);
     await killAll();
@@ -130,6 +142,7 @@ describe('the image, built by buildah and run without a container engine', funct
 
   it('forms the cluster of six containers, in which hand-over.mjs transfers leadership', async () => {
     const nodes = composeUp('deploy/compose');
+    await create(nodes.get('store-1')!, COMPOSE_CREATE);
     const seqctl = (line: string): string => nodes.get('alloc-1')!.exec(`seqctl --endpoints ${line}`);
     for (const [name, node] of nodes) await eventually(`${name} is ready`, () => checkHealth(node, '/readyz'));
     for (const node of nodes.values()) checkHealth(node);
@@ -147,6 +160,10 @@ describe('the image, built by buildah and run without a container engine', funct
 function serve(options: Partial<ContainerOptions> = {}): Container {
   const command = fromManual(/docker run .* seqsvr (serve .*)/).split(/ +/);
   return start({ number: 1, command, binds: [`${volume('data')}:${DATA}`], ...options });
+}
+
+function create(node: Container, command = fromManual(/docker exec -it seqsvr (.*)/)): Promise<unknown> {
+  return eventually('the cluster is created', () => node.exec(command));
 }
 
 function fromManual(pattern: RegExp): string {

@@ -25,10 +25,15 @@ export function scriptOf(heading: string, pages = PAGES): string {
   return scriptsOf(heading, pages)[0]!;
 }
 
-/** Every block below a heading. */
+/** Every block below a heading. `--yes` stands in for the operator who confirms a new cluster. */
 export function scriptsOf(heading: string, pages = PAGES): string[] {
   const blocks = blocksOf(sectionOf(heading, pages));
-  return blocks.map(({ text }) => text.replaceAll('\\\n', '').replaceAll('VERSION', VERSION));
+  return blocks.map(({ text }) =>
+    text
+      .replaceAll('\\\n', '')
+      .replaceAll('VERSION', VERSION)
+      .replace(/ cluster create$/m, '$& --yes'),
+  );
 }
 
 /** The commands that the text below a heading quotes. */

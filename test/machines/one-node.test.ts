@@ -207,6 +207,7 @@ describe('a node that another user started by hand', function () {
   it('is adopted only once it has stopped, and grows without TLS from bundles written in advance', async () => {
     run(`tar -xzf ${RELEASE}.tgz; scp ${RELEASE}.tgz 10.0.0.1:; ssh 10.0.0.1 tar -xzf ${RELEASE}.tgz`);
     machine(1).run(`systemd-run --unit by-hand "$PWD/${RELEASE}/bin/seqsvr" serve --data /var/lib/seqsvr`);
+    machine(1).run(`${RELEASE}/bin/seqctl cluster create --yes`);
     expect(machine(1).run(`${RELEASE}/bin/seqctl seq next 42 --timeout 1m`)).to.equal('1');
     const [readId, init, copy, install] = commandsOf(GROW);
     run(`${init!.replace('CLUSTER', JSON.parse(run(readId!)).clusterId).replace('--tls', '--insecure')}; ${copy}`);

@@ -81,8 +81,11 @@ describe('three machines in their second year', function () {
 
   it('leave an address to another cluster', async () => {
     await site.boot(1);
+    const admin = 'staging/tls/admin';
     run(`seqctl init --out staging --tls --release ${RELEASE}.tgz --hosts 10.0.0.1
-      scp -r staging/hosts/10.0.0.1 10.0.0.1:; ssh -t 10.0.0.1 sudo sh 10.0.0.1/install.sh`);
+      scp -r staging/hosts/10.0.0.1 10.0.0.1:; ssh -t 10.0.0.1 sudo sh 10.0.0.1/install.sh
+      seqctl cluster create --yes --endpoints 10.0.0.1:7071 \
+        --ca ${admin}/ca.crt --cert ${admin}/admin.crt --key ${admin}/admin.key`);
     await expectBackup(1);
   });
 

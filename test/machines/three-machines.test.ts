@@ -160,7 +160,7 @@ for (const security of ['--tls', '--insecure'])
     it('are named by the status', async () => {
       const swap = (command: string): string =>
         command.replace(/(?<= 10\.0\.0\.)[23](?=:| sudo)/, (number) => (number === '2' ? '3' : '2'));
-      run(commandsOf('Create a cluster').slice(0, -2).map(swap).join('\n').replace('--tls', security));
+      run(commandsOf('Create a cluster').slice(0, -3).map(swap).join('\n').replace('--tls', security));
       await eventually('it reports both', () =>
         expect(run('! seqctl cluster status 2>&1'))
           .to.include('expected store-2 at 10.0.0.2:7071, found store-3')

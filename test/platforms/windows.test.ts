@@ -30,6 +30,7 @@ describe('Node for Windows under Wine, in a path with spaces and accented letter
 
   async function whileServing<Value>(act: () => Promise<Value>): Promise<Value> {
     const node = serve();
+    await ask('cluster create --yes');
     await node.prints('processReady');
     const value = await act();
     await node.pressCtrlC();

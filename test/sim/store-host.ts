@@ -186,7 +186,11 @@ export class StoreHost {
         knownLevel: isFoundedByOlder && this.isFirstRun ? OLDEST_LEVEL : NEWEST_LEVEL,
         levelNotes: { file: this.#levelNotes, notes: await this.#levelNotes.read() },
         build: BUILD,
-        makeArbiter: (node) => arbiterRole(node, { clock: process.clock, onFatal }),
+        makeArbiter: (node) => {
+          // The simulated operator creates a cluster on any empty stores, also by mistake.
+          node.permitCreation();
+          return arbiterRole(node, { clock: process.clock, onFatal });
+        },
         clock: process.clock,
         wire: simWire(process, this.#net, this.#listeners, this),
         random,

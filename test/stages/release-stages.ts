@@ -50,6 +50,7 @@ const LIVE: Stage = {
   waiting: waiting(liveJob, {
     'mark-rules': [8, 0.8],
     'empty-disk': [4, 0.8],
+    creation: [1.5, 0.8],
     restore: [3, 1],
     certificates: [2, 0.7],
     'reused-addresses': [1.5, 1],

@@ -2,6 +2,7 @@
 # It survives the loss of a container, but not of the machine.
 #
 #   docker compose -f deploy/compose/small/docker-compose.yml up -d --build
+#   docker compose -f deploy/compose/small/docker-compose.yml exec node-1 seqctl cluster create   # the first time only
 #   docker compose -f deploy/compose/small/docker-compose.yml exec node-1 seqctl cluster status
 #   curl -X POST localhost:7080/v1/uids/42:next
 #

@@ -29,7 +29,6 @@ store:
   # running release, or else from `replicas`. `helm template` cannot see the release: set it there before you scale.
   initialReplicas: 0
   # The ordinals of initial stores that have lost their volume. They wait for `seqctl member replace`.
-  # A listed store never bootstraps, so also list 0 for a restore, and when a cluster of one store grows.
   join: []
   # Starts the store pods without a store, for a restore or a forced recovery. Also suspends the backups.
   maintenance: false

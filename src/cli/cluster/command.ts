@@ -43,6 +43,7 @@ import type { StoreFinder } from '../../admin/store-finder.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { WATCH_OPTIONS, watching } from '../connect/watch.js';
 import { clusterCanStop } from './can-stop.js';
+import { clusterCreate, CREATE_WAIT_DEFAULT } from './create.js';
 import { clusterJump, parseJump } from './jump.js';
 
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
@@ -54,6 +55,18 @@ export const clusterCommand = defineNoun({
   examples: { '$0 cluster status -o json': 'Print cluster status as JSON' },
   seeAlso: ['endpoint status', 'member list', 'alloc list', 'arbiter status'],
   commands: [
+    defineCommand({
+      usage: 'create',
+      summary: `Create a cluster on empty stores, which wait for this (default --timeout ${CREATE_WAIT_DEFAULT})`,
+      options: { yes: YES, 'dry-run': DRY_RUN },
+      isChange: () => true,
+      examples: { '$0 cluster create': 'Run this once, by hand, after the first start; every counter starts at 1' },
+      run: (args, streams) =>
+        clusterCreate(
+          { ...parseConnection(args, CREATE_WAIT_DEFAULT), isConfirmed: args.yes, isDryRun: args['dry-run'] },
+          streams,
+        ),
+    }),
     defineCommand({
       usage: 'status',
       summary: 'Show cluster health and the state of each node',

@@ -18,6 +18,7 @@ import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/pl
 import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
 import { type Inspection, leaderAmong } from '../../admin/cluster-health.js';
+import { createCluster } from '../cluster/create.js';
 import { DEFAULT_PORT } from '../connect/connection.js';
 import { inspectCluster } from '../../admin/inspection.js';
 import { type Output } from '../print/output.js';
@@ -175,7 +176,7 @@ async function runCluster(
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
   const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {
-    await superviseUntilShutdown({ supervisor, playground, ports, clock, pidFile, data, output }, () =>
+    await superviseUntilShutdown({ supervisor, playground, ports, stores, clock, pidFile, data, output }, () =>
       readyText({
         supervisor,
         ports,
@@ -210,6 +211,8 @@ interface DevCluster {
   readonly supervisor: Supervisor;
   readonly playground: Playground;
   readonly ports: Readonly<Record<string, number>>;
+  /** The addresses of the stores. */
+  readonly stores: readonly string[];
   readonly clock: Clock;
   readonly pidFile: PidFile;
   readonly data: DataDirWatch;
@@ -218,7 +221,7 @@ interface DevCluster {
 
 /** Starts the nodes, waits for a shutdown request, and stops them. A startup error is rethrown after they stop. */
 async function superviseUntilShutdown(
-  { supervisor, playground, ports, clock, pidFile, data, output }: DevCluster,
+  { supervisor, playground, ports, stores, clock, pidFile, data, output }: DevCluster,
   banner: () => string,
 ): Promise<void> {
   const startupAbort = new AbortController();
@@ -230,6 +233,8 @@ async function superviseUntilShutdown(
   const signals = listenForShutdown({ clock, onSecondSignal: forceExit });
   const startUp = async (): Promise<string> => {
     await supervisor.start('store');
+    const creation = { endpoints: stores, timeoutMs: SERVING_LIMIT_MS, skipsProbe: true };
+    await withSession(creation, (session) => createCluster(session, SERVING_LIMIT_MS));
     await supervisor.start('alloc');
     const allocs = supervisor
       .serving('alloc')

@@ -2,6 +2,7 @@ import { budgetOf, systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { NO_CLUSTER } from '../../model/no-cluster.js';
 import { storeFaultOf } from '../../model/store-health.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
@@ -320,6 +321,7 @@ function storeHealth(own: StoreStatus): { readonly health: Health; readonly reas
   const { quarantine, standing } = own;
   if (quarantine !== undefined) return { health: 'unavailable', reason: `quarantined: ${quarantine.reason}` };
   if (standing === 'removed') return { health: 'unavailable', reason: 'it was removed from the cluster' };
+  if (own.awaitsCreation === true) return { health: 'unavailable', reason: NO_CLUSTER };
   if (standing === 'joining') return { health: 'unavailable', reason: "it waits for 'seqctl member add'" };
   const fault = storeFaultOf({ own });
   return fault === undefined ? { health: 'healthy', reason: '' } : { health: 'degraded', reason: `it ${fault.text}` };

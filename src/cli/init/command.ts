@@ -281,7 +281,8 @@ function nextSteps(args: InitArgs, nodes: readonly InitFile[]): string[] {
     args.release === undefined
       ? `put each file on its machine, then ${byHand}`
       : `copy each directory in ${join(args.out, 'hosts')} to its machine, and run its install.sh there as root`;
-  return [...lines, start];
+  const create = "once all stores run, create the cluster with 'seqctl cluster create'";
+  return [...lines, start, ...(args.adopt === undefined ? [create] : [])];
 }
 
 /** Parses the flags that say which nodes there are. Throws INVALID_ARGUMENT. */

@@ -1,4 +1,7 @@
+import { mkdtempSync, rmSync } from 'node:fs';
 import { Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { invalid, show } from '../../base/errors.js';
 import { setUpHeap } from '../../daemon/heap.js';
 import { parseStopLimitMs } from '../../daemon/stop-limits.js';
@@ -12,10 +15,14 @@ const TEXT = { type: 'string', requiresArg: true } as const;
 /** `seqsvr serve` */
 export const serveCommand = defineNoun({
   options: {
-    data: { ...TEXT, demandOption: true, describe: 'Directory for the data', hasVariable: true },
+    data: { ...TEXT, describe: 'Directory for the data; required without --throwaway', hasVariable: true },
+    throwaway: {
+      type: 'boolean',
+      describe: 'For tests: create a new cluster at every start, in a temporary directory that the stop deletes',
+    },
     'require-data': {
       type: 'boolean',
-      describe: 'Fail if the directory is empty or missing, instead of creating a new cluster',
+      describe: 'Fail if the directory holds no cluster, instead of waiting for `cluster create`',
       hasVariable: true,
     },
     'jump-rate': {
@@ -27,7 +34,8 @@ export const serveCommand = defineNoun({
     port: {
       ...TEXT,
       default: String(DEFAULT_PORT),
-      describe: 'gRPC port; +1, +11 and +21 are used on loopback (0 picks and prints free ports)',
+      describe:
+        'gRPC port; +1, +11 and +21 are used on loopback (0, for tests, prints free ports and creates a cluster)',
       hasVariable: true,
     },
     'redis-port': { ...TEXT, describe: 'Redis protocol port (default --port + 8)', hasVariable: true },
@@ -53,9 +61,10 @@ export const serveCommand = defineNoun({
   examples: {
     '$0 serve --data ./data': `Serve this machine at 127.0.0.1:${DEFAULT_PORT}`,
     '$0 serve --data /var/lib/seqsvr --host 0.0.0.0 --insecure': 'Serve a trusted network without TLS',
+    '$0 serve --throwaway --host 0.0.0.0 --insecure': 'Run as a service of a CI job',
   },
-  seeAlso: ['seq next', 'start'],
-  async run(args, { output }) {
+  seeAlso: ['cluster create', 'seq next', 'start'],
+  async run(args, { output, terminal }) {
     const stopLimitMs = args.stopTimeout === undefined ? undefined : parseStopLimitMs(args.stopTimeout);
     const tls = { ca: args.tlsCa, cert: args.tlsCert, key: args.tlsKey, tokens: args.tlsTokens };
     const insecure = parseSwitch('SEQSVR_INSECURE', args.insecure);
@@ -63,7 +72,11 @@ export const serveCommand = defineNoun({
     const redisIgnoreExpire = parseSwitch('SEQSVR_REDIS_IGNORE_EXPIRE', args.redisIgnoreExpire);
     const port = parseInteger('--port', args.port);
     const jumpRate = parseInteger('--jump-rate', args.jumpRate);
-    const flags = { ...args, port, jumpRate, insecure, requireData, redisIgnoreExpire, tls };
+    const isThrowaway = args.throwaway === true;
+    if (isThrowaway === (args.data !== undefined))
+      throw invalid(`give either --data DIR (SEQSVR_DATA) or --throwaway, got ${isThrowaway ? 'both' : 'neither'}`);
+    const data = args.data ?? temporaryFolder();
+    const flags = { ...args, data, isThrowaway, port, jumpRate, insecure, requireData, redisIgnoreExpire, tls };
     const stopRequest = args.stopOnStdinClose ? stdinClosed() : undefined;
     // Set the V8 flags BEFORE the modules of the node are loaded.
     setUpHeap();
@@ -71,9 +84,19 @@ export const serveCommand = defineNoun({
     const picksPort = [port, args.redisPort, args.adminPort, args.httpPort].map(Number).includes(0);
     const onReady = picksPort ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
     const { serve } = await import('../../daemon/start.js');
-    return serve({ ...config, onReady }, { logLevel: args.logLevel, stopLimitMs, stopRequest });
+    // With --stop-on-stdin-close, stdin is taken.
+    const canAsk = terminal.isInteractive && stopRequest === undefined;
+    const askToCreate = canAsk ? (await import('./question.js')).askToCreate : undefined;
+    return serve({ ...config, onReady, askToCreate }, { logLevel: args.logLevel, stopLimitMs, stopRequest });
   },
 });
+
+function temporaryFolder(): string {
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-throwaway-'));
+  // Windows cannot delete the files of an open database, so there the system's cleanup gets them.
+  if (process.platform !== 'win32') process.once('exit', () => rmSync(folder, { recursive: true, force: true }));
+  return folder;
+}
 
 /**
  * Resolves with a reason to stop. The kernel closes the pipe however its writer ends, and wrappers such as npx pass it

@@ -12,7 +12,7 @@ import type { SingleNodeConfig } from '../../daemon/single-node.js';
 import { requireTls } from '../../daemon/tls-files.js';
 import { isDialable, isLoopback } from '../../model/address.js';
 import { JUMP_RATE_MAX } from '../../model/jump.js';
-import { findIdentity, readIdentityFile, wasUsed } from '../../store/storage/data-dir.js';
+import { findIdentity, wasUsed } from '../../store/storage/data-dir.js';
 import { parseInteger } from '../connect/connection.js';
 import { checkDataDir, makeFolder, withPathErrors } from '../dev/data-dir.js';
 import { CONSOLE_OFFSET, HTTP_PROXY_OFFSET, REDIS_OFFSET } from '../dev/layout.js';
@@ -35,7 +35,9 @@ export interface ServeFlags {
   readonly httpPort?: string | undefined;
   readonly redisIgnoreExpire?: boolean;
   readonly insecure: boolean;
-  /** Refuses to create a cluster. */
+  /** `data` is a new temporary directory. */
+  readonly isThrowaway?: boolean;
+  /** Refuses a directory without a cluster. */
   readonly requireData: boolean;
   /** Numbers per second, in [0, JUMP_RATE_MAX]. */
   readonly jumpRate: number;
@@ -53,12 +55,9 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
   const gateway = gatewayOf(flags, publicPorts);
   requireTls(gateway.tls);
   const folder = checkDataDir(flags.data, 'serve');
-  const isNew = await isNewStore(join(folder, STORE));
-  if (isNew && flags.requireData)
-    throw new RefusedError(
-      `${folder} holds no cluster, and --require-data (SEQSVR_REQUIRE_DATA) forbids creating one; ` +
-        `check the path and its volume, ${RESTORE_ADVICE}, or omit the flag for the first start`,
-    );
+  const refusal = flags.requireData ? noDataError(folder) : undefined;
+  // This check creates no files. Only the store can tell whether a used directory holds a cluster.
+  if (refusal !== undefined && !(await wasUsed(join(folder, STORE)))) throw refusal;
   withPathErrors(flags.data, () => makeFolder(folder), 'serve');
   const cluster = await clusterIdIn(folder);
   const ports = await loopbackPortsOf(publicPorts);
@@ -76,7 +75,8 @@ export async function singleNodeConfig(flags: ServeFlags): Promise<SingleNodeCon
     standbys: [ALLOC],
   });
   const alloc = configOf('alloc', { ...node(ALLOC), listen: allocAddress, stores: [address] });
-  return { gateway, store, alloc, isNew };
+  const isForTests = flags.isThrowaway === true || flags.port === 0;
+  return { gateway, store, alloc, whenEmpty: refusal ?? (isForTests ? 'create' : 'wait') };
 }
 
 function publicPortsOf({ port, redisPort, adminPort, httpPort }: ServeFlags): PublicPorts {
@@ -127,10 +127,11 @@ function configOf<Role extends NodeRole>(role: Role, settings: object): SingleNo
   return parseConfig(JSON.stringify({ role, ...settings }), 'serve') as SingleNodeConfig[Role];
 }
 
-/** A store whose first start was interrupted is created again. One with damaged data is quarantined instead. */
-async function isNewStore(dataDir: string): Promise<boolean> {
-  if ((await findIdentity(dataDir)) === undefined) return !(await wasUsed(dataDir));
-  return (await readIdentityFile(dataDir))?.state === 'creating';
+function noDataError(folder: string): RefusedError {
+  return new RefusedError(
+    `${folder} holds no cluster, and --require-data (SEQSVR_REQUIRE_DATA) forbids creating one; ` +
+      `check the path and its volume, ${RESTORE_ADVICE}, or omit the flag for the first start`,
+  );
 }
 
 async function clusterIdIn(folder: string): Promise<string> {

@@ -20,7 +20,7 @@ import { NO_VERSION } from '../../model/version.js';
 import { sourceOfCall, holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
-import { AdminServiceService } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { AdminServiceService, type CreateClusterResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
 import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
@@ -64,13 +64,19 @@ const NAMES: Locator<Target> = {
   },
 };
 
+/** A store at its loopback address. */
+interface LocalStore extends Redirect {
+  readonly clusterId: string;
+  readonly createCluster: () => Promise<CreateClusterResponse>;
+}
+
 export interface GrpcGatewayOptions extends BudgetHost, StartObstacle {
   /** `host:port` to listen on. */
   readonly address: string;
   /** The address in the routing tables. Defaults to the bound one. */
   readonly advertise?: string | undefined;
-  /** The store of `serve`, at its loopback address. No call is forwarded to it. */
-  readonly localStore?: Redirect & { readonly clusterId: string };
+  /** The store of `serve`. No call is forwarded to it but the one that creates its cluster. */
+  readonly localStore?: LocalStore;
   /** The token of that address. Set only with TLS, which gives it to administrators alone. */
   readonly localToken?: string | undefined;
   readonly wire: Transport;
@@ -195,7 +201,7 @@ export class GrpcGateway implements Gateway {
       this.#health.service(handlers),
       ...(localStore === undefined
         ? []
-        : [storeRedirect(localStore, handlers), localService({ ...localStore, token: localToken }, handlers)]),
+        : [localStoreService(localStore, handlers), localService({ ...localStore, token: localToken }, handlers)]),
     ];
   }
 
@@ -320,10 +326,14 @@ export class GrpcGateway implements Gateway {
 }
 
 /** Refuses GetStatus with the address of the store, which seqctl then dials itself. */
-function storeRedirect(redirect: Redirect, handlers: Handlers): Service {
+function localStoreService({ id, address, createCluster }: LocalStore, handlers: Handlers): Service {
+  const redirect = { id, address };
   const message = `this port serves only counters; inside its machine or container, use ${redirect.address}`;
   const getStatus = handlers.unary(() => Promise.reject(new SeqError('NOT_LEADER', message, { redirect })));
-  return { definition: { getStatus: AdminServiceService.getStatus }, implementation: { getStatus } };
+  return {
+    definition: { getStatus: AdminServiceService.getStatus, createCluster: AdminServiceService.createCluster },
+    implementation: { getStatus, createCluster: handlers.unary(createCluster) },
+  };
 }
 
 /** The codecs deliver an id as bytes. Decoding ill-formed UTF-8 leniently would make two ids one. */

@@ -77,6 +77,7 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...rows('seqsvr.v1.AdminService', STATUS, ['GetStatus']),
   ...rows('seqsvr.v1.AdminService', READ, ['ListMembers']),
   ...rows('seqsvr.v1.AdminService', CHANGE, [
+    'CreateCluster',
     'AddMember',
     'PromoteMember',
     'RemoveMember',

@@ -15,6 +15,8 @@ import {
   type AgreeToJumpRequest,
   type AgreeToJumpResponse,
   type AllocMember,
+  type CreateClusterRequest,
+  type CreateClusterResponse,
   type DisarmAlarmsRequest,
   type DisarmAlarmsResponse,
   type GetStatusRequest,
@@ -70,6 +72,7 @@ export interface AdministeredNode extends StatusNode, CopiedNode {
   readonly members: MembershipAdmin;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs' | 'raise' | 'hold'>;
   readonly age: Pick<AgeGuard, 'waitingJump' | 'agree'>;
+  createCluster(): Promise<CreateClusterResponse>;
   /** Transfers leadership to `name` or the most caught-up active voter. Resolves once another node leads. */
   transferLeader(name: string | undefined): Promise<{ readonly name: string }>;
 }
@@ -96,6 +99,9 @@ export function storeAdminService(parts: AdminParts): Service {
     definition: AdminServiceService,
     implementation: {
       getStatus: handlers.unary<GetStatusRequest, GetStatusResponse>(() => parts.status()),
+      createCluster: handlers.unary<CreateClusterRequest, CreateClusterResponse>((_request, context) =>
+        bounded('the creation of the cluster', context, node.createCluster()),
+      ),
       listMembers: handlers.unary<ListMembersRequest, ListMembersResponse>(async ({ confirm }, context) => {
         if (confirm) await bounded('the confirmation of the leader', context, node.confirmLeadership());
         return membersOf(node);
@@ -288,6 +294,7 @@ export interface StatusNode {
   readonly isRemoved: boolean;
   /** Whether this node is the leader and its arbiter is running. */
   readonly isLeading?: boolean;
+  readonly awaitsCreation?: boolean;
 }
 
 export interface StatusParts {
@@ -400,6 +407,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     }),
     members: members.map(memberToWire),
     quarantine: undefined,
+    ...(node.awaitsCreation === true && { awaitsCreation: true }),
     standing: node.isRemoved ? 'removed' : (own?.role ?? 'joining'),
     // Prefer the committed addresses, because others dial those.
     peerAddress: own?.peerAddress ?? peerAdvertise,

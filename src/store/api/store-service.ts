@@ -6,6 +6,7 @@ import { splitAddress } from '../../model/address.js';
 import { OLDEST_LEVEL, tooOldError } from '../../model/cluster-level.js';
 import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
+import { NO_CLUSTER } from '../../model/no-cluster.js';
 import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
 import { TableHistory } from '../../model/routing-delta.js';
 import { isNewer } from '../../model/version.js';
@@ -137,7 +138,7 @@ export function storeRouteService(node: StoreNode, handlers: Handlers): Service 
     const isUnconfirmed = strict === true && !(await isConfirmedLeader(node));
     const table = node.state.table();
     if (table === undefined)
-      throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', {
+      throw new SeqError('UNAVAILABLE', node.awaitsCreation ? NO_CLUSTER : 'the cluster is not initialised yet', {
         definite: true,
         retryAfterMs: STARTING_RETRY_AFTER_MS,
       });
@@ -460,7 +461,7 @@ function requireCurrent(node: StoreNode, caller: Caller): void {
 function clusterOf(node: StoreNode): Cluster {
   const { cluster } = node.state;
   if (cluster === undefined)
-    throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', {
+    throw new SeqError('UNAVAILABLE', node.awaitsCreation ? NO_CLUSTER : 'the cluster is not initialised yet', {
       definite: true,
       retryAfterMs: STARTING_RETRY_AFTER_MS,
     });

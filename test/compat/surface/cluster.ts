@@ -1,9 +1,10 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { join } from 'node:path';
-import { NodeProcess } from '../../harness/cluster/node-process.js';
+import { NodeProcess, PROGRAM } from '../../harness/cluster/node-process.js';
 import { freeBasePort, freePorts } from '../../harness/ports.js';
-import type { Seqctl } from '../../harness/releases/seqctl.js';
+import { projectRoot } from '../../harness/project-root.js';
+import { Seqctl } from '../../harness/releases/seqctl.js';
 
 const HOST = '127.0.0.1';
 /** From a store's port for clients to its port for other stores, as the released `init` lays them out. */
@@ -89,7 +90,14 @@ export async function startCluster(folder: string, options: ClusterOptions): Pro
   const programs = new Map([...STORES, ALLOC].map((name) => [name, program]));
   await writeGateway(out, { seqctl, ports: gateway, endpoint: alloc.grpc });
   programs.set(GATEWAY, gatewayProgram);
-  return { stores: admin.map((port) => portOf(port)), alloc, gateway, stop: await start(folder, programs) };
+  const tls = ['ca.crt', 'admin.crt', 'admin.key'].map((file) => join(out, 'tls', 'admin', file));
+  const create = async (): Promise<unknown> =>
+    (await Seqctl.of(projectRoot)).ok(
+      `cluster create --yes --ca ${tls[0]} --cert ${tls[1]} --key ${tls[2]}`,
+      listen.map((port) => `${HOST}:${port}`).join(),
+    );
+  const stop = await start(folder, programs, program === PROGRAM ? create : undefined);
+  return { stores: admin.map((port) => portOf(port)), alloc, gateway, stop };
 }
 
 export function addressOf({ host, port }: Port): string {
@@ -145,7 +153,11 @@ async function writeGateway(
   writeFileSync(`${own}.yaml`, JSON.stringify(config));
 }
 
-async function start(folder: string, programs: ReadonlyMap<string, string>): Promise<Cluster['stop']> {
+async function start(
+  folder: string,
+  programs: ReadonlyMap<string, string>,
+  create?: () => Promise<unknown>,
+): Promise<Cluster['stop']> {
   const logFolder = join(folder, 'logs');
   mkdirSync(logFolder);
   const nodes = [...programs].map(
@@ -156,7 +168,7 @@ async function start(folder: string, programs: ReadonlyMap<string, string>): Pro
     await Promise.all(nodes.filter(({ isRunning }) => isRunning).map((node) => node.stop('SIGKILL')));
   };
   try {
-    await Promise.all(nodes.map((node) => node.start()));
+    await Promise.all([...nodes.map((node) => node.start()), create?.()]);
     return stop;
   } catch (error) {
     await stop();

@@ -21,6 +21,7 @@ import { feedCalls } from './service-calls.js';
 
 const NAMES = [
   'getStatus',
+  'createCluster',
   'listMembers',
   'addMember',
   'promoteMember',

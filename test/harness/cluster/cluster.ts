@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parse as parseYaml } from 'yaml';
 import { systemClock } from '../../../src/base/clock.js';
+import { refusalOf, SeqError } from '../../../src/base/errors.js';
 import type { SectionId } from '../../../src/model/ids.js';
 import { RoutingIndex, type RoutingTable } from '../../../src/model/routing.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
@@ -18,6 +19,7 @@ import type { ProxyRoute } from '../network/proxy.js';
 import { pause, until } from '../until.js';
 
 const ASK_LIMIT_MS = 1_000;
+const CREATE_EVERY_MS = 50;
 const LEADER_LIMIT_MS = 20_000;
 const SERVING_LIMIT_MS = 60_000;
 const LOG_LINES_SHOWN = 40;
@@ -96,6 +98,7 @@ export class TestCluster {
   readonly #isSmall: boolean;
   readonly #hasTls: boolean;
   #founders: readonly object[] = [];
+  #isCreationBegun = false;
 
   private constructor(options: ClusterOptions) {
     if (options.tls && !options.small) fail('the option tls needs the option small');
@@ -288,12 +291,47 @@ export class TestCluster {
 
   /** Starts every node that is not running, and waits until the whole cluster serves. */
   async startAll(): Promise<void> {
-    await Promise.all([...this.#nodes.values()].filter(({ isRunning }) => !isRunning).map((node) => node.start()));
+    await Promise.all(
+      [...this.#nodes.values()].filter(({ isRunning }) => !isRunning).map(({ name }) => this.start(name)),
+    );
     await this.untilServing();
   }
 
+  /** Until the cluster has existed once, this also creates it as soon as all its stores run. */
   start(name: string): Promise<void> {
-    return this.#node(name).start();
+    const started = this.#node(name).start();
+    if (!this.#isCreationBegun) void this.#createOnce();
+    return started;
+  }
+
+  /** Creates the cluster again, on stores whose directories a test has emptied. */
+  async create(): Promise<void> {
+    await until('the cluster exists', SERVING_LIMIT_MS, async () => (await this.#tryCreate()) || undefined);
+  }
+
+  async #createOnce(): Promise<void> {
+    this.#isCreationBegun = true;
+    while (!(await this.#tryCreate())) {
+      await pause(CREATE_EVERY_MS);
+      if (this.#running().length > 0) continue;
+      this.#isCreationBegun = false;
+      return;
+    }
+  }
+
+  /** Resolves to true if the cluster exists. A released store lacks the call, and creates its cluster by itself. */
+  async #tryCreate(): Promise<boolean> {
+    for (const name of this.storeNames.filter((store) => this.isRunning(store))) {
+      const status = await this.storeStatus(name).catch(() => undefined);
+      if (status?.routingVersion !== undefined) return true;
+      if (status?.raftRole !== 'leader') continue;
+      const channel = this.#pool.to(this.addressOf(name));
+      const reply = await channel
+        .call(AdminServiceService.createCluster, {}, { timeoutMs: ASK_LIMIT_MS })
+        .catch(refusalOf);
+      if (!(reply instanceof SeqError)) return true;
+    }
+    return false;
   }
 
   /** Kills the node with SIGKILL, and resolves once the process has exited. */
@@ -461,7 +499,8 @@ export class TestCluster {
       const [host, port] = cluster.addressOf('alloc-1').split(':');
       for (let worker = 1; worker <= options.workers; worker += 1)
         cluster.#addresses.set(`alloc-1-${worker}`, `${host}:${Number(port) + worker - 1}`);
-      await Promise.all([...cluster.#nodes.values()].map((node) => node.start()));
+      await Promise.all([...cluster.#nodes.keys()].map((name) => cluster.start(name)));
+      await cluster.create();
       await until('every section has an owner', SERVING_LIMIT_MS, async () => {
         const { unassignedCount } = await cluster.storeStatus(await cluster.leader());
         return unassignedCount === 0 || undefined;
@@ -479,7 +518,8 @@ export class TestCluster {
     const cluster = new TestCluster({ ...options, allocs: 0 });
     try {
       await cluster.#layOut(options);
-      await Promise.all([...cluster.#nodes.values()].map((node) => node.start()));
+      await Promise.all([...cluster.#nodes.keys()].map((name) => cluster.start(name)));
+      await cluster.create();
       await cluster.leader();
       return cluster;
     } catch (error) {

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { freeDevPort, freePorts } from '../ports.js';
 import { until } from '../until.js';
 import { PROGRAM } from './node-process.js';
@@ -107,6 +108,9 @@ export async function startAdminNode(folder: string): Promise<{ readonly admin: 
   writeFileSync(config, JSON.stringify({ ...settings, adminListen: admin, members: [member] }));
   const child = run(PROGRAM, ['start', '--config', config]);
   await untilSaid(child, 'leaderReady');
+  await promisify(execFile)(process.execPath, [PROGRAM, 'cluster', 'create', '--yes', '--endpoints', `${listen}`], {
+    env: ownEnvironment(),
+  });
   return { admin: admin ?? '', stop: () => child.stop() };
 }
 

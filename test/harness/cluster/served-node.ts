@@ -1,4 +1,5 @@
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFile, spawn } from 'node:child_process';
+import { dirname } from 'node:path';
 import { freeBasePort } from '../ports.js';
 import { until } from '../until.js';
 import { PROGRAM } from './node-process.js';
@@ -17,6 +18,8 @@ export interface ServedOptions {
   readonly prefix?: readonly string[];
   /** The main.js of a release, instead of this build's. */
   readonly program?: string;
+  /** Leaves a `serve` on an empty directory waiting. By default, its cluster is created as an operator would. */
+  readonly staysEmpty?: boolean;
 }
 
 /** A server command without a terminal or a supervisor, as a container or a service manager runs it. */
@@ -26,12 +29,27 @@ export class ServedNode {
   stdout = '';
   stderr = '';
 
-  constructor(args: readonly string[], { env = {}, prefix = [], program = PROGRAM }: ServedOptions = {}) {
+  constructor(args: readonly string[], { env = {}, prefix = [], program = PROGRAM, staysEmpty }: ServedOptions = {}) {
     const [command = '', ...rest] = [...prefix, process.execPath, program, ...args];
     this.#child = spawn(command, rest, { stdio: ['ignore', 'pipe', 'pipe'], env: { ...process.env, ...env } });
     this.#child.stdout?.setEncoding('utf8').on('data', (text: string) => (this.stdout += text));
     this.#child.stderr?.setEncoding('utf8').on('data', (text: string) => (this.stderr += text));
     this.#child.once('close', (code, signal) => (this.#end = code ?? signal ?? undefined));
+    if (args[0] === 'serve' && !staysEmpty) this.#createWhenAsked([...prefix, process.execPath, program]);
+  }
+
+  #createWhenAsked([command = '', ...words]: readonly string[]): void {
+    const onLog = (): void => {
+      const line = /^.*"event":"noCluster".*\n/m.exec(this.stderr)?.[0];
+      if (line === undefined) return;
+      this.#child.stderr?.off('data', onLog);
+      const { address, dataDir } = JSON.parse(line.slice(line.indexOf('{'))) as { address: string; dataDir: string };
+      const args = [...words, 'cluster', 'create', '--yes', '--endpoints', address];
+      const env = { ...process.env, SEQSVR_DATA: dirname(dataDir) };
+      const seqctl = execFile(command, args, { env }, (error) => (this.stderr += error ? `${error.message}\n` : ''));
+      this.#child.once('close', () => seqctl.kill('SIGKILL'));
+    };
+    this.#child.stderr?.on('data', onLog);
   }
 
   get pid(): number {

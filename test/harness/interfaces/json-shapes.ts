@@ -301,6 +301,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     nodes: [{ name: 'text', role: 'text', version: 'text' }],
     silent: ['text'],
   },
+  ClusterCreation: { clusterId: 'text', isCreated: 'boolean' },
   ClusterLevel: {
     level: 'number',
     reachable: 'number',

@@ -28,6 +28,7 @@ import { freePorts } from '../../harness/ports.js';
 import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
 import { eventually } from '../../harness/until.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { creating } from '../../harness/fixtures/creating.js';
 
 /** A context whose log remembers where the admin port is. */
 class TestContext implements ProcessContext {
@@ -125,7 +126,7 @@ describe('a node with an admin port', () => {
       [storePeerPort = 0] = await freePorts(1);
       store = await serveStore(
         { ...storeConfig(join(folder, 'data')), peerListen: `127.0.0.1:${storePeerPort}` },
-        storeContext,
+        creating(storeContext),
       );
       alloc = await serveAlloc(allocConfig(store.address), allocContext);
       const channel = new GrpcChannel({ address: alloc.address, clock });

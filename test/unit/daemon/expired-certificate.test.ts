@@ -18,6 +18,7 @@ import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import { createLog } from '../../../src/telemetry/log.js';
 import { ca, DAY_MS, leaf, nowMs, today } from '../../harness/fixtures/certificates.js';
 import { freePorts } from '../../harness/ports.js';
+import { creating } from '../../harness/fixtures/creating.js';
 
 describe("gRPC health on a node's own port", function () {
   this.timeout(30_000);
@@ -49,7 +50,7 @@ describe("gRPC health on a node's own port", function () {
       const [address, peerAddress, listen] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
       const members = [{ id: 1, name: 'store', address, peerAddress }];
       const store = { nodeId: 1, dataDir: join(folder, 'data'), listen: address, peerListen: peerAddress, members };
-      running.push(await serveStore((await configOf('store', store)) as StoreConfig, context));
+      running.push(await serveStore((await configOf('store', store)) as StoreConfig, creating(context)));
       running.push(await serveAlloc((await configOf('alloc', { listen, stores: [address] })) as AllocConfig, context));
 
       const identity = new TlsIdentity({ ca: ca.cert, ...(await leaf({ role: 'client', name: 'probe' })) });

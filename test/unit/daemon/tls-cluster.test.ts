@@ -27,6 +27,7 @@ import type { Log } from '../../../src/telemetry/log.js';
 import { freePorts } from '../../harness/ports.js';
 import { startGateway } from '../gateway/role.js';
 import { errorOf } from '../rpc/fixture.js';
+import { creating } from '../../harness/fixtures/creating.js';
 
 const validity = { fromMs: Date.now() - 60_000, toMs: Date.now() + 30 * 86_400_000 };
 const roots = {
@@ -111,7 +112,7 @@ describe('a cluster with TLS', function () {
       `stores: ['127.0.0.1:${stores[0]}']\nadminListen: '127.0.0.1:${adminPort}'\n`;
     const more = `httpListen: '127.0.0.1:${httpPort}'\nlimits: {operationsPerSecond: 20}\n`;
     const configs = await Promise.all([1, 2, 3].map((id) => store(id)));
-    running.push(...(await Promise.all(configs.map((config) => serveStore(config, context)))));
+    running.push(...(await Promise.all(configs.map((config) => serveStore(config, creating(context))))));
     const alloc = parseConfig(
       `${text}${more}tls:\n${await files('a1', await leaf('alloc', 'a1'), roots.callers, '  ')}`,
       'alloc.yaml',

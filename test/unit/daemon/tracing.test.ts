@@ -26,6 +26,7 @@ import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { freePorts } from '../../harness/ports.js';
 import { projectRoot } from '../../harness/project-root.js';
+import { creating } from '../../harness/fixtures/creating.js';
 
 const UID = 123_456_789n;
 const SPANS_LIMIT_MS = 20_000;
@@ -81,7 +82,7 @@ describe('tracing spans', function () {
       `geometry: {firstUid: ${UID}, lastUid: ${UID + 99n}, uidsPerSection: 10}\n` +
         'lease: 3s\nelection: 100ms\nheartbeat: 20ms\nraiseBy: 1000',
     ];
-    running.push(await serveStore(parseConfig(lines.join('\n'), 'store.yaml') as StoreConfig, context));
+    running.push(await serveStore(parseConfig(lines.join('\n'), 'store.yaml') as StoreConfig, creating(context)));
     const allocText = `role: alloc\nname: a1\nlisten: '127.0.0.1:${alloc}'\nstores: ['127.0.0.1:${store}']\n`;
     running.unshift(await serveAlloc(parseConfig(allocText, 'alloc.yaml') as AllocConfig, context));
     client = await SeqClient.connect({ endpoints: [`127.0.0.1:${alloc}`], timeoutMs: 15_000 });

@@ -31,6 +31,12 @@ describe('bootstrapper', () => {
   });
 
   function bootstrapper(change: Partial<BootstrapperOptions> = {}): Bootstrapper {
+    const permitted = waiting(change);
+    permitted.permitCreation();
+    return permitted;
+  }
+
+  function waiting(change: Partial<BootstrapperOptions> = {}): Bootstrapper {
     return new Bootstrapper({
       identity: { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: uuidOf(1) },
       members: MEMBERS,
@@ -40,11 +46,14 @@ describe('bootstrapper', () => {
       state: () => store.state,
       identityOf: (id) => (id === 1 || heard.has(id) ? { ...memberOf(id), nodeUuid: uuidOf(id) } : undefined),
       isActive: () => true,
+      isConnected: (id) => heard.has(id),
+      requireReadyLeader: () => undefined,
+      hasCommands: () => false,
       knownLevelOf: () => 3,
       confState: () => ({ ...EMPTY_CONF_STATE, voters: [1, 2, 3] }),
       propose: async (command) => {
         proposed.push(command);
-        store.run(command);
+        return { result: store.run(command) };
       },
       observe: (event) => told.push(event),
       onFatal: (error) => fatal.push(error),
@@ -94,6 +103,33 @@ describe('bootstrapper', () => {
     expect(store.state.audit.map(({ kind }) => kind)).not.to.include('setPolicy');
     bootstrapper({ standbys: ['a'] }).proposeFirstPolicy();
     expect(proposed).to.deep.equal([]);
+  });
+
+  it('creates no cluster until it is asked, and then only once', async () => {
+    heard.add(2).add(3);
+    const members = waiting();
+    members.reconcile();
+    expect([proposed, members.awaitsCreation]).to.deep.equal([[], true]);
+    expect([await members.create(), await members.create(), members.awaitsCreation]).to.deep.equal([
+      true,
+      false,
+      false,
+    ]);
+    expect(proposed.map(({ type }) => type)).to.deep.equal(['init']);
+  });
+
+  it('refuses to create while a member is disconnected, and keeps no permission for later', async () => {
+    heard.add(2).add(3);
+    const members = waiting({ isConnected: (id) => id !== 3 });
+    expect(await members.create().catch(String)).to.include(`waiting for ${memberOf(3).name}`);
+    members.reconcile();
+    expect(proposed).to.deep.equal([]);
+  });
+
+  it('does not call a store empty if its log has unapplied commands, or if it waits to join', async () => {
+    const joining = waiting({ identity: { clusterId: CLUSTER_ID, nodeId: 70_000, nodeUuid: uuidOf(1) } });
+    expect([waiting({ hasCommands: () => true }).awaitsCreation, joining.awaitsCreation]).to.deep.equal([false, false]);
+    expect(await joining.create().catch(String)).to.include('join: true');
   });
 
   it('does not bootstrap until every member has been heard from', async () => {

@@ -55,7 +55,10 @@ describe('StoreServer', () => {
       heartbeatMs: 20,
       electionMinMs: 60,
       build: { version: 'test', pid: 1 },
-      makeArbiter: (node) => arbiterRole(node, { clock: systemClock, onFatal: (error) => fatal.push(error) }),
+      makeArbiter: (node) => {
+        node.permitCreation();
+        return arbiterRole(node, { clock: systemClock, onFatal: (error) => fatal.push(error) });
+      },
       clock: systemClock,
       random: systemRandom,
       observe: () => undefined,
@@ -184,6 +187,7 @@ describe('StoreServer', () => {
     const stopped: string[] = [];
     const server = await start({
       makeArbiter: (node) => {
+        node.permitCreation();
         const role = arbiterRole(node, { clock: systemClock, onFatal: (error) => fatal.push(error) });
         const arbiter = role.authority;
         const stop = arbiter.stop.bind(arbiter);

@@ -1,5 +1,6 @@
 # A cluster for kind or minikube. It uses a locally built image and little memory, and fits on one machine.
 #   kubectl apply -k deploy/k8s/overlays/dev
+#   kubectl -n seqsvr exec -it deployment/seqctl -- seqctl cluster create   # the first time only
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr

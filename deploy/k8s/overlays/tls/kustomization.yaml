@@ -1,6 +1,6 @@
 # Enables TLS on every port, mounts the Secrets from secrets.sh and probes over HTTPS.
 # Run `kubectl apply -k deploy/k8s/overlays/tls`, then secrets.sh, and follow its instructions.
-# Pods wait for their Secrets.
+# Pods wait for their Secrets, and a new cluster for `seqctl cluster create`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr

@@ -27,12 +27,12 @@ describe('singleNodeConfig with --require-data', () => {
       expect(readdirSync(root, { recursive: true })).to.deep.equal(before);
     });
 
-  it('accepts a store only once its creation is complete', async () => {
+  it('leaves it to the store to refuse a used directory without a cluster', async () => {
     const identity = { clusterId: 'a'.repeat(32), nodeId: 1, random: systemRandom };
-    const store = await openDataDir(join(root, 'data/store-1'), identity);
-    expect(await outcome()).to.be.instanceOf(RefusedError);
-    await store.ready();
-    expect(await outcome()).to.include({ isNew: false });
+    await openDataDir(join(root, 'data/store-1'), identity);
+    expect(await outcome())
+      .to.have.property('whenEmpty')
+      .instanceOf(RefusedError);
   });
 });
 
@@ -69,9 +69,9 @@ describe('singleNodeConfig', () => {
   ] as const)
     it(`rejects ${JSON.stringify(flags)}`, async () => expect(await configOf(flags).catch(String)).to.include(message));
 
-  it('creates a cluster beside a backup folder only if that holds no snapshot', async () => {
+  it('starts empty beside a backup folder only if that holds no snapshot', async () => {
     mkdirSync(join(data, 'backup'));
-    expect(await configOf()).to.include({ isNew: true });
+    expect(await configOf()).to.include({ whenEmpty: 'wait' });
     writeFileSync(join(data, 'backup/old.snap'), '');
     expect(await configOf().catch(String)).to.include('it is not empty');
   });

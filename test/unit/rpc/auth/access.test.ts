@@ -123,6 +123,7 @@ describe('access rules', () => {
           'RaiseWriteTimeout',
           'HoldLevel',
           'AgreeToJump',
+          'CreateCluster',
           'RaiseLevel',
         ])
         .sort(),

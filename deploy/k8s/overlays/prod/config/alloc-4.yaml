@@ -7,5 +7,7 @@ stores: ['store-0.store:7071', 'store-1.store:7071', 'store-2.store:7071']
 dataDir: /var/lib/seqsvr/data
 httpListen: 0.0.0.0:7080
 adminListen: 0.0.0.0:7072
-# Only the network policies protect these ports.
-insecure: true
+tls:
+  ca: /etc/seqsvr-tls/ca.crt
+  cert: /etc/seqsvr-tls/alloc-4.crt
+  key: /etc/seqsvr-tls/alloc-4.key

@@ -23,6 +23,16 @@ import {
 import { Geometry, Version } from "./common.js";
 import { LeaseTerms } from "./store.js";
 
+export interface CreateClusterRequest {
+}
+
+export interface CreateClusterResponse {
+  /** The cluster id, 32 hex digits. */
+  clusterId: string;
+  /** False if the cluster existed before this call. */
+  isCreated: boolean;
+}
+
 export interface GetStatusRequest {
 }
 
@@ -310,6 +320,10 @@ export interface StoreStatus {
    */
   diskWaitMs?:
     | bigint
+    | undefined;
+  /** True if its directory holds no cluster, so that it waits for CreateCluster. Absent: it does not. */
+  awaitsCreation?:
+    | boolean
     | undefined;
   /** Leader only: set while it does not serve, because an administrator must agree to a jump. */
   waitingJump?: WaitingJump | undefined;
@@ -644,6 +658,98 @@ export interface SectionUse {
   /** The committed max_seq, as last seen by the owner. */
   maxSeq: bigint;
 }
+
+function createBaseCreateClusterRequest(): CreateClusterRequest {
+  return {};
+}
+
+export const CreateClusterRequest: MessageFns<CreateClusterRequest> = {
+  encode(_: CreateClusterRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CreateClusterRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCreateClusterRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCreateClusterResponse(): CreateClusterResponse {
+  return { clusterId: "", isCreated: false };
+}
+
+export const CreateClusterResponse: MessageFns<CreateClusterResponse> = {
+  encode(message: CreateClusterResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.clusterId !== "") {
+      writer.uint32(10).string(message.clusterId);
+    }
+    if (message.isCreated !== false) {
+      writer.uint32(16).bool(message.isCreated);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CreateClusterResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCreateClusterResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.clusterId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isCreated = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
 
 function createBaseGetStatusRequest(): GetStatusRequest {
   return {};
@@ -1785,6 +1891,7 @@ function createBaseStoreStatus(): StoreStatus {
     keySectionCount: undefined,
     expiredCount: undefined,
     diskWaitMs: undefined,
+    awaitsCreation: undefined,
     waitingJump: undefined,
   };
 }
@@ -1919,6 +2026,9 @@ export const StoreStatus: MessageFns<StoreStatus> = {
         throw new globalThis.Error("value provided for field message.diskWaitMs of type uint64 too large");
       }
       writer.uint32(264).uint64(message.diskWaitMs);
+    }
+    if (message.awaitsCreation !== undefined) {
+      writer.uint32(272).bool(message.awaitsCreation);
     }
     if (message.waitingJump !== undefined) {
       WaitingJump.encode(message.waitingJump, writer.uint32(322).fork()).join();
@@ -2201,6 +2311,14 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             }
 
             message.diskWaitMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 34: {
+            if (tag !== 272) {
+              break;
+            }
+
+            message.awaitsCreation = reader.bool();
             continue;
           }
           case 40: {
@@ -4733,6 +4851,21 @@ export const AdminServiceService = {
     responseSerialize: (value: GetStatusResponse): Buffer => Buffer.from(GetStatusResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetStatusResponse => GetStatusResponse.decode(value),
   },
+  /**
+   * Creates a cluster on stores with empty directories, which wait for this call. Every counter then starts at 1. It
+   * changes nothing if the cluster exists. Fails with UNAVAILABLE unless all initial members are connected. The main
+   * port of `seqsvr serve` serves it too.
+   */
+  createCluster: {
+    path: "/seqsvr.v1.AdminService/CreateCluster" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CreateClusterRequest): Buffer => Buffer.from(CreateClusterRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CreateClusterRequest => CreateClusterRequest.decode(value),
+    responseSerialize: (value: CreateClusterResponse): Buffer =>
+      Buffer.from(CreateClusterResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CreateClusterResponse => CreateClusterResponse.decode(value),
+  },
   /** Lists the StoreSvrs in this node's applied state. The leader adds their replication progress. */
   listMembers: {
     path: "/seqsvr.v1.AdminService/ListMembers" as const,
@@ -4911,6 +5044,12 @@ export const AdminServiceService = {
 export interface AdminServiceServer extends UntypedServiceImplementation {
   /** Returns this node's local view of itself and the cluster. Never waits for a quorum. */
   getStatus: handleUnaryCall<GetStatusRequest, GetStatusResponse>;
+  /**
+   * Creates a cluster on stores with empty directories, which wait for this call. Every counter then starts at 1. It
+   * changes nothing if the cluster exists. Fails with UNAVAILABLE unless all initial members are connected. The main
+   * port of `seqsvr serve` serves it too.
+   */
+  createCluster: handleUnaryCall<CreateClusterRequest, CreateClusterResponse>;
   /** Lists the StoreSvrs in this node's applied state. The leader adds their replication progress. */
   listMembers: handleUnaryCall<ListMembersRequest, ListMembersResponse>;
   /**
@@ -4982,6 +5121,26 @@ export interface AdminServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetStatusResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Creates a cluster on stores with empty directories, which wait for this call. Every counter then starts at 1. It
+   * changes nothing if the cluster exists. Fails with UNAVAILABLE unless all initial members are connected. The main
+   * port of `seqsvr serve` serves it too.
+   */
+  createCluster(
+    request: CreateClusterRequest,
+    callback: (error: ServiceError | null, response: CreateClusterResponse) => void,
+  ): ClientUnaryCall;
+  createCluster(
+    request: CreateClusterRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: CreateClusterResponse) => void,
+  ): ClientUnaryCall;
+  createCluster(
+    request: CreateClusterRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: CreateClusterResponse) => void,
   ): ClientUnaryCall;
   /** Lists the StoreSvrs in this node's applied state. The leader adds their replication progress. */
   listMembers(
