@@ -695,23 +695,6 @@ tests:
               runbook_url: docs/runbooks.md#seqsvrfilerefused
       - { alertname: SeqsvrFileRefused, eval_time: 45m, exp_alerts: [] }
 
-  # A sole founder's config is corrected half an hour after its cluster grew.
-  - interval: 1m
-    input_series:
-      - series: 'seqsvr_alarm_active{set="s", instance="store-1", kind="FOUNDER"}'
-        values: '0x10 1x30 0x5'
-    alert_rule_test:
-      - { alertname: SeqsvrSoleFounder, eval_time: 15m, exp_alerts: [] }
-      - alertname: SeqsvrSoleFounder
-        eval_time: 40m
-        exp_alerts:
-          - exp_labels: { severity: warning, set: s, instance: store-1, kind: FOUNDER }
-            exp_annotations:
-              summary: The config of store-1 can bootstrap a second cluster
-              description: If it starts with an empty disk, numbers repeat.
-              runbook_url: docs/runbooks.md#seqsvrsolefounder
-      - { alertname: SeqsvrSoleFounder, eval_time: 45m, exp_alerts: [] }
-
   # One write hangs.
   - interval: 1m
     input_series:

@@ -5,7 +5,7 @@ import { waitingJumpText } from '../model/jump.js';
 import type { RoutingTable } from '../model/routing.js';
 import { type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
-import { alarmsOf, versionToWire } from '../rpc/codec/model.js';
+import { versionToWire } from '../rpc/codec/model.js';
 import type { Alarm, AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../rpc/gen/seqsvr/v1/common.js';
 import { discoverStatus } from './discovery.js';
@@ -177,7 +177,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
   };
   const alarmCount = answers.reduce(
-    (sum, { status }) => sum + (status === undefined ? 0 : alarmsOf(status).length),
+    (sum, { status }) => sum + (status?.alarms.length ?? 0),
     gatewayAlarmsOf(answers).length,
   );
   const deleted = answers.flatMap(({ status }) =>

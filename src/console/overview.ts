@@ -6,7 +6,6 @@ import type { AlarmKind } from '../model/alarms.js';
 import { type Geometry, sectionCountOf } from '../model/geometry.js';
 import { type RoutingTable, type SectionRange, splitRanges } from '../model/routing.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
-import { alarmsOf } from '../rpc/codec/model.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import {
   type ClusterReport,
@@ -50,7 +49,6 @@ const ALARM_RUNBOOKS: Readonly<Record<string, string>> = {
   ORDER: 'SeqsvrSecondOwner',
   CERTIFICATE: 'SeqsvrFileRefused',
   TOKENS: 'SeqsvrFileRefused',
-  FOUNDER: 'SeqsvrSoleFounder',
 } satisfies Record<AlarmKind, string>;
 
 export interface ShownDecision {
@@ -578,7 +576,7 @@ function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus
 /** Returns one check for each kind of active alarm. */
 function alarmChecks({ answers }: Sample, { nodes }: ClusterReport, { atUnixMs }: Moment): OverviewCheck[] {
   const own = answers.flatMap(({ status }) =>
-    status === undefined ? [] : alarmsOf(status).map((alarm) => ({ name: status.name, ...alarm })),
+    status === undefined ? [] : status.alarms.map((alarm) => ({ name: status.name, ...alarm })),
   );
   const all = [...own, ...gatewayAlarmsOf(answers)];
   if (all.length === 0) {

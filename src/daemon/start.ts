@@ -1,4 +1,3 @@
-import { resolve } from 'node:path';
 import { assert } from '../base/assert.js';
 import { systemClock } from '../base/clock.js';
 import { invalid, omitStackTraces, SeqError } from '../base/errors.js';
@@ -70,7 +69,7 @@ export async function start(options: StartFlags): Promise<never> {
       return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
     if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
     if (config.role === 'gateway') return (await import('./gateway.js')).serveGateway(config, context);
-    return (await import('./store.js')).serveStore(config, { ...context, configFile: resolve(file) });
+    return (await import('./store.js')).serveStore(config, context);
   });
 }
 
@@ -103,7 +102,7 @@ async function startCombined(options: StartFlags): Promise<never> {
     const log = logOf(allocConfig);
     return serveCombined(
       {
-        store: (own) => serveStore(storeConfig, { ...own, configFile: store.file && resolve(store.file) }),
+        store: (own) => serveStore(storeConfig, own),
         alloc: (own) => serveAlloc(allocConfig, { ...own, log }),
         allocId: allocConfig.name,
       },

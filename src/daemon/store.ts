@@ -16,7 +16,6 @@ import { withAdmin } from './admin.js';
 import { DiskMonitor, storeAlarms } from './alarms.js';
 import { arbiterRole } from './arbiter.js';
 import { RefusedError, RESTORE_ADVICE } from './exit.js';
-import { type FounderWatch, watchFounder } from './founder-alarm.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { SyncProbe } from './sync-probe.js';
@@ -51,8 +50,6 @@ export const STORE_LEVELS = {
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
 export interface StoreContext extends ProcessContext, Pick<StoreServerOptions, 'prepare'> {
-  /** The absolute path of the store's config, if it has a file. */
-  readonly configFile?: string | undefined;
   /** Returns the name of the AllocSvr in this process, until it serves. */
   readonly startingAlloc?: () => string | undefined;
   /** Called once the data is loaded, BEFORE the store listens or dials. */
@@ -139,7 +136,6 @@ async function startStore(
   const arbiterLog = log.component('arbiter');
   const { alarms } = security;
   let disk: DiskMonitor | undefined;
-  let founder: FounderWatch | undefined;
   let probe: SyncProbe | undefined;
   const observe = observeAll(
     logEvent,
@@ -154,7 +150,6 @@ async function startStore(
     diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
     adminStatus: () => ({
       ...telemetry?.adminStatus(),
-      ...founder?.status(),
       ...security.expiryStatus(),
       tokens: security.tokenSummary(),
       startingAlloc: context.startingAlloc?.(),
@@ -200,10 +195,6 @@ async function startStore(
         ),
       ),
   });
-  const { node } = server;
-  const mustJoin = (): boolean =>
-    node.state.members.length > 1 || node.state.lineage.length > 0 || node.identity.nodeId !== config.nodeId;
-  founder = watchFounder({ config, file: context.configFile, mustJoin, alarms, clock });
   if (server.node.awaitsCreation)
     log.write('warn', 'noCluster', { dataDir: config.dataDir, address: server.address, advice: NO_CLUSTER });
   telemetry?.watch(server);
@@ -213,7 +204,6 @@ async function startStore(
     address: server.address,
     stop: () => {
       disk?.stop();
-      founder?.stop();
       probe?.stop();
       return server.stop();
     },

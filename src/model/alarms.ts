@@ -10,18 +10,8 @@ import { SeqError, show } from '../base/errors.js';
  * - CERTIFICATE: it could not connect anew with its TLS files. This one ends by itself when they are mended.
  * - TOKENS: its token file is invalid, so only its valid lines count, and it could not restart.
  *   This one ends likewise.
- * - FOUNDER: its config would bootstrap a second cluster on an empty disk. This one ends only with a corrected file.
  */
-export const ALARM_KINDS = [
-  'CORRUPT',
-  'DELETED',
-  'NOSPACE',
-  'CLOCK_JUMP',
-  'ORDER',
-  'CERTIFICATE',
-  'TOKENS',
-  'FOUNDER',
-] as const;
+export const ALARM_KINDS = ['CORRUPT', 'DELETED', 'NOSPACE', 'CLOCK_JUMP', 'ORDER', 'CERTIFICATE', 'TOKENS'] as const;
 export type AlarmKind = (typeof ALARM_KINDS)[number];
 
 export interface Alarm {
@@ -52,16 +42,6 @@ export class ActiveAlarms {
     for (const alarm of cleared) this.#alarms.delete(alarm.kind);
     return cleared;
   }
-}
-
-/** The step that keeps a store from bootstrapping. `file` is the path of its config on its own machine. */
-export function joinStep({ name, file }: { readonly name: string; readonly file: string }): string {
-  return (
-    `on an empty disk, ${name} could bootstrap a second cluster and repeat numbers: ` +
-    `run 'seqctl config join ${/\s/.test(file) ? `"${file}"` : file}' as root on its machine, ` +
-    "and 'seqctl config join DIR' where you keep its bundle or other copies " +
-    `(under Helm: helm upgrade RELEASE CHART --reuse-values --set 'store.join={0}'); no restart is needed`
-  );
 }
 
 /** Returns `undefined` for '', which selects all kinds. Throws INVALID_ARGUMENT for an unknown kind. */

@@ -10,6 +10,7 @@ export const CHECKS = [
   'transcript',
   'metrics',
   'events',
+  'protocol',
 ] as const;
 export type Check = (typeof CHECKS)[number];
 
@@ -53,6 +54,15 @@ export const BREAKS: readonly Break[] = [
   {
     step: 'run `seqctl cluster create`',
     findings: { start: ['serve logs noCluster'], events: ['process.clusterCreated is gone'] },
+  },
+  {
+    step: 'The alarm `FOUNDER` is gone',
+    findings: {
+      protocol: [
+        'Previously present field "12" with name "founder_alarm" on message "GetStatusResponse" was deleted.',
+        'Previously present field "13" with name "founding_file" on message "GetStatusResponse" was deleted.',
+      ],
+    },
   },
 ];
 

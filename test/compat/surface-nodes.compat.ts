@@ -173,7 +173,10 @@ describePreviousRelease('the monitoring and protocol interfaces of the released 
     const { status, stdout, stderr } = spawnSync(process.execPath, [tool, 'breaking', released.root], {
       encoding: 'utf8',
     });
-    expect(status, stdout + stderr).to.equal(0);
+    // Each line is FILE:LINE:COLUMN:MESSAGE.
+    const found = [...stdout.matchAll(/^\S+\.proto:\d+:\d+:(.*)$/gm)].map(([, message]) => message!);
+    expect(status === 0, stdout + stderr).to.equal(found.length === 0);
+    expectOnlyIntended('protocol', found);
   });
 });
 

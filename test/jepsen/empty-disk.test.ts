@@ -1,6 +1,5 @@
 import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { loadConfig } from '../../src/config/config.js';
 import { findIdentity } from '../../src/store/storage/data-dir.js';
 import { ServedNode } from '../harness/cluster/served-node.js';
 import { pause } from '../harness/until.js';
@@ -26,7 +25,7 @@ describe('a machine whose disk is emptied or recovered', function () {
     'a new cluster': [() => create(1, 2, 3)],
     'an adopted node': [adopt],
     'an adopted node grown to three': [adopt, () => grow(2, 3)],
-    'a sole founder grown to three': [() => create(1), growAndCorrect],
+    'a sole founder grown to three': [() => create(1), () => grow(2, 3)],
     'three machines grown to five': [() => create(1, 2, 3), () => grow(4, 5)],
     // The second restore uses the config that was updated for the first restore.
     'a restored cluster': [() => create(1), () => restore('a'.repeat(32)), () => restore('b'.repeat(32))],
@@ -97,25 +96,7 @@ describe('a machine whose disk is emptied or recovered', function () {
   }
 
   async function grow(...added: number[]): Promise<void> {
-    for (const machine of added) expect(await machines.add(machine)).not.to.include('config join');
-    expect(await alarms()).not.to.include('FOUNDER');
-  }
-
-  async function growAndCorrect(): Promise<void> {
-    expect(await alarms()).not.to.include('FOUNDER');
-    await machines.add(2);
-    const commands = (await machines.add(3)).match(/(?<='seqctl )config join [^']+/g) ?? [];
-    expect(commands).to.have.length(2);
-    expect(await alarms())
-      .to.include('FOUNDER')
-      .and.include(commands[0]);
-    await machines.seqctl('cluster can-stop store-1 --wait');
-    await machines.seqctl('cluster status');
-    for (const command of commands) await machines.offline(command.replace(/DIR$/, machines.path('nodes')));
-    expect(await alarms()).not.to.include('FOUNDER');
-    const corrected = loadConfig(machines.path('1/store.yaml'));
-    machines.install(1);
-    expect(loadConfig(machines.path('1/store.yaml')), 'the kept bundle').to.deep.equal(corrected);
+    for (const machine of added) await machines.add(machine);
   }
 
   async function restore(newId: string): Promise<void> {
@@ -145,9 +126,5 @@ describe('a machine whose disk is emptied or recovered', function () {
 
   async function clusterId(): Promise<string> {
     return (await findIdentity(machines.path('1/data/store-1')))!.clusterId;
-  }
-
-  async function alarms(): Promise<string> {
-    return (await machines.seqctl('alarm list')).out;
   }
 });

@@ -3,7 +3,6 @@ import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { alarmsOf } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { gatewayAlarmsOf, type NodeAnswer } from '../../admin/cluster-health.js';
 import { defineCommand, defineNoun } from '../command.js';
@@ -22,7 +21,7 @@ export const alarmCommand = defineNoun({
   commands: [
     defineCommand({
       usage: 'list',
-      summary: 'List the alarms of all nodes (exit code 4 if there are any except FOUNDER)',
+      summary: 'List the alarms of all nodes (exit code 4 if there are any)',
       options: WATCH_OPTIONS,
       examples: { '$0 alarm list': 'Show alarms such as CORRUPT, NOSPACE and CERTIFICATE with their causes' },
       epilogue: 'A node keeps one alarm of each kind until it restarts. Its log records every occurrence.',
@@ -73,7 +72,7 @@ const COLUMNS: readonly TableColumn<AlarmRow>[] = [
   { title: 'WHAT', cell: ({ what }) => what },
 ];
 
-/** `seqctl alarm list`. Exits with 4 for any alarm but FOUNDER, otherwise with 3 if a node did not respond. */
+/** `seqctl alarm list`. Exits with 4 for any alarm, otherwise with 3 if a node did not respond. */
 function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withNodes(args, (answers) => {
     const rows = answers.flatMap(({ status }) => (status === undefined ? [] : alarmRows(status)));
@@ -85,7 +84,7 @@ function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
       table: renderTable(COLUMNS, rows, args.output),
     });
     if (silent.length > 0) streams.output.talk(`no response from ${silent.join(', ')}; their alarms are unknown`);
-    if (rows.some(({ alarm }) => alarm !== 'FOUNDER')) return EXIT.unhealthy;
+    if (rows.length > 0) return EXIT.unhealthy;
     return silent.length > 0 ? EXIT.unreachable : EXIT.ok;
   });
 }
@@ -146,7 +145,7 @@ export function alarmRows(status: GetStatusResponse): AlarmRow[] {
     quarantine === undefined
       ? []
       : [{ node: status.name, alarm: 'CORRUPT', since, last: since, what: `quarantined: ${quarantine.reason}` }];
-  return [...quarantined, ...rowsOf(status.name, alarmsOf(status))];
+  return [...quarantined, ...rowsOf(status.name, status.alarms)];
 }
 
 function rowsOf(node: string, alarms: readonly Alarm[]): AlarmRow[] {

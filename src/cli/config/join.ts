@@ -6,7 +6,6 @@ import { invalid, messageOf } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { intendedRoleOf } from '../../config/config.js';
 import { EXIT } from '../../daemon/exit.js';
-import { joinStep } from '../../model/alarms.js';
 import { storeConfigOf } from '../init/joining-config.js';
 import { type Format, type Output, print } from '../print/output.js';
 
@@ -25,7 +24,7 @@ export async function joinOrWarn(store: { readonly name: string; readonly file: 
     if (await setJoin(store.file))
       to.talk(`${store.file} now has join: true, so it never bootstraps; run 'seqctl config join' on its copies`);
   } catch (error) {
-    to.talk(`warning: ${store.file} was not changed (${messageOf(error)}); ${joinStep(store)}`);
+    to.talk(`warning: ${store.file} was not changed (${messageOf(error)}); run 'seqctl config join ${store.file}'`);
   }
 }
 

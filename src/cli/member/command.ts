@@ -18,7 +18,7 @@ import { checkAdd, checkChange, checkUpdate } from './checks.js';
 import { memberConfig } from './config.js';
 import { memberReplace } from './replace.js';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from './rows.js';
-import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';
+import { reportStaleConfigs } from './stale-configs.js';
 import { fetchJoiningMember, type JoiningMember, type MemberArgs } from './target.js';
 import { print } from '../print/output.js';
 import { renderTable } from '../print/table.js';
@@ -293,7 +293,6 @@ export function memberAdd(
       const change = isAdded ? `nothing changes: ${name} is a member already` : addText(joining, args.isLearner);
       return printDryRun(streams, args, { command: 'member add', change });
     }
-    await reportSoleFounder(session, streams, before);
     if (!isAdded) {
       await session.change(
         (channel, options) => channel.call(Admin.addMember, request, options),
@@ -342,7 +341,6 @@ function memberRemove(
     const consequence = `this removes ${name} (id ${id}) for good: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-    await reportSoleFounder(session, streams, before);
     const isRemoved = (members: readonly StoreMember[]): boolean => members.every((member) => member.id !== id);
     await session.change((channel, options) => channel.call(Admin.removeMember, { name }, options), isRemoved);
     if (args.waits)

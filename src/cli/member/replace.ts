@@ -11,7 +11,7 @@ import { type ClusterSession, withSession } from '../connect/session.js';
 import { confirm, printDryRun, type Streams } from '../print/terminal.js';
 import { checkAdd } from './checks.js';
 import { printMember, promotionProgress } from './rows.js';
-import { reportSoleFounder, reportStaleConfigs } from './stale-configs.js';
+import { reportStaleConfigs } from './stale-configs.js';
 import { fetchJoiningMember, type JoiningMember, type MemberArgs, requireSameCluster, storeOf } from './target.js';
 import { parseTarget } from '../connect/connection.js';
 
@@ -49,7 +49,6 @@ export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<numb
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member replace', change: consequence });
     if (inProgress === undefined)
       await confirm({ consequence, word: old.name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-    await reportSoleFounder(session, streams, members);
     const joining = await prepare();
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     if (inProgress === undefined) {

@@ -1,31 +1,15 @@
 import { systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { joinStep } from '../../model/alarms.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { isJoiningMember } from '../../store/storage/data-dir.js';
 import type { NodeAnswer } from '../../admin/cluster-health.js';
 import { adminAddressOf, requestDebugPage, textOf } from '../connect/admin-client.js';
 import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
 import type { ConnectionArgs } from '../connect/connection.js';
-import { type ClusterSession, inspect } from '../connect/session.js';
+import { inspect } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 
 /** The time for finding the nodes whose config names a former member. */
 const SEARCH_LIMIT_MS = 2_000;
-
-/** Prints the step that corrects a sole founder's config. Call it BEFORE a change, which may end that store. */
-export async function reportSoleFounder(
-  { finder }: ClusterSession,
-  { output }: Streams,
-  members: readonly StoreMember[],
-): Promise<void> {
-  const initial = members.length === 1 ? members : members.filter(({ id }) => !isJoiningMember({ nodeId: id }));
-  const [founder] = initial;
-  if (founder === undefined || initial.length > 1) return;
-  // A store that is down cannot tell, and the step is harmless if it was taken already.
-  const file = (await finder.statusAt(founder.address))?.foundingFile ?? '/etc/seqsvr/store.yaml';
-  if (file !== '') output.talk(`warning: ${joinStep({ name: founder.name, file })}`);
-}
 
 /**
  * Lists the files that still name `address`. It asks the other members, because the endpoint may be the one that left.

@@ -30,12 +30,7 @@ import { parseSetMap, type SetMap } from '../../model/sets.js';
 import { checkWriteTimeout, type WriteTerms } from '../../model/stable.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import type { IncomingRange, WindowRange } from '../../model/window.js';
-import type {
-  Alarm as WireAlarm,
-  DisarmAlarmsRequest,
-  DisarmAlarmsResponse,
-  GetStatusResponse,
-} from '../gen/seqsvr/v1/admin.js';
+import type { Alarm as WireAlarm, DisarmAlarmsRequest, DisarmAlarmsResponse } from '../gen/seqsvr/v1/admin.js';
 import type * as common from '../gen/seqsvr/v1/common.js';
 import type * as log from '../gen/seqsvr/v1/log.js';
 import type * as store from '../gen/seqsvr/v1/store.js';
@@ -505,11 +500,6 @@ export function alarmsToWire(alarms: readonly Alarm[]): WireAlarm[] {
     sinceUnixMs: BigInt(Math.floor(sinceMs)),
     lastUnixMs: BigInt(Math.floor(lastMs)),
   }));
-}
-
-/** All alarms of a node, including the one that changes no exit code. */
-export function alarmsOf({ alarms, founderAlarm }: GetStatusResponse): readonly WireAlarm[] {
-  return founderAlarm === undefined ? alarms : [...alarms, founderAlarm];
 }
 
 /** Serves DisarmAlarms on any node. Throws INVALID_ARGUMENT for an unknown kind. */

@@ -170,7 +170,7 @@ describe('program', () => {
       ['store', 'recover', '--force-new-cluster', '--config', 'deploy/config/alloc.yaml'],
       'only a store has data to recover',
     ],
-    [['cluster', 'foo'], "unknown command 'foo'; there are status"],
+    [['cluster', 'foo'], "unknown command 'foo'; there are create, status"],
     [['sqe', 'next', '42'], "unknown command 'sqe'; did you mean seq?"],
     [['seq', 'nxt', '42'], "unknown command 'nxt'; did you mean next?"],
     [['version', 'now'], 'Unknown argument: now'],
@@ -202,7 +202,7 @@ describe('program', () => {
     [['section', 'pin', 'all'], "sections must be ID or FIRST..LAST, whole numbers from 0, got 'all'"],
     [
       ['alarm', 'disarm', '--alarm', 'FIRE'],
-      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, FOUNDER, got 'FIRE'",
+      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
     ],
     [['seq', 'next', '42', '--timeout', '5'], "got '5'"],
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],

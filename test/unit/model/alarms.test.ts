@@ -27,7 +27,7 @@ describe('alarms', () => {
   it('parseAlarmKind accepts a known or empty name and throws for an unknown one', () => {
     expect([parseAlarmKind(''), parseAlarmKind('ORDER')]).to.deep.equal([undefined, 'ORDER']);
     expect(() => parseAlarmKind('FIRE')).to.throw(
-      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, FOUNDER, got 'FIRE'",
+      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
     );
   });
 });

@@ -550,15 +550,6 @@ groups:
           description: Once it expires, new connections fail and open ones are closed.
           runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
 
-      - alert: SeqsvrSoleFounder
-        expr: seqsvr_alarm_active{kind="FOUNDER"} == 1
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: 'The config of {{ $labels.instance }} can bootstrap a second cluster'
-          description: If it starts with an empty disk, numbers repeat.
-          runbook_url: docs/runbooks.md#seqsvrsolefounder
-
       - alert: SeqsvrFileRefused
         expr: seqsvr_alarm_active{kind=~"CERTIFICATE|TOKENS"} == 1
         for: 1m

@@ -8,11 +8,7 @@ import { parseLayout } from '../../../../src/cli/init/command.js';
 import { configJoin, joinOrWarn } from '../../../../src/cli/config/join.js';
 import { initFiles } from '../../../../src/cli/init/configs.js';
 import { loadConfig, parseConfig } from '../../../../src/config/config.js';
-import { DISK_CHECK_EVERY_MS } from '../../../../src/daemon/alarms.js';
-import { watchFounder } from '../../../../src/daemon/founder-alarm.js';
-import { ActiveAlarms } from '../../../../src/model/alarms.js';
 import { expectMode, symlinkOrSkip } from '../../../harness/platform.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const OPTIONS = { ...parseLayout({ hosts: '::1' }), clusterId: '01'.repeat(16), dataRoot: '/data', insecure: false };
 const [STORE = '', ALLOC = ''] = initFiles(OPTIONS).map(({ text }) => text);
@@ -69,22 +65,5 @@ describe('config join', () => {
   it('is not needed for an adopted node', () => {
     const [store] = initFiles({ ...OPTIONS, adopt: OPTIONS.clusterId });
     expect(parseConfig(store!.text, file)).to.include({ join: true });
-  });
-
-  it('ends the alarm FOUNDER, which older tools do not see, until the file is reverted', async () => {
-    const [alarms, clock] = [new ActiveAlarms(), new VirtualClock()];
-    let hasGrown = false;
-    const watch = watchFounder({ config: loadConfig(file), file, mustJoin: () => hasGrown, alarms, clock });
-    expect(watch.status()).to.include({ founderAlarm: undefined, foundingFile: file });
-    hasGrown = true;
-    clock.advance(DISK_CHECK_EVERY_MS);
-    expect(alarms.alarms.map(({ kind }) => kind)).to.deep.equal(['FOUNDER']);
-    expect(watch.status().alarms).to.deep.equal([]);
-    await run();
-    expect(watch.status()).to.include({ founderAlarm: undefined, foundingFile: '' });
-    for (const text of ['join: [', STORE]) {
-      writeFileSync(file, text);
-      expect(watch.status().founderAlarm?.what).to.include(`seqctl config join ${file}`);
-    }
   });
 });

@@ -69,14 +69,6 @@ export interface GetStatusResponse {
   vitals?:
     | NodeVitals
     | undefined;
-  /** The alarm FOUNDER, if active. It is not in `alarms`, where it would change the exit code of older tools. */
-  founderAlarm?:
-    | Alarm
-    | undefined;
-  /** StoreSvr: the path of its config if that bootstraps without other stores, or else empty. */
-  foundingFile?:
-    | string
-    | undefined;
   /** Absent if no certificate is about to expire. */
   expiring?:
     | ExpiringCertificates
@@ -194,7 +186,7 @@ export interface GatewayStatus {
 }
 
 export interface Alarm {
-  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS or FOUNDER. */
+  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE or TOKENS. */
   kind: string;
   /** A human-readable description of the latest occurrence. */
   what: string;
@@ -798,8 +790,6 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     knownLevel: undefined,
     adminAddress: undefined,
     vitals: undefined,
-    founderAlarm: undefined,
-    foundingFile: undefined,
     expiring: undefined,
     startingAlloc: undefined,
     unreachedOwner: undefined,
@@ -846,12 +836,6 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.vitals !== undefined) {
       NodeVitals.encode(message.vitals, writer.uint32(90).fork()).join();
-    }
-    if (message.founderAlarm !== undefined) {
-      Alarm.encode(message.founderAlarm, writer.uint32(98).fork()).join();
-    }
-    if (message.foundingFile !== undefined) {
-      writer.uint32(106).string(message.foundingFile);
     }
     if (message.expiring !== undefined) {
       ExpiringCertificates.encode(message.expiring, writer.uint32(114).fork()).join();
@@ -967,22 +951,6 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             }
 
             message.vitals = NodeVitals.decode(reader, reader.uint32());
-            continue;
-          }
-          case 12: {
-            if (tag !== 98) {
-              break;
-            }
-
-            message.founderAlarm = Alarm.decode(reader, reader.uint32());
-            continue;
-          }
-          case 13: {
-            if (tag !== 106) {
-              break;
-            }
-
-            message.foundingFile = reader.string();
             continue;
           }
           case 14: {
