@@ -45,7 +45,7 @@ export const BREAKS: readonly Break[] = [
   {
     step: 'expect a gap after a stop of over two minutes',
     findings: {
-      commands: [],
+      commands: [`serve: --jump-rate is no longer 'default: "10"'`],
       events: ['countersJumped', 'dataAgeDoubted', 'jumpRateExceeded', 'timeNotSaved'].map(
         (event) => `process.${event} is gone`,
       ),

@@ -70,6 +70,7 @@ describe('client/reading/reader', () => {
   afterEach(() => expectIdle(() => cluster.client.close(), cluster.client, cluster.clock));
 
   const known = (stable: bigint) => ({ seq: 9n, kind: RESULT_KIND.stable, stable, durationMs: 2_000 });
+  const unknown = (seq: number) => ({ seq: BigInt(seq), kind: RESULT_KIND.stableUnknown, durationMs: STRETCHED_MS });
   const stable = (options: { after: bigint; waitMs?: number; signal?: AbortSignal }) =>
     cluster.client.uid(1).stable(options);
 
@@ -109,7 +110,7 @@ describe('client/reading/reader', () => {
     });
 
     it('advances over time with waitMs 0, unaffected by the cursor of another reader', async () => {
-      cluster.answer = () => ({ seq: BigInt(cluster.ops.length * 60) });
+      cluster.answer = () => unknown(cluster.ops.length * 60);
       expect(await cluster.after(stable({ after: 50n, waitMs: 0 }))).to.equal(50n);
       expect(await cluster.after(stable({ after: 0n, waitMs: 0 }), STRETCHED_MS)).to.equal(0n);
       expect(await cluster.after(stable({ after: 0n, waitMs: 0 }))).to.equal(120n);
@@ -209,7 +210,7 @@ describe('client/reading/reader', () => {
 
     it('polls an owner that refuses the stream, and watches again once it accepts', async () => {
       cluster.hasWatch = false;
-      cluster.answer = () => ({ seq: BigInt(cluster.ops.length) });
+      cluster.answer = () => unknown(cluster.ops.length);
       const { ranges } = await follow(0n);
       await cluster.clock.elapse(STRETCHED_MS + POLL_EVERY_MS);
       expect(ranges).to.deep.equal(['0-1', '1-2']);
