@@ -26,7 +26,7 @@ export interface NodeIdentity extends ClusterIdentity {
   readonly linked: readonly SetEntry[];
 }
 
-/** Returns `undefined` for a table of release 0.1.0, which names no cluster. */
+/** Returns `undefined` for a table that names no cluster, such as one that a test has built. */
 export function identityOf({ clusterId, foundingId, formerClusterIds }: RoutingTable): ClusterIdentity | undefined {
   return clusterId === undefined ? undefined : { clusterId, foundingId, formerClusterIds };
 }

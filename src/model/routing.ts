@@ -42,7 +42,7 @@ export interface RoutingTable extends WriteTerms {
   readonly allocs: readonly AllocEndpoint[];
   readonly stores: readonly StoreEndpoint[];
   readonly runs: readonly SectionRange[];
-  /** 32 hex digits, or `undefined` if the table came from a store of release 0.1.0. */
+  /** 32 hex digits. Stores always set it, and only a table that a test has built may lack it. */
   readonly clusterId?: string | undefined;
   /** The clusters that this one was restored from, newest first. */
   readonly formerClusterIds?: readonly string[] | undefined;
