@@ -10,6 +10,7 @@ export const CHECKS = [
   'transcript',
   'metrics',
   'events',
+  'pages',
   'protocol',
 ] as const;
 export type Check = (typeof CHECKS)[number];
@@ -58,6 +59,10 @@ export const BREAKS: readonly Break[] = [
   {
     step: 'The alarm `FOUNDER` is gone',
     findings: {
+      metrics: ['the stores', 'an AllocSvr', 'a gateway'].map(
+        (role) => `${role}: gauge seqsvr_alarm_active{kind="FOUNDER"}`,
+      ),
+      pages: ['the stores: /debug/status.foundingFile was of type string, and is undefined'],
       protocol: [
         'Previously present field "12" with name "founder_alarm" on message "GetStatusResponse" was deleted.',
         'Previously present field "13" with name "founding_file" on message "GetStatusResponse" was deleted.',

@@ -137,6 +137,7 @@ describePreviousRelease('the monitoring and protocol interfaces of the released 
   });
 
   it('keeps every probe and debug page of the admin port, with its fields', async () => {
+    const lost: string[] = [];
     for (const { what, adminOf, pages: expected } of roles) {
       for (const port of adminOf(today)) {
         for (const path of ['/livez', '/readyz', '/readyz?verbose'])
@@ -147,9 +148,10 @@ describePreviousRelease('the monitoring and protocol interfaces of the released 
       expect(pages, what).to.include.members(expected);
       for (const path of pages) {
         const [before, now] = await Promise.all([old, today].map((nodes) => pageOf(adminOf(nodes), path)));
-        expect(lostKeys(before, now, path), what).to.deep.equal([]);
+        lost.push(...lostKeys(before, now, path).map((key) => `${what}: ${key}`));
       }
     }
+    expectOnlyIntended('pages', lost);
   });
 
   defineGatewayCases(() => ({ released, old, today }));
