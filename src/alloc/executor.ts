@@ -117,6 +117,7 @@ export class Executor {
           stable,
           latest,
           latestStableInMs,
+          recent: this.#stability.recentOf(operation.counter, latest, now),
           epoch,
           token: tokenOf(epoch, this.#stability.signalOf(operation.counter)),
         };

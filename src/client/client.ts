@@ -50,6 +50,7 @@ export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.js';
 export type { Feed, SyncOptions } from './feed/feed.js';
 export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest } from './feed/options.js';
 export type { Page } from './feed/paging.js';
+export { positionOf } from './feed/position.js';
 export { LateCommit } from './writing/late-commit.js';
 export type { Scope } from './writing/scope.js';
 export type { Begin, Work } from './writing/transaction.js';

@@ -9,6 +9,7 @@ import { StableTracker, track, type TrackSource, withTracked } from '../client/r
 import type { Subscriptions } from '../client/transport/watch.js';
 import { shortestMs } from '../model/lease.js';
 import type { Outcome, StabilityResult } from '../model/operation.js';
+import { recentAfter } from '../model/recent.js';
 import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
 
@@ -192,7 +193,9 @@ export class Watches {
     if (last === undefined) return;
     // The wait counts from the arrival, on the clock that has advanced least.
     const passedMs = Math.max(0, Math.floor(shortestMs(last.at, now)));
-    const answer = { ...last.answer, latestStableInMs: Math.max(0, last.answer.latestStableInMs - passedMs) };
+    const latestStableInMs = Math.max(0, last.answer.latestStableInMs - passedMs);
+    const recent = last.answer.recent && recentAfter(last.answer.recent, passedMs);
+    const answer = { ...last.answer, latestStableInMs, recent };
     for (const { after, onState } of listeners)
       onState(withTracked(answer, tracker, after <= answer.latest ? after : 0n));
   }

@@ -1,5 +1,6 @@
 import { invalid, SeqError } from '../base/errors.js';
 import { type Epoch, parseCount, parseFloor, type Seq, SEQ_MAX } from './ids.js';
+import type { RecentRange } from './recent.js';
 
 /** The most numbers that one `next` hands out. */
 export const RANGE_COUNT_MAX = 1_000_000;
@@ -212,6 +213,8 @@ export interface StabilityResult {
   readonly latest: bigint;
   /** When `latest` is stable by time alone, on any clock within the drift bound. 0 if it is stable now. */
   readonly latestStableInMs: number;
+  /** The recent numbers up to `latest`, in order. `undefined` if the node that answered cannot name them. */
+  readonly recent?: readonly RecentRange[] | undefined;
   /** An opaque uint64 above 0 that changes with every settle of the counter, and with its owner. */
   readonly token?: bigint | undefined;
   readonly epoch: Epoch;

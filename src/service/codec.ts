@@ -25,6 +25,7 @@ import {
   withRoutingTable,
 } from '../rpc/codec/seq-service.js';
 import type * as common from '../rpc/gen/seqsvr/v1/common.js';
+import { recentToWire } from '../rpc/codec/stability.js';
 import * as wire from '../rpc/gen/seqsvr/v1/seq.js';
 import { UIDS_PER_REQUEST_MAX } from '../rpc/limits.js';
 import { errorToDetail } from '../rpc/status.js';
@@ -232,11 +233,12 @@ export function encodeResult(result: Result, { routing, routingDelta }: RoutingU
         error: undefined,
       } satisfies wire.SettleResponse;
     case 'stability': {
-      const { stable, latest, latestStableInMs, token = 0n } = result;
+      const { stable, latest, latestStableInMs, token = 0n, recent } = result;
       return {
         stable,
         latest,
         latestStableInMs,
+        recent: recentToWire(recent),
         token,
         epoch,
         routing,

@@ -2,8 +2,9 @@ import { unreachable } from '../base/assert.js';
 import { type ErrorCode, ERRORS, SeqError } from '../base/errors.js';
 import { highOf, lowOf } from '../base/uint64.js';
 import type { Outcome, Result, StabilityResult } from '../model/operation.js';
+import { RECENT_RANGES_MAX } from '../model/recent.js';
 import type { Version } from '../model/version.js';
-import { encodeOpsReply, MESSAGE_SCRATCH, type OperationError, RESULT_KIND } from '../rpc/codec/exchange.js';
+import { encodeOpsReply, MESSAGE_SCRATCH, type OperationError, RECENT_VALUES, RESULT_KIND, type ResultDetails } from '../rpc/codec/exchange.js';
 import { ColumnBuffer } from '../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX } from '../rpc/limits.js';
 import { errorToDetail } from '../rpc/status.js';
@@ -18,6 +19,7 @@ const INDEXES = new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX });
 const INDEX_WORDS = INDEXES.words;
 const SEQS = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
 const SEQ_WORDS = SEQS.words;
+const RECENTS = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX * RECENT_RANGES_MAX * RECENT_VALUES });
 const EPOCHS = new Float64Array(OPS_PER_FRAME_MAX);
 
 /** Builds a reply from answers added in index order and omits redundant columns. All frames reuse one instance. */
@@ -28,10 +30,14 @@ export class ReplyBuilder {
     durationsMs: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
     stables: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
     tokens: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
+    recentEnds: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
   };
   /** While this is false, #details holds only zeros. Plain answers therefore need not write to it. */
   #hasDetails = false;
   #hasTokens = false;
+  #recentCount = 0;
+  /** Whether the answers name their recent numbers. A gateway may have some from an owner that cannot. */
+  #namesRecent: boolean | undefined;
   /** Failed operations since the process started, by code. */
   readonly failedCounts: Record<ErrorCode, number> = { ...NO_FAILURES };
   #answerCount = 0;
@@ -51,6 +57,8 @@ export class ReplyBuilder {
       for (const column of Object.values(this.#details)) column.words.fill(0, 0, 2 * this.#answerCount);
     this.#hasDetails = false;
     this.#hasTokens = false;
+    this.#recentCount = 0;
+    this.#namesRecent = undefined;
     this.#answerCount = 0;
     if (this.#inexact.length > 0) this.#inexact = [];
     if (this.#errors.length === 0) return;
@@ -129,9 +137,8 @@ export class ReplyBuilder {
         epoch: epoch ?? 0,
         epochs: epoch === undefined ? this.#epochColumn() : undefined,
         seqs: SEQS,
-        details: this.#hasDetails
-          ? { ...this.#details, tokens: this.#hasTokens ? this.#details.tokens : undefined }
-          : undefined,
+        details: this.#hasDetails ? this.#usedDetails() : undefined,
+        recentCount: this.#recentCount,
         inexact: this.#inexact,
         errors: this.#errors,
         routing: route.routing,
@@ -145,18 +152,35 @@ export class ReplyBuilder {
     this.addNumber(index, lowOf(seq), highOf(seq), epoch);
   }
 
+  #usedDetails(): ResultDetails<ColumnBuffer> {
+    const { kinds, durationsMs, stables, tokens, recentEnds } = this.#details;
+    const details = { kinds, durationsMs, stables, tokens: this.#hasTokens ? tokens : undefined };
+    if (this.#namesRecent !== true) return details;
+    // Only the answers with ranges have written their ends.
+    const { words } = recentEnds;
+    for (let at = 1; at < this.#answerCount; at++) words[at] = Math.max(words[at] ?? 0, words[at - 1] ?? 0);
+    return { ...details, recentEnds, recents: RECENTS };
+  }
+
   /** Sets the details of the answer that is added next. */
   #putDetails(kind: number, durationMs: number, stability?: StabilityResult): void {
-    const { kinds, durationsMs, stables, tokens } = this.#details;
+    const { kinds, durationsMs, stables, tokens, recentEnds } = this.#details;
     const at = this.#answerCount;
     this.#hasDetails = true;
     kinds.put(at, kind);
     durationsMs.put(at, durationMs);
     if (stability === undefined) return;
-    const { stable = 0n, token = 0n } = stability;
+    const { stable = 0n, token = 0n, recent } = stability;
     stables.put(at, lowOf(stable), highOf(stable));
     tokens.put(at, lowOf(token), highOf(token));
     this.#hasTokens ||= token > 0n;
+    this.#namesRecent = (this.#namesRecent ?? true) && recent !== undefined;
+    for (const { first, last, leftMs } of recent ?? []) {
+      RECENTS.put(this.#recentCount++, lowOf(first), highOf(first));
+      RECENTS.put(this.#recentCount++, lowOf(last), highOf(last));
+      RECENTS.put(this.#recentCount++, leftMs);
+    }
+    recentEnds.put(at, this.#recentCount);
   }
 
   /** Errors with the same message are interchangeable, because a message names the value, the rule and the section. */

@@ -3,6 +3,7 @@ import { refusalOf, SeqError } from '../../base/errors.js';
 import { parseAfter, type StabilityResult } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
+import { failedEvent, recentToWire } from '../../rpc/codec/stability.js';
 import type { Undecoded } from '../../rpc/codec/seq-service.js';
 import type {
   WatchCountersRequest,
@@ -218,7 +219,7 @@ export class WatchStream {
 
   #report(
     watch: StreamWatch,
-    { stable, latest, latestStableInMs, epoch, token = 0n }: StabilityResult,
+    { stable, latest, latestStableInMs, recent, epoch, token = 0n }: StabilityResult,
     nowMs: number,
   ): void {
     const { node, watchers } = this.#options;
@@ -242,6 +243,7 @@ export class WatchStream {
       stable,
       latest,
       latestStableInMs: latestStableInMs + spreadMs,
+      recent: recentToWire(recent),
       token: watch.isEarly && !isWithheld ? token : 0n,
       epoch: BigInt(epoch),
       error: undefined,
@@ -251,7 +253,7 @@ export class WatchStream {
   #fail(watchId: number, error: SeqError): void {
     this.#remove(watchId);
     const detail = errorToDetail(error, this.#options.node.table?.version);
-    this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, token: 0n, epoch: 0n, error: detail });
+    this.#emit(failedEvent(watchId, detail));
   }
 
   #remove(id: number): void {

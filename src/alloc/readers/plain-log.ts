@@ -167,6 +167,6 @@ export class PlainLog {
   }
 }
 
-function chainOf(section: SectionId, slot: Slot): number {
+export function chainOf(section: SectionId, slot: Slot): number {
   return (Math.imul(section, SECTION_STRIDE) + slot) & CHAIN_MASK;
 }

@@ -3,10 +3,12 @@ import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
 import { longestMs } from '../../model/lease.js';
 import type { Reserved, Settled, SettleVerdict, StabilityResult } from '../../model/operation.js';
+import type { RecentRange } from '../../model/recent.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation } from '../types.js';
 import { type KnownReservation, type Overdue, OverdueLog } from './overdue-log.js';
 import { PlainLog, SECTION_STRIDE } from './plain-log.js';
+import { RecentNumbers, type SectionRecent } from './recent-numbers.js';
 import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
 import type { CallSource } from '../../base/caller.js';
@@ -44,6 +46,11 @@ export const STABILITY_LIMITS = {
    * limits the counters with plain numbers that handoffs bring.
    */
   plainMax: 2 ** 20,
+  /**
+   * Entries for recent reservations, at 32 bytes each. A counter takes one for each eighth of the write timeout in which
+   * it is written. Above the limit, all numbers of some counters count as recent.
+   */
+  recentMax: 2 ** 20,
 };
 
 export type StabilityLimits = Partial<typeof STABILITY_LIMITS>;
@@ -85,6 +92,8 @@ export interface SectionHolds {
   }[];
   /** The counters with recent plain numbers, grouped by their wait. */
   readonly plain: readonly { readonly waitMs: number; readonly slots: readonly Slot[] }[];
+  /** `undefined` if the sender has left them out. Every number then counts as recent for a full wait. */
+  readonly recent?: SectionRecent | undefined;
 }
 
 /** What holds a counter's stable number back. */
@@ -135,6 +144,7 @@ export class StabilityTracker {
   onOverdue: (counter: CounterLocation, overdue: Overdue) => void = () => undefined;
   readonly #limits: typeof STABILITY_LIMITS;
   readonly #plain: PlainLog;
+  readonly #recent: RecentNumbers;
   /** A track without open reservations may be dropped at any time, because its plain numbers stay in the log. */
   readonly #sections = new Map<SectionId, SectionTracks>();
   #trackCount = 0;
@@ -160,6 +170,7 @@ export class StabilityTracker {
   constructor(limits: StabilityLimits = {}) {
     this.#limits = { ...STABILITY_LIMITS, ...limits };
     this.#plain = new PlainLog(this.timeline, { capacityMax: this.#limits.plainMax, chainMax: this.#limits.chainMax });
+    this.#recent = new RecentNumbers(this.timeline, this.#limits.recentMax);
     this.#expired = new Ring(this.#limits.endedMax);
   }
 
@@ -200,8 +211,10 @@ export class StabilityTracker {
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
     const { caller } = claim;
-    if (seq !== undefined)
+    if (seq !== undefined) {
       this.#add(track, new ReservationHold(name, { seq, bucket: this.timeline.current, at: now, lastsMs, caller }));
+      this.#recent.noteReserved(section, claim.slot, seq, now);
+    }
     this.#dropIfUnused(track);
     return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
   }
@@ -220,7 +233,10 @@ export class StabilityTracker {
     if (known?.outcome !== undefined && !isOther)
       return { type: 'settled', outcome: known.outcome, seq: answeredSeq, epoch };
     let outcome: SettleVerdict = 'unknown';
-    if (!isOther && reservation !== undefined) outcome = this.#judge(reservation, { cancel, now });
+    if (!isOther && reservation !== undefined) {
+      outcome = this.#judge(reservation, { cancel, now });
+      if (cancel) this.#recent.noteCancelled(section, slot, reservation.seq, now);
+    }
     // Nothing vouches for the number of an unknown id, so a later reserve of that id must take its own.
     else if (!isOther && cancel) outcome = this.#remember(name, { seq: 0n, outcome: 'late' });
     if (cancel) this.#counts.cancelledCount += 1;
@@ -255,6 +271,11 @@ export class StabilityTracker {
     );
     this.#dropIfUnused(track);
     return { type: 'stability', stable, latest, latestStableInMs, epoch: source.epoch };
+  }
+
+  /** Returns the recent numbers up to `latest`. Call it in the turn of the stabilityOf() that returned `latest`. */
+  recentOf({ section, slot }: CounterLocation, latest: bigint, now: Instant): RecentRange[] {
+    return this.#recent.of(section, slot, { latest, unknown: this.#unknownRecentOf(section), now });
   }
 
   /** Changes nothing, so it does not make a counter tracked, as stabilityOf() does. */
@@ -298,20 +319,25 @@ export class StabilityTracker {
         tracked.push({ slot, stable: undefined, waitMs: 0, id: undefined });
     }
     const plain = [...slotsByBucket].map(([bucket, slots]) => ({ waitMs: timeline.leftMsOf(bucket, now), slots }));
-    return { grantMs: timeline.leftMsOf(grant, now), anyPlainMs: timeline.leftMsOf(anyPlain, now), tracked, plain };
+    const [grantMs, anyPlainMs] = [timeline.leftMsOf(grant, now), timeline.leftMsOf(anyPlain, now)];
+    const latestOf = (slot: Slot): bigint => source.current(slot).seq;
+    const unknown = this.#unknownRecentOf(source.section);
+    const recent = this.#recent.export(source.section, { latestOf, unknown, now });
+    return { grantMs, anyPlainMs, tracked, plain, recent };
   }
 
   /**
    * Takes over the holds of the previous epoch. Call it in the turn in which the section opens with the verified
    * counters of that epoch, BEFORE its first answer.
    */
-  install(source: CounterSource, { grantMs, anyPlainMs, tracked, plain }: SectionHolds, now: Instant): void {
+  install(source: CounterSource, { grantMs, anyPlainMs, tracked, plain, recent }: SectionHolds, now: Instant): void {
     const bucketAfter = (waitMs: number): Bucket => this.timeline.bucketAfter(waitMs, now);
     const home = this.#sectionOf(source);
     const inherited: Inherited = {
       at: this.timeline.current,
       grant: bucketAfter(grantMs),
       anyPlain: bucketAfter(anyPlainMs),
+      anyRecent: this.#recent.install(source.section, recent, now),
       plain: new Map(),
     };
     home.inherited = inherited;
@@ -465,6 +491,11 @@ export class StabilityTracker {
   /** Returns the bucket until which unknown writers of earlier owners may be busy. */
   #grantOf(section: SectionId): Bucket {
     return this.#sections.get(section)?.inherited?.grant ?? this.timeline.grantOf(section);
+  }
+
+  /** Returns the bucket until which earlier owners may have reserved numbers that this one cannot name. */
+  #unknownRecentOf(section: SectionId): Bucket {
+    return Math.max(this.#grantOf(section), this.#sections.get(section)?.inherited?.anyRecent ?? LONG_AGO);
   }
 
   /** Returns a counter's track, with a hold for the plain numbers that were handed out since it was last observed. */
@@ -688,6 +719,7 @@ interface Inherited {
   readonly at: Bucket;
   readonly grant: Bucket;
   anyPlain: Bucket;
+  readonly anyRecent: Bucket;
   /** Only the install adds to these lists. */
   readonly plain: Map<Bucket, Slot[]>;
   /** An index of `plain`. The first reader or writer builds it, so that plain calls do not wait for it after a move. */

@@ -6,7 +6,7 @@ import { type DeviceReader, type FeedParts, stopErrorOf } from './device-reader.
 import type { IdCursor } from './options.js';
 import type { Page } from './paging.js';
 
-/** How many ids one call reads. It also raises this many marks at a time, and gives up after as many failed raises. */
+/** How many ids one call reads, apart from those that it finds behind a gap. It also raises this many marks at a time, and gives up after as many failed raises. */
 export const READ_IDS_MAX = 100;
 /** No read starts once the reads have taken this many of the feed's timeouts, as when the database hangs. */
 export const READ_TIMEOUTS_MAX = 3;
@@ -18,9 +18,11 @@ export interface SyncManyResult<Row, Id = string> {
   readonly errors: IdFailure<Id>[];
   /** True if the device should save the pages, and ask again immediately with all its ids. */
   readonly more: boolean;
+  /** True if rows or ids were left out, also when asking again immediately would bring nothing new. */
+  readonly partial?: boolean;
 }
 
-/** The page of one id. */
+/** The page of one id. Its `more` is true only if its cursor has moved. */
 export interface IdPage<Row, Id = string> extends Page<Row> {
   readonly id: Id;
 }
@@ -55,6 +57,8 @@ export class BatchPoll<Row, Id> {
   readonly #readers: DeviceReader<Row, Id>[] = [];
   /** The readers whose cursors can move, now that their marks are raised. */
   readonly #movable: DeviceReader<Row, Id>[] = [];
+  /** The readers whose cursors move only if a read finds the row of a recent number. */
+  readonly #uncertain: DeviceReader<Row, Id>[] = [];
   readonly #unmoved: DeviceReader<Row, Id>[] = [];
   readonly #errors: IdFailure<Id>[] = [];
   #failedRaiseCount = 0;
@@ -75,8 +79,9 @@ export class BatchPoll<Row, Id> {
       const asked = await this.#askAndRaise([...cursors.slice(start), ...cursors.slice(0, start)]);
       const selected = this.#select();
       const read = await this.#read(selected);
-      const isAnyLeft = asked.hasRest || read.hasRest || read.pages.some(({ more }) => more);
-      return { pages: read.pages, errors: this.#errors, more: isAnyLeft && selected.some((reader) => reader.hasMoved) };
+      const partial = asked.hasRest || read.hasRest;
+      const more = partial && selected.some((reader) => reader.hasMoved);
+      return { pages: read.pages, errors: this.#errors, more, partial };
     } finally {
       detach();
       endReaders();
@@ -120,7 +125,7 @@ export class BatchPoll<Row, Id> {
     const failures = this.#errors.slice(errorCount);
     const [outage] = failures;
     if (outage === undefined || answered.length > 0 || failures.some(({ argument }) => argument)) return answered;
-    if (this.#movable.length === 0) throw outage.error;
+    if (this.#movable.length + this.#uncertain.length === 0) throw outage.error;
     return undefined;
   }
 
@@ -130,15 +135,21 @@ export class BatchPoll<Row, Id> {
       const batch = readers.slice(at, at + READ_IDS_MAX);
       const raised = await this.#each(batch, (reader) => reader.raise());
       this.#failedRaiseCount += batch.length - raised.length;
-      for (const reader of raised) (reader.canMove ? this.#movable : this.#unmoved).push(reader);
+      for (const reader of raised) this.#listOf(reader).push(reader);
     }
     return { hasRest: false };
+  }
+
+  #listOf(reader: DeviceReader<Row, Id>): DeviceReader<Row, Id>[] {
+    if (!reader.canMove) return this.#unmoved;
+    return { old: this.#movable, recent: this.#uncertain, missing: this.#unmoved }[reader.nextNumber];
   }
 
   /** Returns the readers that are worth a query, beginning with those whose cursors can move. */
   #select(): DeviceReader<Row, Id>[] {
     const { early, check } = this.#feed;
-    const selected = [...this.#movable, ...this.#unmoved.filter((reader) => early && !reader.isIdle)];
+    const others = this.#unmoved.filter((reader) => reader.canMove || (early && !reader.isIdle));
+    const selected = [...this.#movable, ...this.#uncertain, ...others];
     const sample = selected.length === 0 ? this.#unmoved.find((reader) => reader.isIdle) : undefined;
     return sample !== undefined && check.takeSample() ? [sample] : selected;
   }
@@ -150,16 +161,25 @@ export class BatchPoll<Row, Id> {
     const { clock, pageSize, timeoutMs } = this.#feed;
     const endMs = clock.nowMs() + READ_TIMEOUTS_MAX * timeoutMs;
     const pages: IdPage<Row, Id>[] = [];
-    let rowCount = 0;
-    for (const [readCount, reader] of selected.entries()) {
-      if (readCount === READ_IDS_MAX || rowCount >= pageSize || clock.nowMs() >= endMs) return { pages, hasRest: true };
-      await this.#each([reader], async () => {
-        const page = await reader.read();
-        if (page.rows.length > 0 || reader.hasMoved) pages.push({ id: reader.id, ...page });
-        rowCount += page.rows.length;
-      });
+    const hopefulCount = this.#movable.length + this.#uncertain.length;
+    /** Ids that turn out to be behind a gap have an allowance of their own, so that they take nothing from others. */
+    const used = { usual: { reads: 0, rows: 0 }, stopped: { reads: 0, rows: 0 } };
+    const isUsedUp = ({ reads, rows }: typeof used.usual): boolean => reads >= READ_IDS_MAX || rows >= pageSize;
+    let hasRest = false;
+    for (const [at, reader] of selected.entries()) {
+      if (isUsedUp(used.usual) || clock.nowMs() >= endMs) return { pages, hasRest: true };
+      let page: Page<Row> | undefined;
+      await this.#each([reader], async () => void (page = await reader.read()));
+      const allowance = page !== undefined && at < hopefulCount && !reader.hasMoved ? used.stopped : used.usual;
+      const { rows = [], more = false } = page ?? {};
+      const isLeftOut = rows.length > 0 && isUsedUp(allowance);
+      hasRest ||= more || isLeftOut;
+      if (page !== undefined && !isLeftOut && (rows.length > 0 || reader.hasMoved))
+        pages.push({ id: reader.id, ...page, more: more && reader.hasMoved });
+      allowance.reads += 1;
+      allowance.rows += rows.length;
     }
-    return { pages, hasRest: false };
+    return { pages, hasRest };
   }
 
   /** Runs a step of all readers at once. Returns those that have passed it, and records the errors of the others. */

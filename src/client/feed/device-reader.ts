@@ -1,19 +1,25 @@
 import { Canceller, type CancelSignal, onAbort } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
-import { SeqError, show } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
+import { noRecentError, type RecentRange } from '../../model/recent.js';
 import { abortedError, closedError } from '../errors.js';
 import type { Reader } from '../reading/reader.js';
-import type { SharedWatches, WatchReader } from '../reading/shared-watches.js';
-import { higherOf } from '../reading/stable-tracker.js';
+import type { HeardAnswer, SharedWatches, WatchReader } from '../reading/shared-watches.js';
+import { higherOf, type StableTracker } from '../reading/stable-tracker.js';
 import type { Target } from '../routing/table.js';
-import { type CounterCheck, FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from './counter-check.js';
+import { type CounterCheck, FOLLOW_IDLE_AFTER_MS, rowAboveError, SAMPLE_EVERY_MS } from './counter-check.js';
+import type { Gaps } from './gaps.js';
 import type { Marks } from './marks.js';
 import { withArgument } from './options.js';
 import { type Page, Paging, type PagingOptions } from './paging.js';
+import type { Position } from './position.js';
+import { Scan } from './scan.js';
 
 /** A waiting sync holds an unmoved cursor back for this long, because the device would ask again immediately. */
 const HOLD_BACK_MS = 1_000;
+/** While a waiting device gets nothing new behind a gap, it checks this often that a short result is the end. */
+const FULL_SCAN_EVERY_MS = 1_000;
 /** The backoff of a follow after a failed callback. */
 const RETRY_BACKOFF = { baseMs: 200, maxMs: 5_000 };
 
@@ -24,12 +30,13 @@ export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly reader: Reader;
   readonly watches: SharedWatches;
   readonly check: CounterCheck;
+  /** `undefined` if the feed trusts settles. */
+  readonly gaps: Gaps | undefined;
   readonly clientClosing: CancelSignal;
   readonly feedClosing: CancelSignal;
   readonly marks: Marks<Id> | undefined;
   readonly timeoutMs: number;
   readonly report: (error: unknown, id: Id) => void;
-  readonly warn: (message: string) => void;
 }
 
 interface Device<Row, Id> {
@@ -37,24 +44,28 @@ interface Device<Row, Id> {
   /** The id as JSON. */
   readonly key: string;
   readonly target: Target;
-  readonly cursor: bigint;
+  readonly position: Position;
   readonly signal: AbortSignal | undefined;
   readonly read: (after: bigint, limit: number, signal: CancelSignal) => Promise<readonly Row[]>;
 }
 
 /**
- * Serves one call of sync() or follow(), or one id of syncMany(). It learns the stable number, THEN raises the mark,
- * and THEN reads.
+ * Serves one call of sync() or follow(), or one id of syncMany(). It learns the stable number and the recent
+ * numbers, THEN raises the mark, and THEN reads.
  */
 export class DeviceReader<Row, Id> implements WatchReader {
   readonly #feed: FeedParts<Row, Id>;
   readonly #device: Device<Row, Id>;
-  readonly #paging: Paging<Row>;
+  /** The cursor with which the call began. */
+  readonly #start: bigint;
+  #paging: Paging<Row>;
   readonly #ended = new Canceller();
   #detach: (() => void) | undefined;
   #leaveWatch: (() => void) | undefined;
-  /** The counter's highest number, as far as this device has heard. */
-  #latest = 0n;
+  /** The answer with the highest number that this device has heard. */
+  #heard: HeardAnswer | undefined;
+  /** The token of the answer with which a sync began. */
+  #askedToken: bigint | undefined;
   /** The stable number, or the device's first cursor while that is higher. */
   #upTo: bigint;
   /** How far the cursor may go: `upTo`, or the mark if that is lower. */
@@ -64,18 +75,22 @@ export class DeviceReader<Row, Id> implements WatchReader {
   /** Something has happened since the last raise began. */
   #isDue = false;
   #resume: (() => void) | undefined;
-  /** This follow must read once without news, in case its rows are above the counter. */
-  #isSample = false;
+  /** This follow must read without news: after a failure, or in case its rows are above the counter. */
+  #mustRead = false;
   #cancelSample: (() => void) | undefined;
+  /** When to read again for a row that is missing at a recent number. */
+  #gapDueAtMs = Number.POSITIVE_INFINITY;
+  #scannedAtMs = Number.NEGATIVE_INFINITY;
   /** The error that ends a follow, until next() has thrown it. */
   #failure: unknown;
 
   constructor(feed: FeedParts<Row, Id>, device: Device<Row, Id>) {
     this.#feed = feed;
     this.#device = device;
-    this.#paging = new Paging(device.cursor, feed);
-    this.#upTo = device.cursor;
-    this.#safe = device.cursor;
+    this.#start = device.position.cursor;
+    this.#paging = new Paging(device.position, feed);
+    this.#upTo = this.#start;
+    this.#safe = this.#start;
   }
 
   get id(): Id {
@@ -84,21 +99,27 @@ export class DeviceReader<Row, Id> implements WatchReader {
 
   /** No row is above a cursor that equals `latest`. */
   get isIdle(): boolean {
-    const { cursor } = this.#device;
-    return this.#latest === cursor && this.#safe === cursor;
+    return this.#latest === this.#start && this.#safe === this.#start;
   }
 
   get hasStableNews(): boolean {
-    return this.#upTo > this.#device.cursor;
+    return this.#upTo > this.#start;
   }
 
   /** Whether the stable number and the mark are both above the first cursor. */
   get canMove(): boolean {
-    return this.#safe > this.#device.cursor;
+    return this.#safe > this.#start;
+  }
+
+  /** Whether the number after the first cursor is recent, and whether an earlier read has found no row for it. */
+  get nextNumber(): 'old' | 'recent' | 'missing' {
+    const { target } = this.#device;
+    if (!this.#recent().some(({ first, last }) => first <= this.#start + 1n && last > this.#start)) return 'old';
+    return this.#feed.gaps?.hasStopped(target, this.#start) ? 'missing' : 'recent';
   }
 
   get hasMoved(): boolean {
-    return this.#paging.cursor > this.#device.cursor;
+    return this.#paging.cursor > this.#start;
   }
 
   async sync(waitMs: number): Promise<Page<Row>> {
@@ -107,23 +128,38 @@ export class DeviceReader<Row, Id> implements WatchReader {
     this.#attach(() => this.end(stopErrorOf(this.#feed, this.#device.signal)));
     try {
       await this.ask();
-      for (;;) {
-        await this.raise();
-        const waitedMs = clock.nowMs() - startedAtMs;
-        if (this.canMove || waitedMs >= waitMs) return await this.#readUnlessIdle();
-        this.#listen({ isChecked: true });
-        if (waitedMs >= HOLD_BACK_MS && this.#expectsEarlyRows) {
-          const page = await this.read();
-          if (page.rows.length > 0) return page;
-        }
-        const untilMs = startedAtMs + (this.#expectsEarlyRows ? Math.min(HOLD_BACK_MS, waitMs) : waitMs);
-        const cancelTimer = clock.after(Math.max(0, Math.ceil(untilMs - clock.nowMs())), this.#wake);
-        await this.#untilDue();
-        cancelTimer();
-      }
+      const page = await this.#poll(startedAtMs, waitMs);
+      const pauseMs = startedAtMs + HOLD_BACK_MS - clock.nowMs();
+      if (page.more && !this.#isProgress(page) && pauseMs > 0) await sleep(clock, Math.ceil(pauseMs), this.#ended);
+      if (this.#ended.aborted) throw this.#ended.reason;
+      return page;
     } finally {
       this.end();
     }
+  }
+
+  async #poll(startedAtMs: number, waitMs: number): Promise<Page<Row>> {
+    const { clock } = this.#feed;
+    for (;;) {
+      await this.raise();
+      const waitedMs = clock.nowMs() - startedAtMs;
+      if (waitedMs >= waitMs) return this.#readUnlessIdle();
+      const isHeldBack = waitedMs < HOLD_BACK_MS;
+      if (this.canMove || (!isHeldBack && this.#expectsEarlyRows)) {
+        const page = await this.read({ isWaiting: true });
+        if (this.#isProgress(page) || (page.rows.length > 0 && !isHeldBack)) return page;
+        // The device does not get this page.
+        if (page.rows.length > 0) [this.#paging, this.#hasHint] = [new Paging(this.#device.position, this.#feed), true];
+      }
+      this.#listen({ isChecked: true });
+      await this.#untilDue(startedAtMs + (this.#expectsEarlyRows ? Math.min(HOLD_BACK_MS, waitMs) : waitMs));
+    }
+  }
+
+  /** Whether the device would ask for something else after this page. One that passes plain cursors ignores `resume`. */
+  #isProgress(page: Page<Row>): boolean {
+    const { resume } = this.#device.position;
+    return this.hasMoved || (resume !== undefined && page.rows.length > 0 && page.resume !== resume);
   }
 
   /** Returns the next page of a follow, or `undefined` once that has ended. Calls must not overlap. */
@@ -139,15 +175,15 @@ export class DeviceReader<Row, Id> implements WatchReader {
         if (attempt === 0 && !this.#paging.hasRest) await this.#untilDue();
         await this.raise();
         const after = this.#paging.cursor;
-        if (this.#safe > after || this.#expectsEarlyRows || this.#paging.hasRest || this.#isSample) {
-          const page = await this.read();
+        if (this.#safe > after || this.#expectsEarlyRows || this.#paging.hasRest || this.#mustRead) {
+          const page = await this.read({ isWaiting: true });
           if (page.rows.length > 0 || this.#paging.cursor > after) return page;
         }
         attempt = 0;
       } catch (error) {
-        if (SeqError.is(error, 'INVALID_ARGUMENT')) this.#fail(error);
+        if (SeqError.is(error, 'INVALID_ARGUMENT') || SeqError.is(error, 'PROTOCOL')) this.#fail(error);
         if (this.#ended.aborted) break;
-        this.#hasHint = true;
+        this.#mustRead = true;
         report(error, this.#device.id);
         await sleep(clock, backoffMs(random, { attempt: attempt++, ...RETRY_BACKOFF }), this.#ended);
       }
@@ -169,12 +205,28 @@ export class DeviceReader<Row, Id> implements WatchReader {
   }
 
   /** Keeps only the newest numbers, so a slow device costs no memory. */
-  onNews(upTo: bigint, latest: bigint): void {
+  onNews(upTo: bigint, heard: HeardAnswer): void {
+    // The first event of a watch mostly repeats the answer with which the call began.
+    const isNews = upTo > this.#upTo || (this.#feed.early && (heard.answer.token ?? 0n) !== this.#askedToken);
     this.#upTo = higherOf(this.#upTo, upTo);
-    this.#latest = higherOf(this.#latest, latest);
+    this.#hear(heard);
+    if (!isNews) return;
     this.#hasHint = true;
     this.#cancelSample?.();
     this.#wake();
+  }
+
+  #hear(heard: HeardAnswer): void {
+    if (heard.answer.latest >= this.#latest) this.#heard = heard;
+  }
+
+  get #latest(): bigint {
+    return this.#heard?.answer.latest ?? 0n;
+  }
+
+  #recent(): RecentRange[] {
+    const { gaps, clock } = this.#feed;
+    return (this.#heard && gaps?.recentAt(this.#device.target, this.#heard, clock.now())) ?? [];
   }
 
   onError(error: unknown): void {
@@ -193,9 +245,9 @@ export class DeviceReader<Row, Id> implements WatchReader {
   /** Competes for the feed's samples until this follow gets one, or has news and so reads anyway. */
   #offerSample(afterMs: number): void {
     this.#cancelSample = this.#feed.clock.after(afterMs, () => {
-      this.#isSample = this.#feed.check.takeSample();
-      if (this.#isSample) this.#wake();
-      else this.#offerSample(SAMPLE_EVERY_MS);
+      if (!this.#feed.check.takeSample()) return this.#offerSample(SAMPLE_EVERY_MS);
+      this.#mustRead = true;
+      this.#wake();
     });
   }
 
@@ -209,12 +261,20 @@ export class DeviceReader<Row, Id> implements WatchReader {
   }
 
   async ask(): Promise<void> {
-    const { reader } = this.#feed;
-    const { target, cursor } = this.#device;
+    const { stable } = await this.#askOwner(this.#start, { strict: false });
+    this.#upTo = higherOf(this.#start, stable);
+    this.#askedToken = this.#heard?.answer.token;
+    this.#hasHint = this.#latest > this.#start;
+    if (this.#feed.gaps !== undefined && this.#heard?.answer.recent === undefined) throw noRecentError();
+  }
+
+  async #askOwner(after: bigint, { strict }: { readonly strict: boolean }): Promise<StableTracker> {
+    const { reader, clock } = this.#feed;
     try {
-      const { answer, tracker } = await reader.ask(target, cursor, { ...reader.termsOf({}), signal: this.#ended });
-      this.#upTo = higherOf(cursor, tracker.stable);
-      this.#latest = answer.latest;
+      const terms = { ...reader.termsOf(strict ? { strict } : {}), signal: this.#ended };
+      const { answer, tracker } = await reader.ask(this.#device.target, after, terms);
+      this.#hear({ answer, at: clock.now() });
+      return tracker;
     } catch (error) {
       throw this.#ended.aborted ? this.#ended.reason : withArgument(error);
     }
@@ -222,9 +282,8 @@ export class DeviceReader<Row, Id> implements WatchReader {
 
   #listen({ isChecked }: { readonly isChecked: boolean }): void {
     if (this.#leaveWatch !== undefined || this.#ended.aborted) return;
-    const { target, cursor } = this.#device;
     try {
-      this.#leaveWatch = this.#feed.watches.join(target, this, { cursor, isChecked });
+      this.#leaveWatch = this.#feed.watches.join(this.#device.target, this, { cursor: this.#start, isChecked });
     } catch (error) {
       this.onError(error);
     }
@@ -236,8 +295,14 @@ export class DeviceReader<Row, Id> implements WatchReader {
     this.#resume = undefined;
   };
 
-  #untilDue(): Promise<void> | undefined {
-    return this.#isDue ? undefined : new Promise((resolve) => (this.#resume = resolve));
+  /** Waits for news, for the next read at a gap, or until `untilMs`. */
+  async #untilDue(untilMs = Number.POSITIVE_INFINITY): Promise<void> {
+    if (this.#isDue) return;
+    const { clock } = this.#feed;
+    const delayMs = Math.max(0, Math.ceil(Math.min(untilMs, this.#gapDueAtMs) - clock.nowMs()));
+    const cancelTimer = Number.isFinite(delayMs) ? clock.after(delayMs, this.#wake) : undefined;
+    await new Promise<void>((resolve) => (this.#resume = resolve));
+    cancelTimer?.();
   }
 
   async raise(): Promise<void> {
@@ -253,28 +318,46 @@ export class DeviceReader<Row, Id> implements WatchReader {
 
   /** A new device reads anyway, in case its rows are above the counter. */
   #readUnlessIdle(): Page<Row> | Promise<Page<Row>> {
-    const { cursor } = this.#device;
-    const mustRead = cursor === 0n || !this.isIdle || this.#feed.check.takeSample();
-    return mustRead ? this.read() : { rows: [], cursor: String(cursor), more: false };
+    const mustRead = this.#start === 0n || !this.isIdle || this.#feed.check.takeSample();
+    return mustRead ? this.read() : this.#paging.emptyPage();
   }
 
-  async read(): Promise<Page<Row>> {
+  /** `isWaiting` says that the caller will read again if the page has nothing new. */
+  async read({ isWaiting = false } = {}): Promise<Page<Row>> {
+    const { clock, gaps } = this.#feed;
     this.#hasHint = false;
-    this.#isSample = false;
+    this.#mustRead = false;
     for (;;) {
-      const scan = this.#paging.newScan(this.#safe);
-      let state;
-      do state = scan.add(await this.#device.read(scan.after, scan.terms.limit, this.#ended));
-      while (state === 'incomplete');
-      if (state === 'repeated')
-        this.#feed.warn(
-          `a read of ${show(this.#device.id)} above ${scan.after} repeated its rows: it must use \`after\``,
-        );
-      if (scan.groups.length > 0 && scan.after > this.#latest) await this.#feed.check.confirm(this.#device, scan.after);
+      const scan = await this.#scan(isWaiting);
+      if (scan.groups.length > 0) await this.#requireAllocated(scan.after);
       if (this.#ended.aborted) throw this.#ended.reason;
       const page = this.#paging.cut(scan);
-      if (page !== undefined) return page;
+      if (page === undefined) continue;
+      const [gap, heard, now] = [scan.gap, this.#heard, clock.now()];
+      // The numbers beyond a full page are missing only because they were not read.
+      const isStopped = gap !== undefined && heard !== undefined && gap.first === this.#paging.cursor + 1n;
+      const pauseMs = isStopped ? gaps?.note(this.#device.target, gap, { heard, now }) : undefined;
+      this.#gapDueAtMs = now.monoMs + (pauseMs ?? Number.POSITIVE_INFINITY);
+      return page;
     }
+  }
+
+  async #scan(isWaiting: boolean): Promise<Scan<Row>> {
+    const { clock, seqOf } = this.#feed;
+    const { cursor, limit } = this.#paging;
+    const scan = new Scan({ cursor, limit, safe: this.#safe, recent: this.#recent(), latest: this.#latest, seqOf });
+    while (scan.add(await this.#device.read(scan.after, limit, this.#ended)) === 'incomplete') {
+      const maySkip = isWaiting && clock.nowMs() - this.#scannedAtMs < FULL_SCAN_EVERY_MS;
+      if (maySkip && scan.gap !== undefined && this.#paging.findsNothingNew(scan)) return scan;
+    }
+    this.#scannedAtMs = clock.nowMs();
+    return scan;
+  }
+
+  /** A row may be newer than the last answer. Only a STRICT answer denies it, as it does a cursor. */
+  async #requireAllocated(seq: bigint): Promise<void> {
+    for (const strict of [false, true]) if (seq > this.#latest) await this.#askOwner(0n, { strict });
+    if (seq > this.#latest) throw rowAboveError(this.#device, { seq, latest: this.#latest });
   }
 }
 

@@ -5,12 +5,13 @@ import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../bas
 import { parseKey } from '../../model/keys.js';
 import type { ClientCore } from '../core.js';
 import { CounterHandle, targetOf } from '../counter.js';
-import { checkObject, checkSignal, parseCursor, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
+import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import type { Target } from '../routing/table.js';
 import { BatchPoll, type SyncManyResult } from './batch-poll.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 import { CounterCheck } from './counter-check.js';
 import { DeviceReader, type FeedParts } from './device-reader.js';
+import { Gaps } from './gaps.js';
 import { Marks } from './marks.js';
 import {
   encodeId,
@@ -22,18 +23,21 @@ import {
   withArgument,
 } from './options.js';
 import type { Page } from './paging.js';
+import { parsePosition } from './position.js';
 
 /**
- * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is that of the
- * device's last page, and 0, `undefined` or `null` for a new device.
+ * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is the `resume`
+ * or the `cursor` of the device's last page, and 0, `undefined` or `null` for a new device.
  *
  * sync() and follow() fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
  * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
- * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
+ * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`. They fail with PROTOCOL on a node older
+ * than 0.12.0. A row above its counter fails the read with UNAVAILABLE, which follow() retries.
  */
 export interface Feed<Row, Id = string> {
   /**
-   * Returns the next page for a device that polls, without a query if the counter has not moved. Rejects like
+   * Returns the next page for a device that polls, without a query if the counter has not moved. A page that says `more`
+   * but brings the device no further takes a second. Rejects like
    * Counter.stable(), with a callback's own error, with RESOURCE_EXHAUSTED if a callback could not start within the
    * feed's `timeoutMs` or too many have never returned, and with TIMEOUT if it ran longer.
    */
@@ -57,7 +61,7 @@ export interface Feed<Row, Id = string> {
 
 /** The options of Feed.sync(). follow() and syncMany() take only the signal. */
 export interface SyncOptions {
-  /** How long to wait for news, in [0, 600000]. Early rows alone end the wait only after a second. Default 0. */
+  /** How long to wait for news, in [0, 600000]. Rows behind a slow writer end the wait only after a second. Default 0. */
   readonly waitMs?: number | undefined;
   /** Ends a sync with ABORTED, and a follow without an error. */
   readonly signal?: AbortSignal | undefined;
@@ -86,10 +90,10 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
   #hasWarnedOfSpelling = false;
 
   constructor(core: ClientCore, options: FeedOptions<Row, Id>) {
-    const { pageSize, early, shared, concurrency, timeoutMs } = parseFeedOptions(options);
+    const { pageSize, early, shared, trustSettles, concurrency, timeoutMs } = parseFeedOptions(options);
     const { read, raiseMarks } = options;
     const seqOf = options.seq ?? ((row: Row): unknown => (row as { seq?: unknown } | null)?.seq);
-    const { clock, random, onWarning } = core.config;
+    const { clock, random } = core.config;
     const { reader, delays } = core;
     const closing = eitherOf(core.closing, this.#closing);
     const report = (error: unknown, id: Id): void => void this.#report(error, id);
@@ -100,12 +104,12 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       random,
       reader,
       watches: reader.newSharedWatches(early),
-      check: new CounterCheck({ clock, reader, warn: onWarning }),
+      check: new CounterCheck(clock),
+      gaps: trustSettles ? undefined : new Gaps(),
       clientClosing: core.closing,
       feedClosing: this.#closing,
       marks: raiseMarks && new Marks({ clock, random, closing, timeoutMs, raiseMarks, report, delays }),
       report,
-      warn: (message) => this.#warn(message),
       timeoutMs,
       pageSize,
       early,
@@ -189,7 +193,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       key,
       signal,
       target,
-      cursor: parse('cursor', () => parseCursor(cursor ?? 0n, 'a cursor')),
+      position: parse('cursor', () => parsePosition(cursor ?? 0n)),
       read: (after, limit, ended) => this.#reads.run({ id: ownId, key, after, limit, context }, ended),
     });
   }

@@ -16,7 +16,7 @@ export interface RowsRequest<Id = string> {
 /** How many ids one call of syncMany() takes. */
 export const SYNC_IDS_MAX = 10_000;
 
-/** An id and its cursor. A device that has no cursor yet passes 0, `null` or `undefined`. */
+/** An id and its cursor or `resume`. A device that has no cursor yet passes 0, `null` or `undefined`. */
 export type IdCursor<Id> = readonly [id: Id, cursor: SeqLike | null | undefined];
 
 /** The cursor of each id: a Map, a list of pairs, or an object if the ids are strings. */
@@ -30,8 +30,8 @@ export type Awaitable<Value> = Value | PromiseLike<Value>;
 /** The options of SeqClient.feed(). It needs either `read` or `readMany`. */
 export interface FeedOptions<Row, Id = string> {
   /**
-   * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number, from the primary
-   * database. It may return fewer, but must not split the rows of one number. An empty result MUST mean that no rows
+   * Returns the first `limit` rows of `id` whose numbers are above `after`, ordered by number.
+   * It may return fewer, but must not split the rows of one number. An empty result MUST mean that no rows
    * remain. It runs in the caller's context, unless the feed is `shared`.
    */
   readonly read?: ((id: Id, after: bigint, limit: number) => Awaitable<readonly Row[]>) | undefined;
@@ -55,6 +55,12 @@ export interface FeedOptions<Row, Id = string> {
   readonly pageSize?: number | undefined;
   /** If false, rows arrive once and in order, but wait for slower writers. Default true. */
   readonly early?: boolean | undefined;
+  /**
+   * If true, a cursor passes a settled number although its row is missing. That spares a feed that filters most rows, or
+   * that has edits and no early rows, a wait of about 12 s at each gap. Rows are then LOST unless every write is visible
+   * to `read` when it is settled, which rules out replicas and transactions that seqsvr does not know. Default false.
+   */
+  readonly trustSettles?: boolean | undefined;
   /** How many reads run at once, in [1, 1000]. One id gets half of them. Raises add up to 3 calls. Default 8. */
   readonly concurrency?: number | undefined;
   /** How long a callback may wait for a slot, and then run until it is abandoned; in [1, 600000]. Default 10000. */
@@ -67,12 +73,13 @@ export interface FeedSettings {
   readonly pageSize: number;
   readonly early: boolean;
   readonly shared: boolean;
+  readonly trustSettles: boolean;
   readonly concurrency: number;
   readonly timeoutMs: number;
 }
 
 const CALLBACKS = ['read', 'readMany', 'raiseMarks', 'counter', 'seq', 'onError'] as const;
-const SETTINGS = ['pageSize', 'early', 'shared', 'concurrency', 'timeoutMs'];
+const SETTINGS = ['pageSize', 'early', 'shared', 'trustSettles', 'concurrency', 'timeoutMs'];
 const FEED_KEYS: ReadonlySet<string> = new Set([...CALLBACKS, ...SETTINGS]);
 
 /** Validates the options and fills in defaults. Throws INVALID_ARGUMENT. */
@@ -85,6 +92,7 @@ export function parseFeedOptions<Row, Id>(options: FeedOptions<Row, Id>): FeedSe
     pageSize: parseInteger(options.pageSize ?? 500, { what: 'pageSize', min: 1, max: ROWS_PER_NUMBER_MAX }),
     early: parseBoolean(options.early ?? true, 'early'),
     shared: parseBoolean(options.shared ?? false, 'shared'),
+    trustSettles: parseBoolean(options.trustSettles ?? false, 'trustSettles'),
     concurrency: parseInteger(options.concurrency ?? 8, { what: 'concurrency', min: 1, max: 1_000 }),
     timeoutMs: parseInteger(options.timeoutMs ?? 10_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
   };

@@ -1,20 +1,26 @@
 import { invalid } from '../../base/errors.js';
-import { Scan } from './scan.js';
+import { type Position, resumeOf, SENT_ROWS_MAX } from './position.js';
+import type { Scan } from './scan.js';
 
 /** How many rows may share a number. A page cannot end between them, so a read fails above this limit. */
 export const ROWS_PER_NUMBER_MAX = 10_000;
-/** How many rows above its cursor a device receives. Further rows wait for the cursor. */
+/** How many rows above the stable number a device receives. Further rows wait for it. */
 export const EARLY_ROWS_MAX = 2_000;
 /** The factor by which a read grows if it held no complete number to send. */
 const LIMIT_GROWTH = 4;
 
-/** What a device receives. It replaces its rows by id, and saves them together with the cursor. */
+/** What a device receives. It replaces its rows by id, and saves them together with `resume`. */
 export interface Page<Row> {
   /** Ordered by number. Rows above `cursor` are early, and come again when the cursor passes them. */
   readonly rows: Row[];
-  /** A decimal string, to pass to the next call. */
+  /** The device has all rows up to this number. A decimal string, which the next call accepts too. */
   readonly cursor: string;
-  /** True if the device should ask again immediately. */
+  /**
+   * What to pass to the next call: the cursor, and the early rows that the device has, so that a poll does not repeat
+   * them. It is opaque, and safe in a URL. positionOf() returns its cursor. Only a test double may lack it.
+   */
+  readonly resume?: string;
+  /** True if rows were left out, so the device should ask again immediately. */
   readonly more: boolean;
 }
 
@@ -28,19 +34,28 @@ export interface PagingOptions<Row> {
 export class Paging<Row> {
   readonly #options: PagingOptions<Row>;
   #cursor: bigint;
-  /** The number of each row above the cursor that the device has received. */
-  #sent: bigint[] = [];
-  #limit: number;
+  /** The numbers above the cursor that the device has received, with the count of their rows. */
+  readonly #sent: Map<bigint, number>;
+  /** The counts of all those rows, and of the ones that were above the stable number at the last read. */
+  #counts: { all: number; unstable: number };
+  /** How many rows a read takes beyond those that the device has. */
+  #room: number;
   #hasRest = false;
 
-  constructor(cursor: bigint, options: PagingOptions<Row>) {
+  constructor({ cursor, early }: Position, options: PagingOptions<Row>) {
     this.#options = options;
     this.#cursor = cursor;
-    this.#limit = this.#usualLimit;
+    this.#sent = new Map(early.map((seq) => [seq, 1]));
+    this.#counts = { all: early.length, unstable: 0 };
+    this.#room = this.#usualRoom;
   }
 
   get cursor(): bigint {
     return this.#cursor;
+  }
+
+  get limit(): number {
+    return this.#counts.all + this.#room;
   }
 
   /** Whether the last page has left out rows that the device may receive now. */
@@ -48,58 +63,94 @@ export class Paging<Row> {
     return this.#hasRest;
   }
 
+  /** Whether the device may receive a further row above the stable number. */
   get acceptsEarlyRows(): boolean {
-    return this.#options.early && this.#sent.length < EARLY_ROWS_MAX;
+    return this.#accepts({ isStable: false });
   }
 
   /** The extra row shows whether the last number of a full page is complete. */
-  get #usualLimit(): number {
-    return this.#sent.length + this.#options.pageSize + 1;
+  get #usualRoom(): number {
+    return this.#options.pageSize + 1;
   }
 
-  /** Begins to collect the rows for the next page, whose cursor goes no further than `safe`. */
-  newScan(safe: bigint): Scan<Row> {
-    return new Scan({ cursor: this.#cursor, limit: this.#limit, safe, seqOf: this.#options.seqOf });
+  /** Whether a scan has found only rows that the device has, and cannot move its cursor. */
+  findsNothingNew(scan: Scan<Row>): boolean {
+    return scan.passed === this.#cursor && scan.groups.every(({ seq }) => this.#sent.has(seq));
+  }
+
+  /** The page of a device that has nothing to read. */
+  emptyPage(): Page<Row> {
+    return this.#pageOf([], { more: false });
   }
 
   /** Makes a page from a complete scan. Returns `undefined` if that needs a higher limit. Throws INVALID_ARGUMENT. */
   cut(scan: Scan<Row>): Page<Row> | undefined {
-    const { safe } = scan.terms;
+    const { passed } = scan;
+    const { safe, limit } = scan.terms;
     let { firstLeftOut } = scan;
     const rows: Row[] = [];
-    const sent = this.#sent.length > 0 ? new Set(this.#sent) : undefined;
+    // A resume says which numbers the device has, but not how many rows share them.
+    for (const { seq, rows: found } of scan.groups)
+      if (found.length > (this.#sent.get(seq) ?? found.length)) this.#sent.set(seq, found.length);
+    this.#recount(safe);
     for (const { seq, rows: added } of scan.groups) {
       if (seq === firstLeftOut) break;
-      const isEarly = seq > safe;
-      if (isEarly && sent?.has(seq)) continue;
+      const isEarly = seq > passed;
+      if (isEarly && this.#sent.has(seq)) continue;
       const isFull = rows.length > 0 && rows.length + added.length > this.#options.pageSize;
-      if (isFull || (isEarly && !this.acceptsEarlyRows)) {
+      if (isFull || (isEarly && !this.#accepts({ isStable: seq <= safe }))) {
         firstLeftOut = seq;
         break;
       }
       rows.push(...added);
-      if (isEarly) this.#sent.push(...added.map(() => seq));
+      if (isEarly) this.#noteSent(seq, added.length, safe);
     }
-    if (rows.length === 0 && firstLeftOut !== undefined && this.#grow(firstLeftOut, safe)) return undefined;
+    const acceptsRest =
+      firstLeftOut !== undefined && (firstLeftOut <= passed || this.#accepts({ isStable: firstLeftOut <= safe }));
+    if (rows.length === 0 && firstLeftOut !== undefined && acceptsRest)
+      if (this.limit > limit || this.#grow(firstLeftOut, passed)) return undefined;
     const after = this.#cursor;
-    this.#cursor = firstLeftOut !== undefined && firstLeftOut <= safe ? firstLeftOut - 1n : safe;
-    if (sent !== undefined) this.#sent = this.#sent.filter((seq) => seq > this.#cursor);
-    this.#limit = this.#usualLimit;
+    this.#cursor = firstLeftOut !== undefined && firstLeftOut <= passed ? firstLeftOut - 1n : passed;
+    for (const seq of this.#sent.keys()) if (seq <= this.#cursor) this.#sent.delete(seq);
+    this.#recount(safe);
+    this.#room = this.#usualRoom;
     const hasMoved = this.#cursor > after;
-    const isRestDue = firstLeftOut !== undefined && (firstLeftOut <= safe || this.acceptsEarlyRows);
-    this.#hasRest = isRestDue && (hasMoved || rows.length > 0);
-    return { rows, cursor: String(this.#cursor), more: isRestDue && hasMoved };
+    const more = firstLeftOut !== undefined && (firstLeftOut <= passed || this.#options.early);
+    this.#hasRest = more && (hasMoved || (acceptsRest && rows.length > 0));
+    return this.#pageOf(rows, { more });
+  }
+
+  #pageOf(rows: Row[], { more }: { readonly more: boolean }): Page<Row> {
+    const early = [...this.#sent.keys()].sort((one, other) => (one < other ? -1 : 1));
+    return { rows, cursor: String(this.#cursor), resume: resumeOf(this.#cursor, early), more };
+  }
+
+  /** Rows that wait only for a recent gap do not count towards EARLY_ROWS_MAX. */
+  #accepts({ isStable }: { readonly isStable: boolean }): boolean {
+    const { all, unstable } = this.#counts;
+    return this.#options.early && all < SENT_ROWS_MAX && (isStable || unstable < EARLY_ROWS_MAX);
+  }
+
+  #noteSent(seq: bigint, rowCount: number, safe: bigint): void {
+    this.#sent.set(seq, rowCount);
+    this.#counts.all += rowCount;
+    if (seq > safe) this.#counts.unstable += rowCount;
+  }
+
+  #recount(safe: bigint): void {
+    this.#counts = { all: 0, unstable: 0 };
+    for (const [seq, rowCount] of this.#sent) this.#noteSent(seq, rowCount, safe);
   }
 
   /** Raises the limit so that all rows of `seq` may fit. Returns false if they must wait for the cursor. */
-  #grow(seq: bigint, safe: bigint): boolean {
-    if (seq > safe && (!this.acceptsEarlyRows || this.#limit > EARLY_ROWS_MAX)) return false;
-    if (this.#limit > ROWS_PER_NUMBER_MAX)
+  #grow(seq: bigint, passed: bigint): boolean {
+    if (seq > passed && this.#room > EARLY_ROWS_MAX) return false;
+    if (this.#room > ROWS_PER_NUMBER_MAX)
       throw invalid(
         `at most ${ROWS_PER_NUMBER_MAX} rows may share a number, but more have the number ${seq}: ` +
           'give them new numbers, 500 rows at a time',
       );
-    this.#limit = Math.min(this.#limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
+    this.#room = Math.min(this.#room * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
     return true;
   }
 }

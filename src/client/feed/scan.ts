@@ -1,5 +1,7 @@
 import { invalid, show } from '../../base/errors.js';
+import type { RecentRange } from '../../model/recent.js';
 import { cursorOf } from '../options.js';
+import { type Gap, gapIn } from './gaps.js';
 
 const SEQ_RULE = "a row's seq must be a bigint, a safe integer or a decimal string";
 
@@ -14,19 +16,24 @@ interface ScanTerms<Row> {
   readonly limit: number;
   /** How far the cursor may go. It must be known BEFORE the first read begins. */
   readonly safe: bigint;
+  /** The numbers that the cursor passes only with a row, in order. They must be known BEFORE the first read too. */
+  readonly recent: readonly RecentRange[];
+  /** The counter's highest number. */
+  readonly latest: bigint;
   readonly seqOf: (row: Row) => unknown;
 }
 
 /**
  * Checks and collects the rows for one page. A store may cut its answers by size, so a short result is the end only if
- * it is empty or has reached `safe`. A further read adds no row above `safe`, which may be an edit of a collected one.
+ * it is empty, or ends at `safe` or at `latest`. A further read adds no row above `safe`, which may be an edit of a
+ * collected one.
  */
 export class Scan<Row> {
   readonly terms: ScanTerms<Row>;
   /** Ordered by number. */
   readonly groups: RowGroup<Row>[] = [];
   #rowCount = 0;
-  #lastSeqs: readonly bigint[] = [];
+  readonly #seqs = new Set<bigint>();
   /** The first number above `safe` that a further read has returned. */
   #unsafeSeq: bigint | undefined;
 
@@ -44,27 +51,38 @@ export class Scan<Row> {
     return this.#unsafeSeq ?? (this.#rowCount >= this.terms.limit ? this.after : undefined);
   }
 
-  /** Adds the result of a read above `after`, unless it repeats the previous one. Throws INVALID_ARGUMENT. */
-  add(result: readonly Row[]): 'complete' | 'incomplete' | 'repeated' {
+  /** The recent numbers up to `safe` for which no row was returned, or `undefined` if there are none. */
+  get gap(): Gap | undefined {
+    return gapIn(this.#seqs, this.terms);
+  }
+
+  /** How far the cursor may go, if the scan has come that far. */
+  get passed(): bigint {
+    const { gap } = this;
+    return gap === undefined ? this.terms.safe : gap.first - 1n;
+  }
+
+  /** Adds the result of a read above `after`. Throws INVALID_ARGUMENT. */
+  add(result: readonly Row[]): 'complete' | 'incomplete' {
     const { after } = this;
     const isFurtherRead = this.groups.length > 0;
     const seqs = this.#seqsOf(result);
     if (seqs.length === 0) return 'complete';
-    if (seqs.length === this.#lastSeqs.length && seqs.every((seq, at) => seq === this.#lastSeqs[at])) return 'repeated';
     for (const [at, seq] of seqs.entries()) {
       const [row, last] = [result[at] as Row, this.groups.at(-1)];
-      if (seq <= after) throw invalid(`a read must return only rows above ${after}, got ${seq}`);
+      if (seq <= after) throw invalid(`a read must return only rows above \`after\`, which is ${after}, got ${seq}`);
       if (isFurtherRead && seq > this.terms.safe) {
         this.#unsafeSeq = seq;
         break;
       }
+      this.#seqs.add(seq);
       if (last === undefined || seq > last.seq) this.groups.push({ seq, rows: [row] });
       else if (seq === last.seq) last.rows.push(row);
       else throw invalid(`a read must order its rows by number, got ${seq} after ${last.seq}`);
     }
     this.#rowCount += seqs.length;
-    this.#lastSeqs = seqs;
-    return this.firstLeftOut !== undefined || this.after >= this.terms.safe ? 'complete' : 'incomplete';
+    const { safe, latest } = this.terms;
+    return this.firstLeftOut !== undefined || this.after === safe || this.after >= latest ? 'complete' : 'incomplete';
   }
 
   #seqsOf(result: readonly Row[]): bigint[] {

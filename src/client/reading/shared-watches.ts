@@ -1,13 +1,20 @@
+import type { Instant } from '../../base/clock.js';
 import type { SeqError } from '../../base/errors.js';
 import type { StabilityResult } from '../../model/operation.js';
 import type { Target } from '../routing/table.js';
 import { type CursorAhead, cursorAheadError, type CursorChecks } from './cursor-checks.js';
 import { higherOf, isHint, StableTracker, track, type TrackSource } from './stable-tracker.js';
 
+/** An owner's answer, and when it arrived. */
+export interface HeardAnswer {
+  readonly answer: StabilityResult;
+  readonly at: Instant;
+}
+
 /** One reader of a counter. Its callbacks must not throw. */
 export interface WatchReader {
   /** Called when the stable number has passed the cursor, and with `early` when a record may have been committed. */
-  onNews(upTo: bigint, latest: bigint): void;
+  onNews(upTo: bigint, heard: HeardAnswer): void;
   /** Reports a cursor above the counter, or an error that no retry can cure. The reader must then leave. */
   onError(error: SeqError): void;
 }
@@ -25,7 +32,7 @@ interface JointWatch {
   readonly tracker: StableTracker;
   readonly members: Set<WatchMember>;
   /** The owner's last answer. */
-  answer: StabilityResult | undefined;
+  heard: HeardAnswer | undefined;
   stop: (() => void) | undefined;
 }
 
@@ -68,32 +75,32 @@ export class SharedWatches {
   #open(target: Target): JointWatch {
     const { source, early } = this.#options;
     const tracker = new StableTracker();
-    const watch: JointWatch = { target, tracker, members: new Set(), answer: undefined, stop: undefined };
+    const watch: JointWatch = { target, tracker, members: new Set(), heard: undefined, stop: undefined };
     watch.stop = track(source, {
       target,
       after: 0n,
       early,
       tracker,
-      onChange: (answer) => this.#onChange(watch, answer),
+      onChange: (answer, at) => this.#onChange(watch, answer && { answer, at }),
       onError: (error) => watch.members.forEach(({ reader }) => reader.onError(error)),
     });
     this.#watches.set(target, watch);
     return watch;
   }
 
-  #onChange(watch: JointWatch, answer: StabilityResult | undefined): void {
-    const hasHint = this.#options.early && answer !== undefined && isHint(watch.answer, answer);
-    watch.answer = answer ?? watch.answer;
+  #onChange(watch: JointWatch, heard: HeardAnswer | undefined): void {
+    const hasHint = this.#options.early && heard !== undefined && isHint(watch.heard?.answer, heard.answer);
+    watch.heard = heard ?? watch.heard;
     for (const member of watch.members) {
-      if (answer !== undefined) this.#checkCursor(watch, member);
+      if (heard !== undefined) this.#checkCursor(watch, member);
       tell(watch, member, hasHint);
     }
   }
 
   /** After a failed check, the counter's next event starts another. No record is skipped without an event. */
-  #checkCursor({ target, members, answer }: JointWatch, member: WatchMember): void {
+  #checkCursor({ target, members, heard }: JointWatch, member: WatchMember): void {
     const { cursor: after } = member;
-    if (answer === undefined || answer.latest >= after || member.isSuspect) return;
+    if (heard === undefined || heard.answer.latest >= after || member.isSuspect) return;
     member.isSuspect = true;
     this.#options.cursorChecks.add({
       target,
@@ -108,9 +115,8 @@ export class SharedWatches {
   }
 }
 
-function tell({ tracker: { stable }, answer }: JointWatch, member: WatchMember, hasHint: boolean): void {
-  const latest = answer?.latest ?? 0n;
-  if (stable <= member.cursor && !(hasHint && latest > member.cursor)) return;
+function tell({ tracker: { stable }, heard }: JointWatch, member: WatchMember, hasHint: boolean): void {
+  if (heard === undefined || (stable <= member.cursor && !(hasHint && heard.answer.latest > member.cursor))) return;
   member.cursor = higherOf(member.cursor, stable);
-  member.reader.onNews(member.cursor, latest);
+  member.reader.onNews(member.cursor, heard);
 }

@@ -3,7 +3,8 @@ import type { Span } from '../../base/tracing.js';
 import { highOf, isAbove, lowOf } from '../../base/uint64.js';
 import { KEY_BYTES_MAX } from '../../model/keys.js';
 import { RESERVATION_ID_BYTES_MAX } from '../../model/operation.js';
-import { OP_KIND, type OpsReply, RESULT_KIND } from '../../rpc/codec/exchange.js';
+import type { RecentRange } from '../../model/recent.js';
+import { OP_KIND, type OpsReply, recentAt, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { protocolError } from '../errors.js';
@@ -39,6 +40,7 @@ export interface AnswerDetail {
   readonly stable: bigint;
   /** 0 if the answer has none. */
   readonly token: bigint;
+  readonly recent: readonly RecentRange[] | undefined;
 }
 
 /** An exact answer without details may omit these. The object is reused, so it must be read at once. */
@@ -468,7 +470,8 @@ function readDetail(answer: AnswerFields, { details }: OpsReply, at: number, { i
   if (details === undefined || details.kinds.low(at) === RESULT_KIND.plain) return;
   const kind = details.kinds.low(at);
   const stable = kind === RESULT_KIND.stable ? details.stables.big(at) : 0n;
-  answer.detail = { kind, durationMs: details.durationsMs.low(at), stable, token: details.tokens?.big(at) ?? 0n };
+  const token = details.tokens?.big(at) ?? 0n;
+  answer.detail = { kind, durationMs: details.durationsMs.low(at), stable, token, recent: recentAt(details, at) };
   answer.mayBeOld = intent?.mayBeKnown === true;
   // The latest number of a stable may be an upper bound without being listed as inexact.
   answer.isExact = false;

@@ -99,6 +99,7 @@ export function stabilityOp(): FrameOp<StabilityResult> {
       stable: detail?.kind === RESULT_KIND.stable ? detail.stable : undefined,
       latest,
       latestStableInMs: detail?.durationMs ?? Number.POSITIVE_INFINITY,
+      recent: detail?.recent,
       token: detail?.token === 0n ? undefined : detail?.token,
       epoch: epoch as Epoch,
     };

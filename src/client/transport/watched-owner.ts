@@ -3,6 +3,7 @@ import { type Clock, inMicrotask, type Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { type Epoch, SEQ_MAX } from '../../model/ids.js';
 import type { StabilityResult } from '../../model/operation.js';
+import { RECENT_RANGES_MAX } from '../../model/recent.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { versionToWire } from '../../rpc/codec/model.js';
@@ -284,14 +285,17 @@ export class WatchedOwner<Watch extends OwnerWatch> {
 }
 
 /** Throws PROTOCOL if the event's numbers are impossible. */
-function stabilityOf({ stable, latest, latestStableInMs, token, epoch }: WatchEvent): StabilityResult {
+function stabilityOf({ stable, latest, latestStableInMs, recent, token, epoch }: WatchEvent): StabilityResult {
   if (latest > SEQ_MAX || (stable ?? 0n) > latest)
     throw protocolError(`a watch must have stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
+  if ((recent?.ranges.length ?? 0) > RECENT_RANGES_MAX)
+    throw protocolError(`a watch must have at most ${RECENT_RANGES_MAX} recent ranges, got ${recent?.ranges.length}`);
   return {
     type: 'stability',
     stable,
     latest,
     latestStableInMs,
+    recent: recent?.ranges,
     token: token === 0n ? undefined : token,
     epoch: Number(epoch) as Epoch,
   };

@@ -4,6 +4,7 @@ import type { Holder } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
 import { type Outcome, parseAfter, type StabilityResult } from '../../model/operation.js';
 import type { Undecoded, WatchServerStream } from '../../rpc/codec/seq-service.js';
+import { failedEvent, recentToWire } from '../../rpc/codec/stability.js';
 import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
 import type { Handlers } from '../../rpc/server/service.js';
@@ -88,7 +89,8 @@ export class WatchRelay {
       const isRepeat = told !== undefined && stable === told.stable && latest === told.latest;
       if (isRepeat && (!early || state.token === told?.token)) return;
       told = state;
-      this.#emit({ watchId, stable, latest, latestStableInMs, token, epoch: BigInt(epoch), error: undefined });
+      const recent = recentToWire(state.recent);
+      this.#emit({ watchId, stable, latest, latestStableInMs, recent, token, epoch: BigInt(epoch), error: undefined });
     };
     this.#remove(watchId);
     try {
@@ -104,7 +106,7 @@ export class WatchRelay {
   #fail(watchId: number, error: SeqError): void {
     this.#remove(watchId);
     const detail = errorToDetail(error);
-    this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, token: 0n, epoch: 0n, error: detail });
+    this.#emit(failedEvent(watchId, detail));
   }
 
   /** Also drops the unsent event, which the next watch with this id would take for its own. */

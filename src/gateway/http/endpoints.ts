@@ -13,6 +13,7 @@ import {
   type Outcome,
   type Results,
 } from '../../model/operation.js';
+import { RECENT_RANGES_MAX } from '../../model/recent.js';
 import { routeRowsOf } from '../../model/routing.js';
 import { versionToWire } from '../../rpc/codec/model.js';
 import { pollsOf } from '../../service/long-poll.js';
@@ -138,6 +139,19 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
         ...COUNT_SCHEMA,
         description: '`latest` is stable this long after the response arrived, whatever happens to the owner.',
       },
+      recent: {
+        type: 'array',
+        maxItems: RECENT_RANGES_MAX,
+        items: {
+          type: 'object',
+          required: ['first', 'last', 'leftMs'],
+          properties: { first: SEQ_SCHEMA, last: SEQ_SCHEMA, leftMs: COUNT_SCHEMA },
+        },
+        description:
+          'The ranges of numbers that were reserved so recently that their records may be invisible, although they ' +
+          'were settled. For `leftMs`, let a cursor pass one only if the same read has returned its record. ' +
+          'Absent if the owner is older than 0.12.0.',
+      },
       token: {
         ...fields.TOKEN_SCHEMA,
         description:
@@ -146,16 +160,17 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
           'but only `stable` may be saved as the cursor.',
       },
     },
-    optionalInResponse: ['stable', 'token'],
+    optionalInResponse: ['stable', 'recent', 'token'],
     example: {
       ...READER_EXAMPLE,
       body: { after: '0', waitMs: 1_000 },
-      answer: { stable: '1', latest: '1', latestStableInMs: 0, token: '4294967298' },
+      answer: { stable: '1', latest: '1', latestStableInMs: 0, recent: [{ first: '1', last: '1', leftMs: 12_000 }], token: '4294967298' },
     },
-    bodyOf: ({ stable, latest, latestStableInMs, token }) => ({
+    bodyOf: ({ stable, latest, latestStableInMs, recent, token }) => ({
       ...optional('stable', stable),
       latest,
       latestStableInMs: Math.ceil(latestStableInMs),
+      ...optional('recent', recent),
       ...optional('token', token),
     }),
   },

@@ -3,6 +3,7 @@ import type { Target } from '../../client/routing/table.js';
 import { higherOf } from '../../client/reading/stable-tracker.js';
 import { parseUid } from '../../model/ids.js';
 import { costOf, type Outcome } from '../../model/operation.js';
+import { noRecentError } from '../../model/recent.js';
 import type { StartObstacle } from '../../rpc/server/service.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { requireBackend } from '../port.js';
@@ -10,7 +11,7 @@ import { keyOf } from './arguments.js';
 import { CHANNELS_PER_PART, type Words } from './parser.js';
 import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.js';
 
-const CHANNEL = /^(stable|early):(key|uid):/;
+const CHANNEL = /^(stable|early)(\+recent)?:(key|uid):/;
 /** StackExchange.Redis subscribes to this channel when it connects. */
 const SILENT_CHANNEL = '__Booksleeve_MasterChanged';
 /** After this many messages, a connection lets the others have their turn. */
@@ -80,7 +81,8 @@ export class Channels {
     const wrong = wanted.find((name) => !CHANNEL.test(name));
     if (wrong !== undefined)
       throw invalid(
-        `a channel must be stable:key:NAME, stable:uid:N, early:key:NAME or early:uid:N, got ${show(wrong)}`,
+        'a channel must be stable:key:NAME, stable:uid:N, early:key:NAME or early:uid:N, ' +
+          `with +recent before the first colon if wanted, got ${show(wrong)}`,
       );
     if (wanted.length > 0) this.#caller.authorize('stable');
     const confirm = (name: string): Reply => {
@@ -153,7 +155,7 @@ export class Channels {
   }
 
   #listen(name: string, { watches }: Backend): void {
-    const [prefix = '', form, kind] = CHANNEL.exec(name) ?? [];
+    const [prefix = '', form, withRecent, kind] = CHANNEL.exec(name) ?? [];
     const text = name.slice(prefix.length);
     const target: Target = kind === 'uid' ? parseUid(text) : keyOf(Buffer.from(text, 'latin1'));
     let [upTo, lastToken] = [0n, 0n];
@@ -168,7 +170,9 @@ export class Channels {
       hasFailed = state instanceof SeqError;
       if (state instanceof SeqError) return this.#fail(name, state);
       if (outage !== undefined && watches.isLive(target)) [outage, isDue] = [undefined, true];
-      const { stable, latest, token = lastToken } = state;
+      const { stable, latest, recent, token = lastToken } = state;
+      // The owner is upgraded soon, so the channel goes on.
+      if (withRecent !== undefined && recent === undefined) return this.#tellError(name, noRecentError('UNAVAILABLE'));
       const hasRisen = stable !== undefined && stable > upTo;
       upTo = higherOf(upTo, stable ?? 0n);
       // The token changes with each settle. Equal numbers say nothing: 101 may have been committed after 102.
@@ -177,7 +181,9 @@ export class Channels {
       const isNews = isDue || hasRisen;
       if (!(form === 'early' ? isNews || hasEarlyRecord : isNews && stable !== undefined)) return;
       isDue = false;
-      this.#tell(name, form === 'early' ? `${upTo} ${higherOf(upTo, latest)}` : `${upTo}`);
+      const ranges = withRecent && recent?.flatMap(({ first, last, leftMs }) => [first, last, leftMs]);
+      if (ranges) this.#tell(name, [upTo, latest, ...ranges].join(' '));
+      else this.#tell(name, form === 'early' ? `${upTo} ${higherOf(upTo, latest)}` : `${upTo}`);
       // Time alone has raised the number. As the last message, it would say that the owner is back.
       if (outage !== undefined) this.#tellError(name, outage);
     };

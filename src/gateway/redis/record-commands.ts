@@ -9,7 +9,9 @@ import {
   type Outcome,
   type SettleVerdict,
   STABLE_WAIT_MAX_MS,
+  type StabilityResult,
 } from '../../model/operation.js';
+import { noRecentError } from '../../model/recent.js';
 import type { Poll } from '../../service/long-poll.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { GatewayPoll } from '../polls.js';
@@ -38,7 +40,7 @@ export const RECORD_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
   'SEQ.CANCEL': { usage: 'ticket | ID id KEY|UID name [name ...]', arity: [1, Infinity], run: cancel },
   'SEQ.STABLE': {
-    usage: '[BLOCK ms] [EARLY] KEY|UID name cursor [name cursor ...]',
+    usage: '[BLOCK ms] [EARLY] [WITHRECENT] KEY|UID name cursor [name cursor ...]',
     arity: [3, Infinity],
     run: stable,
   },
@@ -179,9 +181,13 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
   let kindAt = 1;
   let waitMs = 0;
   let isEarly = false;
+  let withRecent = false;
   for (;;) {
     if (words.isKeyword(kindAt, 'EARLY')) {
       isEarly = true;
+      kindAt += 1;
+    } else if (words.isKeyword(kindAt, 'WITHRECENT')) {
+      withRecent = true;
       kindAt += 1;
     } else if (words.isKeyword(kindAt, 'BLOCK')) {
       waitMs = Number(wholeAt(words, kindAt + 1, 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
@@ -203,18 +209,18 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
   const backend = session.admit('stable', costOf({ type: 'stable' }, polls.length), targets);
   const poll = waitMs === 0 ? onlyOf(polls) : undefined;
   const answer = poll && session.tryServe(poll, now);
-  if (answer !== undefined) return newsOf(polls, [answer]);
+  if (answer !== undefined) return newsOf(polls, [answer], { withRecent });
   const { call, ending } = session;
   const states = () =>
     waitMs === 0
       ? backend.performAll(polls, call)
       : new GatewayPoll(backend, polls, { ...call, waitMs, ending }).known();
-  const run = async (): Promise<Reply> => newsOf(polls, await states());
+  const run = async (): Promise<Reply> => newsOf(polls, await states(), { withRecent });
   return { targets: targets(), isBlocking: waitMs > 0, isPoll: waitMs === 0, run };
 }
 
 /** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */
-function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stable'> | undefined)[]): Reply {
+function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stable'> | undefined)[], { withRecent }: { readonly withRecent: boolean }): Reply {
   const rows: Reply[] = [];
   let outage: SeqError | undefined;
   for (const [at, { counter: target, after, token }] of polls.entries()) {
@@ -227,7 +233,7 @@ function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stab
       const { stable: upTo = after, latest, token: newToken = token } = answer;
       const hint = token === undefined ? [] : [bulk(latest), bulk(newToken ?? token)];
       if (upTo > after || (token !== undefined && newToken !== token && latest > after))
-        rows.push(array([bulk(target), bulk(upTo), ...hint]));
+        rows.push(array([bulk(target), bulk(upTo), ...hint, ...(withRecent ? [recentReply(answer)] : [])]));
     }
   }
   if (outage !== undefined && rows.length === 0) throw outage;
@@ -256,4 +262,10 @@ function rowsOf(
   const rows: number[] = [];
   for (let at = kindAt + 1; at < words.count; at += columns.length) rows.push(at);
   return rows;
+}
+
+/** An array with `first`, `last` and `leftMs` for each range. */
+function recentReply({ recent }: StabilityResult): Reply {
+  if (recent === undefined) return errorReply(noRecentError());
+  return array(recent.map(({ first, last, leftMs }) => array([bulk(first), bulk(last), bulk(BigInt(leftMs))])));
 }

@@ -2,6 +2,7 @@ import type { ClientDuplexStream, MethodDefinition, ServerDuplexStream } from '@
 import { InvariantError } from '../../base/assert.js';
 import { restoreMissingGlobals } from '../../base/globals.js';
 import { invalid, SeqError } from '../../base/errors.js';
+import { RECENT_RANGES_MAX, type RecentRange } from '../../model/recent.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import type * as common from '../gen/seqsvr/v1/common.js';
 import { ErrorDetail } from '../gen/seqsvr/v1/common.js';
@@ -129,6 +130,8 @@ export interface OutgoingReply extends ReplyHeader {
   readonly epochs: ColumnBuffer | undefined;
   readonly seqs: ColumnBuffer;
   readonly details?: ResultDetails<ColumnBuffer> | undefined;
+  /** The length of `details.recents`. */
+  readonly recentCount?: number;
 }
 
 /** The columns that answer reserve, settle and stable. They are indexed like `seqs`. */
@@ -141,7 +144,14 @@ export interface ResultDetails<Values> {
   readonly stables: Values;
   /** 8 bytes wide. `undefined` if no result has a token. */
   readonly tokens?: Values | undefined;
+  /** Where the values of each result end in `recents`, 4 bytes wide. `undefined` if no recent numbers are named. */
+  readonly recentEnds?: Values | undefined;
+  /** RECENT_VALUES for each range of all results, 8 bytes wide. `undefined` if there are none. */
+  readonly recents?: Values | undefined;
 }
+
+/** A range of recent numbers takes its first number, its last number and its remaining time. */
+export const RECENT_VALUES = 3;
 
 interface ReplyHeader {
   readonly id: number;
@@ -221,7 +231,7 @@ const REPLY = {
   inexact: nested(6),
   errors: nested(7),
 };
-const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12), tokens: nested(13) };
+const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12), tokens: nested(13), recentEnds: nested(14), recents: nested(15) };
 const REPLY_ROUTING = 8;
 const OP_ERROR = { places: nested(1), error: nested(2) };
 
@@ -293,12 +303,15 @@ export function decodeOpsFrame(bytes: Buffer): OpsFrame {
 
 /** The result is a view of `scratch`, if that is given and large enough. */
 export function encodeOpsReply(reply: OutgoingReply, scratch?: Buffer): Buffer {
-  const { opCount, inexact, details } = reply;
+  const { opCount, inexact, details, recentCount = 0 } = reply;
   const tail = encodeTail(reply);
   const valueBytes =
-    8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 24);
-  const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + inexact.length * 4 + tail.length, scratch);
+    8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 28);
+  const listBytes = inexact.length * 4 + recentCount * 8;
+  const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + listBytes + tail.length, scratch);
   if (details !== undefined) {
+    writeColumn(writer, DETAILS.recents, details.recents, recentCount);
+    writeColumn(writer, DETAILS.recentEnds, details.recentEnds, opCount);
     writeColumn(writer, DETAILS.tokens, details.tokens, opCount);
     writeColumn(writer, DETAILS.stables, details.stables, opCount);
     writeColumn(writer, DETAILS.durationsMs, details.durationsMs, opCount);
@@ -449,7 +462,8 @@ function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number):
     throw invalid(`the last of ${field} must be the number of bytes, ${bytes.length}: got ${last}`);
 }
 
-function checkDetails({ kinds, durationsMs, stables, tokens }: ResultDetails<Column>, opCount: number): void {
+function checkDetails({ kinds, durationsMs, stables, tokens, recentEnds, recents }: ResultDetails<Column>, opCount: number): void {
+  if (recentEnds !== undefined) checkRecentEnds(recentEnds, { opCount, valueCount: recents?.length ?? 0 });
   if (tokens !== undefined && tokens.length !== opCount)
     throw protocolError(`a reply with ${opCount} answers and ${tokens.length} tokens`);
   if (kinds.length === opCount && durationsMs.length === opCount && stables.length === opCount) return;
@@ -457,6 +471,24 @@ function checkDetails({ kinds, durationsMs, stables, tokens }: ResultDetails<Col
     `a reply with ${opCount} answers, ${kinds.length} kinds, ` +
       `${durationsMs.length} durations and ${stables.length} stable numbers`,
   );
+}
+
+function checkRecentEnds(ends: Column, { opCount, valueCount }: Record<'opCount' | 'valueCount', number>): void {
+  if (ends.length !== opCount) throw protocolError(`a reply with ${opCount} answers and ${ends.length} recent ends`);
+  for (let [index, last] = [0, 0]; index < opCount; last = ends.low(index++)) {
+    const count = ends.low(index) - last;
+    if (count < 0 || count > RECENT_RANGES_MAX * RECENT_VALUES || count % RECENT_VALUES > 0 || last + count > valueCount)
+      throw protocolError(`an answer with the recent values [${last}, ${last + count}) of ${valueCount}`);
+  }
+}
+
+/** Returns the recent numbers of the answer at the position `at`, or `undefined` if the reply names none. */
+export function recentAt({ recentEnds, recents = NO_VALUES }: ResultDetails<Column>, at: number): RecentRange[] | undefined {
+  if (recentEnds === undefined) return undefined;
+  const ranges: RecentRange[] = [];
+  for (let index = at === 0 ? 0 : recentEnds.low(at - 1); index < recentEnds.low(at); index += RECENT_VALUES)
+    ranges.push({ first: recents.big(index), last: recents.big(index + 1), leftMs: recents.low(index + 2) });
+  return ranges;
 }
 
 function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
@@ -473,6 +505,8 @@ function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
     durationsMs: readColumn(cursor, DETAILS.durationsMs, view, 4) ?? NO_VALUES,
     stables: readColumn(cursor, DETAILS.stables, view, 8) ?? NO_VALUES,
     tokens: readColumn(cursor, DETAILS.tokens, view, 8),
+    recentEnds: readColumn(cursor, DETAILS.recentEnds, view, 4),
+    recents: readColumn(cursor, DETAILS.recents, view, 8),
   };
   if (!cursor.isValid || cursor.at !== bytes.length || seqs === undefined || !isUint32(id)) return undefined;
   return {
@@ -507,6 +541,8 @@ function decodeReplySlow(bytes: Buffer): OpsReply {
       durationsMs: smallColumn(reply.durationsMs) ?? NO_VALUES,
       stables: bigColumn(reply.stables),
       tokens: optionalBigColumn(reply.tokens),
+      recentEnds: smallColumn(reply.recentEnds),
+      recents: optionalBigColumn(reply.recents),
     },
     inexact,
     errors: expandErrors(errors, seqs.length, (at) => places[at] ?? at),

@@ -45,6 +45,8 @@ const NO_REPLY = {
   durationsMs: [],
   stables: [],
   tokens: [],
+  recentEnds: [],
+  recents: [],
   errors: [],
   routing: undefined,
   routingDelta: undefined,

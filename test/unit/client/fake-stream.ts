@@ -36,6 +36,8 @@ export class FakeStream extends EventEmitter {
       durationsMs: [],
       stables: [],
       tokens: [],
+      recentEnds: [],
+      recents: [],
       routing: undefined,
       routingDelta: undefined,
       ...reply,

@@ -230,6 +230,8 @@ const EMPTY_REPLY: wire.OpsReply = {
   durationsMs: [],
   stables: [],
   tokens: [],
+  recentEnds: [],
+  recents: [],
   id: 0,
   places: [],
   epoch: 0n,

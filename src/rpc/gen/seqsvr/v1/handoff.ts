@@ -105,6 +105,27 @@ export interface SectionHolds {
   tracked: Hold[];
   /** The counters with recent plain numbers. */
   plain: PlainSlots[];
+  /** The section's recent numbers. If absent, all its numbers count as recent for a full wait. */
+  recent?: SectionRecent | undefined;
+}
+
+export interface SectionRecent {
+  /** The wait for recent numbers that `ranges` omits. They may be of any counter. */
+  anyMs: number;
+  /** The ranges of each counter, in order. */
+  ranges: SlotRange[];
+}
+
+/** See RecentRange. */
+export interface SlotRange {
+  /** The counter's position in its section. */
+  slot: number;
+  /** The first number. */
+  first: bigint;
+  /** The last number. */
+  last: bigint;
+  /** The remaining wait. */
+  leftMs: number;
 }
 
 export interface Hold {
@@ -614,7 +635,7 @@ export const SealedSection: MessageFns<SealedSection> = {
 };
 
 function createBaseSectionHolds(): SectionHolds {
-  return { grantMs: 0, anyPlainMs: 0, tracked: [], plain: [] };
+  return { grantMs: 0, anyPlainMs: 0, tracked: [], plain: [], recent: undefined };
 }
 
 export const SectionHolds: MessageFns<SectionHolds> = {
@@ -630,6 +651,9 @@ export const SectionHolds: MessageFns<SectionHolds> = {
     }
     for (const v of message.plain) {
       PlainSlots.encode(v!, writer.uint32(34).fork()).join();
+    }
+    if (message.recent !== undefined) {
+      SectionRecent.encode(message.recent, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -677,6 +701,156 @@ export const SectionHolds: MessageFns<SectionHolds> = {
             }
 
             message.plain.push(PlainSlots.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.recent = SectionRecent.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSectionRecent(): SectionRecent {
+  return { anyMs: 0, ranges: [] };
+}
+
+export const SectionRecent: MessageFns<SectionRecent> = {
+  encode(message: SectionRecent, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.anyMs !== 0) {
+      writer.uint32(8).uint32(message.anyMs);
+    }
+    for (const v of message.ranges) {
+      SlotRange.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SectionRecent {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSectionRecent();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.anyMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.ranges.push(SlotRange.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSlotRange(): SlotRange {
+  return { slot: 0, first: 0n, last: 0n, leftMs: 0 };
+}
+
+export const SlotRange: MessageFns<SlotRange> = {
+  encode(message: SlotRange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slot !== 0) {
+      writer.uint32(8).uint32(message.slot);
+    }
+    if (message.first !== 0n) {
+      if (BigInt.asUintN(64, message.first) !== message.first) {
+        throw new globalThis.Error("value provided for field message.first of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.first);
+    }
+    if (message.last !== 0n) {
+      if (BigInt.asUintN(64, message.last) !== message.last) {
+        throw new globalThis.Error("value provided for field message.last of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.last);
+    }
+    if (message.leftMs !== 0) {
+      writer.uint32(32).uint32(message.leftMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SlotRange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSlotRange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.slot = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.first = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.last = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.leftMs = reader.uint32();
             continue;
           }
         }

@@ -436,7 +436,33 @@ export interface StableResponse {
    */
   token: bigint;
   /** Set only for a failed item of StableMany, whose other fields are then meaningless. */
-  error?: ErrorDetail | undefined;
+  error?:
+    | ErrorDetail
+    | undefined;
+  /** The recent numbers up to `latest`. Absent only if the node is older than 0.12.0. */
+  recent?: RecentNumbers | undefined;
+}
+
+/**
+ * The numbers that were reserved less than the readers' wait ago, and not cancelled. The record of one may be invisible
+ * although it was settled: its writer's transaction is still open, or the reader uses a replica. A reader is safe from
+ * both if its cursor passes a recent number only when the same read has returned a record with it.
+ */
+export interface RecentNumbers {
+  /**
+   * At most 16 ranges, ascending. They may name too many numbers, but never too few. An owner that does not know, as
+   * after a takeover, names all numbers from 1.
+   */
+  ranges: RecentRange[];
+}
+
+export interface RecentRange {
+  /** The first number. */
+  first: bigint;
+  /** The last number. */
+  last: bigint;
+  /** The numbers are no longer recent this long after the response ARRIVED. Clock drift is included. */
+  leftMs: number;
 }
 
 /** The encoded request has at most 1 MiB. */
@@ -597,6 +623,8 @@ export interface WatchEvent {
    * are many.
    */
   token: bigint;
+  /** See StableResponse.recent. */
+  recent?: RecentNumbers | undefined;
 }
 
 /**
@@ -712,6 +740,13 @@ export interface OpsReply {
   stables: bigint[];
   /** For each result, StableResponse.token if its kind is 5 or 6, or else 0. Empty: 0 for all. */
   tokens: bigint[];
+  /**
+   * For each result, the number of values in `recents` up to and including its own. Empty if no result has the kind 5 or
+   * 6, or if the node is older than 0.12.0.
+   */
+  recentEnds: number[];
+  /** The ranges of StableResponse.recent of all results, with three values for each: `first`, `last` and `left_ms`. */
+  recents: bigint[];
 }
 
 export interface OpError {
@@ -2619,6 +2654,7 @@ function createBaseStableResponse(): StableResponse {
     routingDelta: undefined,
     token: 0n,
     error: undefined,
+    recent: undefined,
   };
 }
 
@@ -2659,6 +2695,9 @@ export const StableResponse: MessageFns<StableResponse> = {
     }
     if (message.error !== undefined) {
       ErrorDetail.encode(message.error, writer.uint32(66).fork()).join();
+    }
+    if (message.recent !== undefined) {
+      RecentNumbers.encode(message.recent, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -2738,6 +2777,134 @@ export const StableResponse: MessageFns<StableResponse> = {
             }
 
             message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.recent = RecentNumbers.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRecentNumbers(): RecentNumbers {
+  return { ranges: [] };
+}
+
+export const RecentNumbers: MessageFns<RecentNumbers> = {
+  encode(message: RecentNumbers, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.ranges) {
+      RecentRange.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecentNumbers {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecentNumbers();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.ranges.push(RecentRange.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRecentRange(): RecentRange {
+  return { first: 0n, last: 0n, leftMs: 0 };
+}
+
+export const RecentRange: MessageFns<RecentRange> = {
+  encode(message: RecentRange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.first !== 0n) {
+      if (BigInt.asUintN(64, message.first) !== message.first) {
+        throw new globalThis.Error("value provided for field message.first of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.first);
+    }
+    if (message.last !== 0n) {
+      if (BigInt.asUintN(64, message.last) !== message.last) {
+        throw new globalThis.Error("value provided for field message.last of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.last);
+    }
+    if (message.leftMs !== 0) {
+      writer.uint32(24).uint32(message.leftMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecentRange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecentRange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.first = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.last = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.leftMs = reader.uint32();
             continue;
           }
         }
@@ -3454,7 +3621,16 @@ export const WatchCountersResponse: MessageFns<WatchCountersResponse> = {
 };
 
 function createBaseWatchEvent(): WatchEvent {
-  return { watchId: 0, stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, error: undefined, token: 0n };
+  return {
+    watchId: 0,
+    stable: undefined,
+    latest: 0n,
+    latestStableInMs: 0,
+    epoch: 0n,
+    error: undefined,
+    token: 0n,
+    recent: undefined,
+  };
 }
 
 export const WatchEvent: MessageFns<WatchEvent> = {
@@ -3491,6 +3667,9 @@ export const WatchEvent: MessageFns<WatchEvent> = {
         throw new globalThis.Error("value provided for field message.token of type uint64 too large");
       }
       writer.uint32(56).uint64(message.token);
+    }
+    if (message.recent !== undefined) {
+      RecentNumbers.encode(message.recent, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -3562,6 +3741,14 @@ export const WatchEvent: MessageFns<WatchEvent> = {
             }
 
             message.token = reader.uint64() as bigint;
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.recent = RecentNumbers.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -3979,6 +4166,8 @@ function createBaseOpsReply(): OpsReply {
     durationsMs: [],
     stables: [],
     tokens: [],
+    recentEnds: [],
+    recents: [],
   };
 }
 
@@ -4065,6 +4254,23 @@ export const OpsReply: MessageFns<OpsReply> = {
       for (const v of message.tokens) {
         if (BigInt.asUintN(64, v) !== v) {
           throw new globalThis.Error("a value provided in array field tokens of type fixed64 is too large");
+        }
+        writer.fixed64(v);
+      }
+      writer.join();
+    }
+    if (message.recentEnds.length !== 0) {
+      writer.uint32(114).fork();
+      for (const v of message.recentEnds) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.recents.length !== 0) {
+      writer.uint32(122).fork();
+      for (const v of message.recents) {
+        if (BigInt.asUintN(64, v) !== v) {
+          throw new globalThis.Error("a value provided in array field recents of type fixed64 is too large");
         }
         writer.fixed64(v);
       }
@@ -4263,6 +4469,42 @@ export const OpsReply: MessageFns<OpsReply> = {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.tokens.push(reader.fixed64() as bigint);
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 14: {
+            if (tag === 117) {
+              message.recentEnds.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 114) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.recentEnds.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 15: {
+            if (tag === 121) {
+              message.recents.push(reader.fixed64() as bigint);
+
+              continue;
+            }
+
+            if (tag === 122) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.recents.push(reader.fixed64() as bigint);
               }
 
               continue;

@@ -1,0 +1,92 @@
+import type { Instant } from '../../base/clock.js';
+import { SEQ_MAX } from '../../model/ids.js';
+import { shortestMs } from '../../model/lease.js';
+import { noRecentError, recentAfter, type RecentRange } from '../../model/recent.js';
+import type { HeardAnswer } from '../reading/shared-watches.js';
+import { higherOf, StableTracker } from '../reading/stable-tracker.js';
+import type { Target } from '../routing/table.js';
+
+/** The pause before a feed reads again for a missing row, as a multiple of the time for which it has been missing. */
+const PAUSE_FACTOR = 8;
+const PAUSE_MIN_MS = 100;
+const PAUSE_MAX_MS = 4_000;
+/** How many counters with gaps a feed remembers. Above it, the least recently read one starts its waits anew. */
+const COUNTERS_MAX = 100_000;
+
+/** The lowest and the highest of the recent numbers for which a read has returned no row. */
+export interface Gap {
+  readonly first: bigint;
+  readonly last: bigint;
+  /** The time after which none of them is recent. */
+  readonly leftMs: number;
+}
+
+interface CounterGaps {
+  /** Its stable number is the highest up to which no number is recent. */
+  readonly ageing: StableTracker;
+  first: bigint;
+  last: bigint;
+  lastFoundAtMs: number;
+}
+
+/** Returns the gap among the numbers (cursor, safe], or `undefined` if `seqs` has all that are recent. */
+export function gapIn(
+  seqs: ReadonlySet<bigint>,
+  { cursor, safe, recent }: { readonly cursor: bigint; readonly safe: bigint; readonly recent: readonly RecentRange[] },
+): Gap | undefined {
+  let gap: Gap | undefined;
+  for (const range of recent) {
+    let [first, last] = [higherOf(range.first, cursor + 1n), range.last < safe ? range.last : safe];
+    while (first <= last && seqs.has(first)) first += 1n;
+    if (first > last) continue;
+    while (seqs.has(last)) last -= 1n;
+    gap = { first: gap?.first ?? first, last, leftMs: Math.max(gap?.leftMs ?? 0, range.leftMs) };
+  }
+  return gap;
+}
+
+/**
+ * Remembers the gaps of a feed's counters from one call to the next. Without that, a device that polls would never pass
+ * a gap while the owner keeps naming all numbers, and each of its polls would begin with the shortest pause.
+ */
+export class Gaps {
+  /** Least recently read first. */
+  readonly #counters = new Map<Target, CounterGaps>();
+
+  /** Returns the numbers that are recent now, in order. Throws PROTOCOL if the answer does not name them. */
+  recentAt(target: Target, { answer, at }: HeardAnswer, now: Instant): RecentRange[] {
+    if (answer.recent === undefined) throw noRecentError();
+    const named = recentAfter(answer.recent, Math.max(0, shortestMs(at, now)));
+    const ageing = this.#counters.get(target)?.ageing;
+    if (named.length === 0) this.#counters.delete(target);
+    else if (ageing !== undefined) {
+      const latestStableInMs = Math.max(...named.map(({ leftMs }) => leftMs));
+      ageing.observe({ stable: (named[0]?.first ?? 1n) - 1n, latest: answer.latest, latestStableInMs }, now);
+    }
+    const oldest = (ageing?.stable ?? 0n) + 1n;
+    // The stable number may be from a newer answer, of which this one knows nothing.
+    return [...named, { first: answer.latest + 1n, last: SEQ_MAX, leftMs: PAUSE_MAX_MS }]
+      .filter(({ last }) => last >= oldest)
+      .map((range) => ({ ...range, first: higherOf(range.first, oldest) }));
+  }
+
+  /** Whether the last read of this counter that found a gap was stopped right after this cursor. */
+  hasStopped(target: Target, cursor: bigint): boolean {
+    return this.#counters.get(target)?.first === cursor + 1n;
+  }
+
+  /** Notes the gap that a read has found. Returns the time after which to read again. */
+  note(target: Target, gap: Gap, { heard, now }: { readonly heard: HeardAnswer; readonly now: Instant }): number {
+    const known = this.#counters.get(target);
+    const counter = known ?? { ageing: new StableTracker(), first: 0n, last: 0n, lastFoundAtMs: 0 };
+    counter.first = gap.first;
+    if (gap.last > counter.last) [counter.last, counter.lastFoundAtMs] = [gap.last, now.monoMs];
+    this.#counters.delete(target);
+    this.#counters.set(target, counter);
+    if (this.#counters.size > COUNTERS_MAX) this.#counters.delete(this.#counters.keys().next().value ?? target);
+    // This begins the wait for the numbers of the answer.
+    if (known === undefined) this.recentAt(target, heard, now);
+    const pauseMs = Math.max(PAUSE_MIN_MS, PAUSE_FACTOR * (now.monoMs - counter.lastFoundAtMs));
+    return Math.ceil(Math.min(pauseMs, PAUSE_MAX_MS, gap.leftMs));
+  }
+}

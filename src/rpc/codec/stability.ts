@@ -1,0 +1,12 @@
+import type { RecentRange } from '../../model/recent.js';
+import type { ErrorDetail } from '../gen/seqsvr/v1/common.js';
+import type { RecentNumbers, WatchEvent } from '../gen/seqsvr/v1/seq.js';
+
+export function recentToWire(ranges: readonly RecentRange[] | undefined): RecentNumbers | undefined {
+  return ranges && { ranges: [...ranges] };
+}
+
+/** Returns the event that ends a watch. */
+export function failedEvent(watchId: number, error: ErrorDetail): WatchEvent {
+  return { watchId, stable: undefined, latest: 0n, latestStableInMs: 0, recent: undefined, token: 0n, epoch: 0n, error };
+}
