@@ -10,7 +10,12 @@ export interface Random {
 
 export const systemRandom: Random = {
   below: (below) => Math.floor(Math.random() * below),
-  id128: () => randomBytes(16).toString('hex'),
+  id128() {
+    const bytes = randomBytes(16);
+    // The generator's state is in this process, so two copies of one snapshot would draw the same bytes.
+    bytes.writeBigUInt64BE(bytes.readBigUInt64BE(8) ^ process.hrtime.bigint(), 8);
+    return bytes.toString('hex');
+  },
 };
 
 /** A number in [0, 1). */

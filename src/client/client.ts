@@ -230,7 +230,7 @@ export class SeqClient {
    * uid or key that is listed twice gets one number. If any number cannot be reserved, `store` does not run and all are
    * freed.
    *
-   * If records were late, `store` runs AGAIN with higher numbers for those counters and the same for the others, so it
+   * With `repeatable`, `store` runs AGAIN with higher numbers for the late counters and the same for the others, so it
    * must upsert by counter and record id. Two transactions may be in a different order in different counters. Rejects
    * with RESOURCE_EXHAUSTED if the client would be writing more than 20,000 counters at once.
    */
@@ -287,7 +287,9 @@ export class SeqClient {
    */
   async reserveMany(counters: readonly Counter[], options: CallOptions = {}): Promise<Reservations> {
     parseCallOptions(options, this.#core.config);
-    return this.#core.writer.reserveMany(targetsOf(counters), options);
+    const targets = targetsOf(counters);
+    for (const target of targets) this.#core.writer.checkSpelling(target);
+    return this.#core.writer.reserveMany(targets, options);
   }
 
   /**
@@ -304,7 +306,7 @@ export class SeqClient {
   /**
    * Follows many counters, as Counter.follow() does one, on one stream per AllocSvr. Counters can be added and deleted
    * at any time. Throws INVALID_ARGUMENT, CLOSED, or RESOURCE_EXHAUSTED above 100,000 counters per client.
-   * A cursor above its counter does not end the watch: see `onCursorAhead`.
+   * A cursor above its counter fails with OUT_OF_RANGE: see `onError` and `onCursorAhead`.
    *
    *   const watch = client.watch([{ counter: client.key('inbox/ada'), after: 0n }]);
    *   for await (const { counter, after, upTo } of watch) await push(counter.key, after, upTo);

@@ -122,13 +122,14 @@ export class ClientCore implements CounterHost {
 
   /** Returns a further writer. Its ids say nothing about those of another, and close() does not wait for it. */
   newWriter(onWait?: WaitListener): Writer<Counter> {
-    const { clock, random, onWarning } = this.config;
+    const { clock, random, onWarning, allowCapitalUuids } = this.config;
     const isVisible = this.#isVisible;
     const handleOf = (target: Target): Counter => new CounterHandle(this, target);
     return new Writer({
       handleOf,
       clock,
       random,
+      allowCapitalUuids,
       onWarning,
       delays: this.delays,
       isVisible: isVisible && (({ target, seq }) => isVisible(handleOf(target), seq)),
@@ -192,7 +193,7 @@ export class ClientCore implements CounterHost {
   }
 
   #createReader(): Reader {
-    const { clock, onWarning } = this.config;
+    const { clock } = this.config;
     return new Reader({
       timetable: new Timetable(this.config.clock),
       clock,
@@ -203,7 +204,6 @@ export class ClientCore implements CounterHost {
       },
       termsOf: (options) => this.calls.termsOf('current', options),
       subscriptions: this.subscriptions,
-      warn: onWarning,
       onCursorAhead: ({ target, ...rest }) =>
         this.events.emit('cursorAhead', { counter: new CounterHandle(this, target), ...rest }),
     });

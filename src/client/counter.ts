@@ -67,8 +67,8 @@ export interface Counter {
   /**
    * Allocates a number, lets `store` commit a record under it, and returns the number. No reader misses that record.
    *
-   * If the record took longer than the cluster's write timeout (10 s by default), `store` runs AGAIN with a higher
-   * number, so it must be an upsert by the record's own id. The call rejects with TIMEOUT after five late rounds.
+   * `store` runs once. If the record took longer than the cluster's write timeout (10 s by default), the call rejects
+   * with a LateCommit, unless it is `repeatable`. It rejects with INVALID_ARGUMENT if the key has a UUID with capitals.
    *
    * If `store` throws a RolledBack, the number is freed and the call rejects with its `cause`. If it throws anything
    * else, the call rejects with that, and readers wait for the write timeout. After any rejection but that of a
@@ -77,11 +77,12 @@ export interface Counter {
    * resolves.
    *
    * While most stores are late, the client limits how many run at once. A new write then waits up to 5 s or `timeoutMs`
-   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns a generator, which nothing runs, the
-   * call rejects with INVALID_ARGUMENT.
+   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns a function, an iterator or an
+   * observable, which nothing runs, the call rejects with INVALID_ARGUMENT.
    *
-   * If the transaction begins OUTSIDE `store`, run it with SeqClient.transaction(). There `store` runs once and is
-   * never limited. If it returns late, the call rejects with TIMEOUT, so that the transaction can roll back.
+   * If the transaction begins OUTSIDE `store`, SeqClient.transaction() settles the number after the commit, which feeds
+   * learn sooner, and which other readers need. There `store` is never limited. If it returns late, the call rejects with
+   * TIMEOUT, so that the transaction can roll back.
    */
   write(store: StoreRecord, options?: WriteOptions): Promise<bigint>;
   /**
@@ -181,7 +182,6 @@ export class CounterHandle implements Counter {
 
   async settle(id: string, options: SettleOptions = {}): Promise<SettleOutcome> {
     const { seq, cancel, others } = parseSettleOptions(options);
-    if (!cancel) this.#host.writer.warnOfEarlySettle();
     return this.#host.calls.one(this.#target, settleOp({ id: parseReservationId(id), seq, cancel }), others);
   }
 

@@ -60,11 +60,15 @@ export interface ClientCoreOptions {
    */
   readonly auditedUids?: number;
   /**
+   * Lets writes and feeds use a key that contains a UUID with capital letters. A database takes both spellings for one
+   * id, but as keys they are two counters, so set it only if each such key is ALWAYS spelled the same. Default false.
+   */
+  readonly allowCapitalUuids?: boolean;
+  /**
    * Called once if the endpoints fail for half a second before the client has ever reached the cluster. Calls
-   * keep trying meanwhile. Also called once for a watch with a cursor above its counter, and once a minute while a
-   * server has no room for a watch, or a watch reaches only other clusters. Writes warn of likely mistakes, such
-   * as a write that outlives its scope. A late record, a held mark and a long wait for a feed's slot each give at most
-   * one warning a minute.
+   * keep trying meanwhile. Also called once a minute while a server has no room for a watch, or a watch reaches only
+   * other clusters. A write that outlives its scope, a late record, a held mark and a long wait for a feed's slot each
+   * give at most one warning a minute.
    * Default: process.emitWarning(), or nothing if `wire` is set.
    */
   readonly onWarning?: (message: string) => void;
@@ -111,11 +115,20 @@ export interface ScopeOptions {
   readonly independent?: boolean | undefined;
 }
 
+/** What the options of Counter.write() and SeqClient.writeMany() share. */
+export interface StoreOptions extends ScopeOptions {
+  /**
+   * Declares that `store` is safe to run again, as an upsert by the record's own id is. A record that was committed late
+   * is then stored again under a higher number, and the write fails only after five late rounds. Default false.
+   */
+  readonly repeatable?: boolean | undefined;
+}
+
 /** The options of Counter.write(). */
-export interface WriteOptions extends UidCallOptions, ScopeOptions {}
+export interface WriteOptions extends UidCallOptions, StoreOptions {}
 
 /** The options of SeqClient.writeMany(). */
-export interface WriteManyOptions extends CallOptions, ScopeOptions {}
+export interface WriteManyOptions extends CallOptions, StoreOptions {}
 
 /** A cursor as databases return it: a bigint, a safe integer or a decimal string, in [0, 2^63-1]. */
 export type SeqLike = bigint | number | string;
@@ -172,6 +185,7 @@ export interface ClientConfig {
   readonly retry: Required<RetryOptions>;
   readonly strict: boolean;
   readonly auditedUids: number;
+  readonly allowCapitalUuids: boolean;
   readonly onWarning: ((message: string) => void) | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -233,6 +247,7 @@ const CLIENT_KEYS: ReadonlySet<string> = new Set([
   'retry',
   'strict',
   'auditedUids',
+  'allowCapitalUuids',
   'tls',
   'token',
   'onWarning',
@@ -269,6 +284,7 @@ export function parseClientOptions(options: ClientCoreOptions): ClientConfig {
       min: 0,
       max: AUDITED_UIDS_MAX,
     }),
+    allowCapitalUuids: parseBoolean(options.allowCapitalUuids ?? false, 'allowCapitalUuids'),
     onWarning: parseOnWarning(options),
     clock: options.clock ?? systemClock,
     random: options.random ?? systemRandom,
@@ -316,15 +332,16 @@ export function parseScopeOptions(options: ScopeOptions): Scope | 'independent' 
   return 'independent';
 }
 
-/** Separates the choice of a scope from the options that every call has. Throws INVALID_ARGUMENT. */
+/** Separates the StoreOptions from the options that every call has. Throws INVALID_ARGUMENT. */
 export function splitWriteOptions(options: WriteOptions | undefined): {
   readonly choice?: Scope | 'independent' | undefined;
+  readonly isRepeatable?: boolean;
   readonly others: UidCallOptions | undefined;
 } {
-  if (typeof options !== 'object' || options === null || !('scope' in options || 'independent' in options))
-    return { others: options };
-  const { scope, independent, ...others } = options;
-  return { choice: parseScopeOptions({ scope, independent }), others };
+  if (typeof options !== 'object' || options === null) return { others: options };
+  const { scope, independent, repeatable = false, ...others } = options;
+  const isRepeatable = parseBoolean(repeatable, 'repeatable');
+  return { choice: parseScopeOptions({ scope, independent }), isRepeatable, others };
 }
 
 /** Does what parseCallOptions() does, and also accepts a floor. */

@@ -6,7 +6,6 @@ import { parseKey } from '../../model/keys.js';
 import type { ClientCore } from '../core.js';
 import { CounterHandle, targetOf } from '../counter.js';
 import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
-import type { Target } from '../routing/table.js';
 import { BatchPoll, type SyncManyResult } from './batch-poll.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 import { CounterCheck } from './counter-check.js';
@@ -71,7 +70,6 @@ export interface SyncOptions {
 const WARN_EVERY_MS = 1_000;
 const SIGNAL_KEYS: ReadonlySet<string> = new Set(['signal']);
 const SYNC_KEYS: ReadonlySet<string> = new Set(['waitMs', ...SIGNAL_KEYS]);
-const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
 const DONE = { done: true, value: undefined } as const;
 
 interface QueuedRead<Id> extends RowsRequest<Id> {
@@ -87,7 +85,6 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
   readonly #reads: CallbackQueue<QueuedRead<Id>, readonly Row[]>;
   readonly #closing = new Canceller();
   #warnedAtMs = Number.NEGATIVE_INFINITY;
-  #hasWarnedOfSpelling = false;
 
   constructor(core: ClientCore, options: FeedOptions<Row, Id>) {
     const { pageSize, early, shared, trustSettles, concurrency, timeoutMs } = parseFeedOptions(options);
@@ -185,7 +182,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       counter === undefined ? new CounterHandle(this.#core, parseKey(id)) : counter(id),
     );
     const target = targetOf(given);
-    this.#checkSpelling(id, target);
+    parse('id', () => this.#core.writer.checkSpelling(target));
     const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
     const ownId = shared ? copyOf(id) : id;
     return new DeviceReader(this.#parts, {
@@ -196,17 +193,6 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       position: parse('cursor', () => parsePosition(cursor ?? 0n)),
       read: (after, limit, ended) => this.#reads.run({ id: ownId, key, after, limit, context }, ended),
     });
-  }
-
-  /** The database treats both spellings of a UUID as one counter with one mark, but as keys they are two counters. */
-  #checkSpelling(id: Id, target: Target): void {
-    if (this.#hasWarnedOfSpelling || this.#parts.marks === undefined || typeof id !== 'string') return;
-    if (!UUID.test(id) || id === id.toLowerCase() || String(target).includes(id.toLowerCase())) return;
-    this.#hasWarnedOfSpelling = true;
-    this.#core.config.onWarning?.(
-      `the id ${show(id)} is a UUID in upper case. If its writers use lower case, the feed raises their mark to the ` +
-        'number of another counter, and their writes fail: pass the id as the database stores it',
-    );
   }
 
   async #read(reads: readonly QueuedRead<Id>[]): Promise<readonly (readonly Row[])[]> {

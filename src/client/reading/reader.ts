@@ -98,8 +98,8 @@ export interface WatchOptionsOf<Counter> extends FollowOptions {
   readonly onError?: ErrorHandler<Counter>;
   /**
    * Called in a microtask, with OUT_OF_RANGE, for a cursor above its counter. The watch keeps that cursor, and so skips
-   * the records up to it, until add() replaces it or its subscription is closed. Default: one warning for each watch
-   * (the client's `onWarning`).
+   * the records up to it, until add() replaces it or its subscription is closed. Default: it fails like any other
+   * cursor, as described for `onError`.
    */
   readonly onCursorAhead?: ErrorHandler<Counter>;
 }
@@ -116,7 +116,6 @@ interface ReaderOptions extends TrackSource {
   /** Validates the options of a call. */
   readonly termsOf: (options: CallOptions) => CallTerms;
   readonly onCursorAhead: (ahead: CursorAhead) => void;
-  readonly warn: ((message: string) => void) | undefined;
 }
 
 /** Tells the readers of one client how far they may read. */
@@ -189,7 +188,7 @@ export class Reader {
       [Symbol.asyncIterator]: () => iterator,
       next: async () => {
         if (hasReturned) return DONE;
-        watch ??= this.watch(counters, () => target, { ...options, onCursorAhead: (error) => watch?.fail(error) });
+        watch ??= this.watch(counters, () => target, options);
         const result = await watch.next();
         if (result.done) return DONE;
         const { counter: _counter, ...range } = result.value;
@@ -369,7 +368,6 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
   /** Wakes the pending next() calls. */
   readonly #wakers: (() => void)[] = [];
   #error: SeqError | undefined;
-  #hasWarned = false;
   #isClosed = false;
 
   constructor(
@@ -533,10 +531,8 @@ class CounterWatch<Counter> implements WatchOf<Counter> {
     const { onCursorAhead } = this.#options;
     const error = cursorAheadError(ahead);
     this.#reader.onCursorAhead(ahead);
-    if (onCursorAhead !== undefined) return this.#notify(onCursorAhead, error, watched);
-    if (!this.#hasWarned)
-      this.#reader.warn?.(`${error.message}. The watch goes on; the event 'cursorAhead' reports further such cursors`);
-    this.#hasWarned = true;
+    if (onCursorAhead === undefined) this.#onError(error, watched);
+    else this.#notify(onCursorAhead, error, watched);
   }
 
   #onError(error: SeqError, watched: Watched<Counter>): void {

@@ -6,13 +6,13 @@ import { showTarget, type Target } from '../routing/table.js';
 const LATE_COMMIT = Symbol.for('seqsvr.LateCommit');
 
 /**
- * The TIMEOUT of a transaction that COMMITTED, but so late that readers may have passed some of its records. Do
- * not repeat the transaction. Give each record in `late` a new number with another write, and go on with `result`.
+ * The TIMEOUT of a write or transaction that COMMITTED, but so late that readers may have passed some of its records. Do
+ * not repeat it. Give each record in `late` a new number with another write, and go on with `result`.
  */
 export class LateCommit extends ErrorAfterCommit {
   /** The counter of each late record, and the number under which it is stored. */
   readonly late: readonly { readonly counter: Counter; readonly seq: bigint }[];
-  /** What the work of the transaction or scope resolved with. */
+  /** What the work of the transaction or scope resolved with, or what the write would have returned. */
   readonly result: unknown;
 
   constructor({ late, result }: Pick<LateCommit, 'late' | 'result'>) {

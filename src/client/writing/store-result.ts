@@ -12,24 +12,23 @@ const SEARCHED_AGAIN_MAX = 1_000;
 /** The application's own tables, such as the Map that `db.set(id, row)` returns from every write. */
 const tables = new WeakSet<object>();
 
-type Warn = (message: string) => void;
-
 /**
  * Looks at what a `store` has resolved with, and returns a promise if that still holds running work, as the result of
- * `seqs.map(async ...)` does. Throws INVALID_ARGUMENT for a generator, whose body runs only when it is iterated.
+ * `seqs.map(async ...)` does. Throws INVALID_ARGUMENT for a function, an iterator or an observable, which may
+ * never run.
  */
-export function pendingWorkOf(result: unknown, warn: Warn): Promise<void> | undefined {
+export function pendingWorkOf(result: unknown): Promise<void> | undefined {
   const items: readonly unknown[] = Array.isArray(result) ? result : [result];
-  if (items.some((item) => hasMethod(item, 'then') || holdsPromise(item, 1))) return awaitAll(items, warn);
-  for (const item of items) checkHasRun(item, warn);
+  if (items.some((item) => hasMethod(item, 'then') || holdsPromise(item, 1))) return awaitAll(items);
+  for (const item of items) checkHasRun(item);
   return undefined;
 }
 
-async function awaitAll(items: readonly unknown[], warn: Warn): Promise<void> {
+async function awaitAll(items: readonly unknown[]): Promise<void> {
   for (const item of await Promise.allSettled(items.map((each) => finish(each, 1)))) {
     // The rollback of one item says nothing about the others, so it must not cancel their numbers.
     if (item.status === 'rejected') throw RolledBack.is(item.reason) ? item.reason.cause : item.reason;
-    checkHasRun(item.value, warn);
+    checkHasRun(item.value);
   }
 }
 
@@ -68,13 +67,15 @@ function isCollection(value: unknown): value is unknown[] | Set<unknown> | Map<u
   return Array.isArray(value) || value instanceof Set || value instanceof Map;
 }
 
-function checkHasRun(value: unknown, warn: Warn): void {
+function checkHasRun(value: unknown): void {
   const kind = lazyKindOf(value);
   if (kind === undefined) return;
-  const message = `${RULE}, but it returned ${kind}, which nothing runs`;
-  if (kind === 'a generator') throw new SeqError('INVALID_ARGUMENT', message, { definite: false });
-  // A correct store may return an undo function, a cursor, or an observable that is already running.
-  warn(`${message}. If the record is committed, return nothing to avoid this warning`);
+  // A store may also return an undo function or a cursor after its commit, so the error is not definite.
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `${RULE}, but it returned ${kind}, which nothing runs. If the record is committed, return nothing`,
+    { definite: false },
+  );
 }
 
 function lazyKindOf(value: unknown): string | undefined {

@@ -1,10 +1,11 @@
 import type { CancelSignal } from '../../base/cancellation.js';
 import type { Clock, Instant } from '../../base/clock.js';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
+import { invalid, messageOf, optional, SeqError, show } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { longestMs } from '../../model/lease.js';
 import type { Calls } from '../calls.js';
+import type { Counter } from '../counter.js';
 import type { DelayWarnings } from '../delay-warnings.js';
 import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
 import {
@@ -18,6 +19,7 @@ import {
   type WriteOptions,
 } from '../options.js';
 import { showTarget, type Target } from '../routing/table.js';
+import { LateCommit } from './late-commit.js';
 import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.js';
 import { StoreDeadline } from './store-deadline.js';
 import { pendingWorkOf } from './store-result.js';
@@ -55,7 +57,7 @@ export interface Reservations {
   readonly lastsMs: number;
 }
 
-/** A write rejects with TIMEOUT after this many rounds were all late. */
+/** A repeatable write rejects with TIMEOUT after this many rounds were all late. */
 export const WRITE_ROUNDS_MAX = 5;
 /** The longest that close() waits for running writes. */
 export const CLOSE_GRACE_MS = 5_000;
@@ -63,6 +65,10 @@ export const CLOSE_GRACE_MS = 5_000;
 const CANCEL_TIMEOUT_MS = 2_000;
 /** How many reservation ids share their random part. V8 caches the text of so few numbers. */
 const IDS_PER_PREFIX = 1_000;
+/** For how long they share it. Copies of a process that resume from one snapshot must not share any. */
+const PREFIX_LIFE_MS = 1;
+const CAPITAL = /[A-F]/;
+const UUIDS = /[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}/gi;
 /** How often a client warns of writes that it will not settle. */
 const UNSETTLED_WARNING_EVERY_MS = 60_000;
 
@@ -76,6 +82,7 @@ interface WriterOptions<Handle> {
   readonly closingCalls: Calls;
   readonly clock: Clock;
   readonly random: Random;
+  readonly allowCapitalUuids?: boolean;
   /** Aborted when the client is closed. */
   readonly closing: CancelSignal;
   readonly onWarning?: ((message: string) => void) | undefined;
@@ -121,21 +128,22 @@ interface ScopedRequest {
 }
 
 /** A write that its scope settles. */
-export interface ScopedWrite<Handle> {
+export interface ScopedWrite<Handle extends Counter> {
   readonly writer: Pick<Writer<Handle>, 'finish'>;
   readonly round: WriteRound;
   readonly options: CallOptions | undefined;
 }
 
-/** Carries out the writes of one client: reserve, store, settle, and all of it again for the records that were late. */
-export class Writer<Handle> {
+/** Carries out the writes of one client: reserve, store and settle, and again for late records if that is allowed. */
+export class Writer<Handle extends Counter> {
   readonly scopes = new Scopes<ScopedWrite<Handle>>();
   readonly #options: WriterOptions<Handle>;
   readonly #limiter: WriteLimiter;
-  /** The keys are a few constant messages. */
+  /** The keys are a few constant reasons. */
   readonly #quietUntilMs = new Map<string, number>();
   #idPrefix = '';
   #idCount = 0;
+  #prefixDrawnAt: Instant | undefined;
   #newestDeadline: StoreDeadline | undefined;
   /** The counters of all running writes, reserves and cancels, and of the writes that scopes hold. */
   #busyCount = 0;
@@ -158,12 +166,13 @@ export class Writer<Handle> {
     return this.#run(this.#admit(targets), store, options);
   }
 
-  /** Warns if the caller of Counter.settle() is in an open scope. It needs the verdict, so the settle cannot wait. */
-  warnOfEarlySettle(): void {
-    if (this.scopes.inherited?.isInTransaction)
-      this.#warn(
-        'settle() was called inside a scope, and does not wait for it. Readers may miss the record unless its ' +
-          'transaction has committed: call settle() after the scope, or use write()',
+  /** Throws INVALID_ARGUMENT for a key that contains a UUID with capitals, unless the client allows that. */
+  checkSpelling(target: Target): void {
+    if (typeof target !== 'string' || !CAPITAL.test(target) || this.#options.allowCapitalUuids === true) return;
+    if (target.match(UUIDS)?.some((uuid) => CAPITAL.test(uuid)))
+      throw invalid(
+        `a UUID in a key must be in lower case, because each spelling has its own counter, got ${show(target)}: ` +
+          "convert it, or set the client's allowCapitalUuids if this key is always spelled the same",
       );
   }
 
@@ -184,9 +193,10 @@ export class Writer<Handle> {
 
   async reserve(target: Target, options: ReserveOptions): Promise<Reservation> {
     const { id: given, others } = parseReserveOptions(options);
+    this.checkSpelling(target);
     const { clock, calls } = this.#options;
-    const id = given ?? this.#newId();
     const sentAt = clock.now();
+    const id = given ?? this.#newId(sentAt);
     this.#busyCount += 1;
     try {
       const { seq, reservedMs } = await calls.one(target, reserveOp(id, given !== undefined), others);
@@ -232,9 +242,9 @@ export class Writer<Handle> {
     given: WriteOptions | undefined,
   ): Promise<Seqs> {
     checkFunction(store, 'store');
-    const { choice, others: options } = splitWriteOptions(given);
+    for (const { target } of claims) this.checkSpelling(target);
+    const { choice, isRepeatable, others: options } = splitWriteOptions(given);
     const scope = this.scopes.select(choice);
-    if (choice === undefined && !scope?.isInTransaction) this.#warnOfForeignScope();
     if (scope !== undefined) {
       const watched = new WatchedWrite(scope.attempts);
       try {
@@ -265,7 +275,7 @@ export class Writer<Handle> {
         const run = limiter.begin(round.permit, leastMsOf(late));
         try {
           const result = await limiter.within(run, () => store(seqsOf(claims), deadline.signal));
-          const pending = pendingWorkOf(result, this.#warn);
+          const pending = pendingWorkOf(result);
           if (pending !== undefined) await pending;
           limiter.end(run, true);
         } catch (error) {
@@ -287,6 +297,7 @@ export class Writer<Handle> {
           if (!isInTime(claim, await verdicts[at], tookMs)) late.push(claim);
         }
         if (late.length === 0) return seqsOf(claims);
+        if (isRepeatable !== true) throw new LateCommit({ late: this.#lateRecordsOf(late), result: seqsOf(claims) });
       }
     } finally {
       this.#leave(claims.length);
@@ -325,7 +336,7 @@ export class Writer<Handle> {
     const storing = this.#beginStoring(askedAt.monoMs + lastsMs, options?.signal);
     let stored: WorkOutcome = 'succeeded';
     try {
-      await this.scopes.within(scope, async () => pendingWorkOf(await store(storing.signal), this.#warn));
+      await this.scopes.within(scope, async () => pendingWorkOf(await store(storing.signal)));
       if (leftMs() <= 0) throw scope.isOpen && watched.attempts.length > 0 ? new Expired(time) : lateStoreError(time);
     } catch (error) {
       stored = outcomeOf(error);
@@ -351,12 +362,15 @@ export class Writer<Handle> {
     try {
       await this.#checkVisible(succeeded.flatMap(({ round }) => round.claims));
       // The streams divide the settles into frames, and a dead owner delays none for the others.
-      const late = (await Promise.all(succeeded.map(settle))).flat();
-      return late.map(recordOf).map(({ target, seq }) => ({ counter: this.#options.handleOf(target), seq }));
+      return this.#lateRecordsOf((await Promise.all(succeeded.map(settle))).flat());
     } finally {
       await Promise.all(cancels);
       for (const { round } of [...succeeded, ...failed, ...rolledBack]) this.#leave(round.claims.length);
     }
+  }
+
+  #lateRecordsOf(late: readonly WriteClaim[]): { counter: Handle; seq: bigint }[] {
+    return late.map(recordOf).map(({ target, seq }) => ({ counter: this.#options.handleOf(target), seq }));
   }
 
   async #checkVisible(claims: readonly WriteClaim[]): Promise<void> {
@@ -364,30 +378,15 @@ export class Writer<Handle> {
     if (isVisible !== undefined) await checkVisible(claims.map(recordOf), { clock, isVisible });
   }
 
-  /** The write does not join that scope, because a released program may rely on its late records being stored again. */
-  #warnOfForeignScope(): void {
-    if (this.scopes.innermost?.isInTransaction)
-      this.#warn(
-        'a write inside a scope of another client does not wait for that scope, so readers may miss its record. ' +
-          'Use transaction(), which holds the writes of every client, or pass { independent: true }',
-      );
-  }
-
   warnOfUnsettled(reason: string): void {
-    this.#warn(
+    const nowMs = this.#options.clock.nowMs();
+    if (nowMs < (this.#quietUntilMs.get(reason) ?? nowMs)) return;
+    this.#quietUntilMs.set(reason, nowMs + UNSETTLED_WARNING_EVERY_MS);
+    this.#options.onWarning?.(
       `${reason}, so its numbers are not settled and readers may be delayed. A scope must wrap one transaction ` +
         'and await its writes. For background work, pass { independent: true } to the write or to its own scope',
-      UNSETTLED_WARNING_EVERY_MS,
     );
   }
-
-  /** By default each message is given only once, because the program may be correct. */
-  readonly #warn = (message: string, everyMs = Number.POSITIVE_INFINITY): void => {
-    const nowMs = this.#options.clock.nowMs();
-    if (nowMs < (this.#quietUntilMs.get(message) ?? nowMs)) return;
-    this.#quietUntilMs.set(message, nowMs + everyMs);
-    this.#options.onWarning?.(message);
-  };
 
   /** Waits for a permit BEFORE it reserves, so that the wait neither holds readers nor uses up the writer's time. */
   async #beginLimitedRound(
@@ -409,7 +408,8 @@ export class Writer<Handle> {
   async #beginRound(claims: readonly WriteClaim[], options: UidCallOptions | undefined): Promise<WriteRound> {
     const { clock, closing } = this.#options;
     for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
-      const round = { id: this.#newId(), askedAt: clock.now(), claims, isCancelled: false };
+      const askedAt = clock.now();
+      const round = { id: this.#newId(askedAt), askedAt, claims, isCancelled: false };
       try {
         await this.#reserveAll(round, options);
         if (closing.aborted || options?.signal?.aborted)
@@ -515,10 +515,14 @@ export class Writer<Handle> {
   }
 
   /** Returns 96 random bits and a small count. New random bits for each id would dominate the cost of a write. */
-  #newId(): string {
-    const count = this.#idCount++ % IDS_PER_PREFIX;
-    if (count === 0) this.#idPrefix = Buffer.from(this.#options.random.id128(), 'hex').toString('base64url', 4);
-    return `${this.#idPrefix}${count}`;
+  #newId(now: Instant): string {
+    const drawnAt = this.#prefixDrawnAt;
+    if (drawnAt === undefined || this.#idCount === IDS_PER_PREFIX || longestMs(drawnAt, now) > PREFIX_LIFE_MS) {
+      this.#idPrefix = Buffer.from(this.#options.random.id128(), 'hex').toString('base64url', 4);
+      this.#idCount = 0;
+      this.#prefixDrawnAt = now;
+    }
+    return `${this.#idPrefix}${this.#idCount++}`;
   }
 }
 

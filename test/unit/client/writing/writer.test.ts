@@ -232,7 +232,7 @@ describe('client/writing/writer', () => {
       const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
       const { clock } = cluster;
       const writer = new Writer({
-        handleOf: (target) => target,
+        handleOf: () => cluster.client.uid(1),
         waitingCount: () => 0,
         calls,
         closingCalls: calls,
