@@ -4,7 +4,14 @@ import { highOf, lowOf } from '../base/uint64.js';
 import type { Outcome, Result, StabilityResult } from '../model/operation.js';
 import { RECENT_RANGES_MAX } from '../model/recent.js';
 import type { Version } from '../model/version.js';
-import { encodeOpsReply, MESSAGE_SCRATCH, type OperationError, RECENT_VALUES, RESULT_KIND, type ResultDetails } from '../rpc/codec/exchange.js';
+import {
+  encodeOpsReply,
+  MESSAGE_SCRATCH,
+  type OperationError,
+  RECENT_VALUES,
+  RESULT_KIND,
+  type ResultDetails,
+} from '../rpc/codec/exchange.js';
 import { ColumnBuffer } from '../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX } from '../rpc/limits.js';
 import { errorToDetail } from '../rpc/status.js';

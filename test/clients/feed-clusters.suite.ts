@@ -128,7 +128,11 @@ describe('syncMany', function () {
   async function reserve(id: string): ReturnType<Backend['reserve']> {
     const counter = mappedCounterOf(client, id);
     const { id: reservation, seq } = await counter.reserve();
-    return { seq, settle: () => counter.settle(reservation, { seq }) };
+    return {
+      seq,
+      settle: () => counter.settle(reservation, { seq }),
+      cancel: () => counter.settle(reservation, { seq, cancel: true }),
+    };
   }
 
   /** Returns the id of a uid that an AllocSvr owns. */

@@ -3,6 +3,7 @@ import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { TIMEOUT_MAX_MS } from '../../src/client/options.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
+import { KEY_SCENARIOS } from '../harness/feed/fault-scenarios.js';
 import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
 import { FEED_SCENARIOS } from '../harness/feed/scenarios.js';
 import { type Backend, Scene } from '../harness/feed/scene.js';
@@ -76,7 +77,7 @@ describe('feed', function () {
     // On the application's pool, Go sends INFO together with a command, to check the node's identity.
     const commandsPerQuestion = name === 'Go' ? 2 : 1;
     const backend = { clock: systemClock, scaled, awaitsSlowReads, commandCount, commandsPerQuestion, open, reserve };
-    for (const [title, run] of Object.entries(FEED_SCENARIOS))
+    for (const [title, run] of Object.entries({ ...FEED_SCENARIOS, ...KEY_SCENARIOS }))
       it(title, () => run(new Scene(backend))).timeout(SCENARIO_LIMIT_MS);
   }
 
@@ -93,6 +94,10 @@ describe('feed', function () {
       await counter.stable({ after: 2n ** 53n - 1n, waitMs: 30_000 });
     }
     const { id: reservation, seq } = await counter.reserve();
-    return { seq, settle: () => counter.settle(reservation, { seq }) };
+    return {
+      seq,
+      settle: () => counter.settle(reservation, { seq }),
+      cancel: () => counter.settle(reservation, { seq, cancel: true }),
+    };
   }
 });

@@ -25,8 +25,8 @@ interface ScanTerms<Row> {
 
 /**
  * Checks and collects the rows for one page. A store may cut its answers by size, so a short result is the end only if
- * it is empty, or ends at `safe` or at `latest`. A further read adds no row above `safe`, which may be an edit of a
- * collected one.
+ * it is empty, or ends at `safe` or at `latest`. A further read adds no row that is recent or above `safe`, because
+ * that may be an edit of a collected one.
  */
 export class Scan<Row> {
   readonly terms: ScanTerms<Row>;
@@ -34,7 +34,7 @@ export class Scan<Row> {
   readonly groups: RowGroup<Row>[] = [];
   #rowCount = 0;
   readonly #seqs = new Set<bigint>();
-  /** The first number above `safe` that a further read has returned. */
+  /** The first number that a further read has returned, but could not add. */
   #unsafeSeq: bigint | undefined;
 
   constructor(terms: ScanTerms<Row>) {
@@ -71,11 +71,11 @@ export class Scan<Row> {
     for (const [at, seq] of seqs.entries()) {
       const [row, last] = [result[at] as Row, this.groups.at(-1)];
       if (seq <= after) throw invalid(`a read must return only rows above \`after\`, which is ${after}, got ${seq}`);
-      if (isFurtherRead && seq > this.terms.safe) {
+      this.#seqs.add(seq);
+      if (isFurtherRead && this.#mayBeNew(seq)) {
         this.#unsafeSeq = seq;
         break;
       }
-      this.#seqs.add(seq);
       if (last === undefined || seq > last.seq) this.groups.push({ seq, rows: [row] });
       else if (seq === last.seq) last.rows.push(row);
       else throw invalid(`a read must order its rows by number, got ${seq} after ${last.seq}`);
@@ -83,6 +83,11 @@ export class Scan<Row> {
     this.#rowCount += seqs.length;
     const { safe, latest } = this.terms;
     return this.firstLeftOut !== undefined || this.after === safe || this.after >= latest ? 'complete' : 'incomplete';
+  }
+
+  /** Whether the row of this number may have become visible since the first read. */
+  #mayBeNew(seq: bigint): boolean {
+    return seq > this.terms.safe || this.terms.recent.some(({ first, last }) => first <= seq && seq <= last);
   }
 
   #seqsOf(result: readonly Row[]): bigint[] {

@@ -164,7 +164,13 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
     example: {
       ...READER_EXAMPLE,
       body: { after: '0', waitMs: 1_000 },
-      answer: { stable: '1', latest: '1', latestStableInMs: 0, recent: [{ first: '1', last: '1', leftMs: 12_000 }], token: '4294967298' },
+      answer: {
+        stable: '1',
+        latest: '1',
+        latestStableInMs: 0,
+        recent: [{ first: '1', last: '1', leftMs: 12_000 }],
+        token: '4294967298',
+      },
     },
     bodyOf: ({ stable, latest, latestStableInMs, recent, token }) => ({
       ...optional('stable', stable),

@@ -220,7 +220,11 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
 }
 
 /** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */
-function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stable'> | undefined)[], { withRecent }: { readonly withRecent: boolean }): Reply {
+function newsOf(
+  polls: readonly Poll<Target>[],
+  answers: readonly (Outcome<'stable'> | undefined)[],
+  { withRecent }: { readonly withRecent: boolean },
+): Reply {
   const rows: Reply[] = [];
   let outage: SeqError | undefined;
   for (const [at, { counter: target, after, token }] of polls.entries()) {

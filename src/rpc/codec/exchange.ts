@@ -231,7 +231,14 @@ const REPLY = {
   inexact: nested(6),
   errors: nested(7),
 };
-const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12), tokens: nested(13), recentEnds: nested(14), recents: nested(15) };
+const DETAILS = {
+  kinds: nested(10),
+  durationsMs: nested(11),
+  stables: nested(12),
+  tokens: nested(13),
+  recentEnds: nested(14),
+  recents: nested(15),
+};
 const REPLY_ROUTING = 8;
 const OP_ERROR = { places: nested(1), error: nested(2) };
 
@@ -462,7 +469,10 @@ function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number):
     throw invalid(`the last of ${field} must be the number of bytes, ${bytes.length}: got ${last}`);
 }
 
-function checkDetails({ kinds, durationsMs, stables, tokens, recentEnds, recents }: ResultDetails<Column>, opCount: number): void {
+function checkDetails(
+  { kinds, durationsMs, stables, tokens, recentEnds, recents }: ResultDetails<Column>,
+  opCount: number,
+): void {
   if (recentEnds !== undefined) checkRecentEnds(recentEnds, { opCount, valueCount: recents?.length ?? 0 });
   if (tokens !== undefined && tokens.length !== opCount)
     throw protocolError(`a reply with ${opCount} answers and ${tokens.length} tokens`);
@@ -477,13 +487,21 @@ function checkRecentEnds(ends: Column, { opCount, valueCount }: Record<'opCount'
   if (ends.length !== opCount) throw protocolError(`a reply with ${opCount} answers and ${ends.length} recent ends`);
   for (let [index, last] = [0, 0]; index < opCount; last = ends.low(index++)) {
     const count = ends.low(index) - last;
-    if (count < 0 || count > RECENT_RANGES_MAX * RECENT_VALUES || count % RECENT_VALUES > 0 || last + count > valueCount)
+    if (
+      count < 0 ||
+      count > RECENT_RANGES_MAX * RECENT_VALUES ||
+      count % RECENT_VALUES > 0 ||
+      last + count > valueCount
+    )
       throw protocolError(`an answer with the recent values [${last}, ${last + count}) of ${valueCount}`);
   }
 }
 
 /** Returns the recent numbers of the answer at the position `at`, or `undefined` if the reply names none. */
-export function recentAt({ recentEnds, recents = NO_VALUES }: ResultDetails<Column>, at: number): RecentRange[] | undefined {
+export function recentAt(
+  { recentEnds, recents = NO_VALUES }: ResultDetails<Column>,
+  at: number,
+): RecentRange[] | undefined {
   if (recentEnds === undefined) return undefined;
   const ranges: RecentRange[] = [];
   for (let index = at === 0 ? 0 : recentEnds.low(at - 1); index < recentEnds.low(at); index += RECENT_VALUES)

@@ -8,5 +8,14 @@ export function recentToWire(ranges: readonly RecentRange[] | undefined): Recent
 
 /** Returns the event that ends a watch. */
 export function failedEvent(watchId: number, error: ErrorDetail): WatchEvent {
-  return { watchId, stable: undefined, latest: 0n, latestStableInMs: 0, recent: undefined, token: 0n, epoch: 0n, error };
+  return {
+    watchId,
+    stable: undefined,
+    latest: 0n,
+    latestStableInMs: 0,
+    recent: undefined,
+    token: 0n,
+    epoch: 0n,
+    error,
+  };
 }

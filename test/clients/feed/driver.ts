@@ -18,10 +18,10 @@ const RESULT = 'result ';
  * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys, or
  * with MAPS_IDS follow counterNameOf().
  *
- * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED MAPS_IDS`, with `true` or `false`, creates a
+ * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED MAPS_IDS TRUST_SETTLES`, with `true` or `false`, creates a
  *   feed and prints `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line
  *   that the library logs until the next feed is created. FEED is the id of this call.
- * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR MORE ROW...`, and then overwrites the
+ * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR RESUME MORE ROW...`, and then overwrites the
  *   page's list of rows.
  * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.
  * - `syncMany FEED IDS CURSORS CALLER 0 IS_IN_TRANSACTION` prints `result JSON`. Each item of its two lists follows a
@@ -47,7 +47,7 @@ export class DrivenFeed implements TestedFeed {
   }
 
   static async open(library: Library, table: MemoryTable, settings: Settings): Promise<DrivenFeed> {
-    const { pageSize, concurrency, timeoutMs, early, hasMark, shared, mapsIds } = settings;
+    const { pageSize, concurrency, timeoutMs, early, hasMark, shared, mapsIds, trustSettles } = settings;
     const server = createServer((socket) => {
       const drop = () => socket.destroy();
       const lines = createInterface({ input: socket.on('error', drop) }).on('error', drop);
@@ -56,7 +56,7 @@ export class DrivenFeed implements TestedFeed {
     });
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const { port } = server.address() as AddressInfo;
-    const flags = [early, hasMark, shared, mapsIds].map(String);
+    const flags = [early, hasMark, shared, mapsIds, trustSettles].map(String);
     const call = library.begin('feed', port, pageSize, concurrency, timeoutMs, ...flags);
     await call.expect('ok', undefined, LIMIT_MS).catch(() => expect.fail(library.errorText));
     return new DrivenFeed(library, call, server);
@@ -121,8 +121,8 @@ async function answer(table: MemoryTable, line: string): Promise<string> {
 }
 
 function pageOf(line: string): Page<RowText> {
-  const [event, cursor = '', more, ...rows] = line.trimEnd().split(' ');
-  if (event === 'page') return { rows, cursor, more: more === 'true' };
+  const [event, cursor = '', resume = '', more, ...rows] = line.trimEnd().split(' ');
+  if (event === 'page') return { rows, cursor, resume, more: more === 'true' };
   throw errorOf(line);
 }
 

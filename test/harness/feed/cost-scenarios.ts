@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
 import { violation } from '../violation.js';
-import { Copy, failDatabase, Gate, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
+import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.js';
 
 /** The most SQL statements that delivering one message may take, however many devices follow its chat channel. */
 export const STATEMENTS_PER_MESSAGE_MAX = 20;
@@ -13,7 +13,7 @@ const IDLE_POLLS: Scenarios = {
     await feed.sync(a, cursor);
     expect(table.reads).to.have.length(1);
     for (const waitMs of [0, QUIET_MS, 0]) {
-      expect(await feed.sync(a, cursor, { waitMs })).to.deep.equal({ rows: [], cursor, more: false });
+      expect(await feed.sync(a, cursor, { waitMs })).to.deep.equal(pageAt(cursor));
       expect((await feed.sync(b, other, { waitMs })).cursor).to.equal(other);
     }
     expect([table.reads.length, table.raises.length]).to.deep.equal([1, 0]);

@@ -1,15 +1,17 @@
 import { expect } from 'chai';
 import { ABANDONED_MAX } from '../../../src/client/feed/callback-queue.js';
-import { CONFIRM_EVERY_MS, FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
+import { FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
 import { violation } from '../violation.js';
-import { Copy, failDatabase, Gate, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
+import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.js';
 
 const SHORT_RESULTS: Scenarios = {
   async 'fills its pages from a store that cuts its results'({ a, table, open, write }) {
     const seqs: string[] = [];
     for (const name of 'abcdefg') seqs.push(await write(a, name));
     table.onRead = (rows) => rows.slice(0, 2);
-    const feed = await open();
+    const recent = await (await open({ early: false })).sync(a, '0');
+    expect(recent, 'a recent row may be an edit of an earlier one').to.include({ cursor: seqs[1], more: true });
+    const feed = await open({ trustSettles: true });
     const first = await feed.sync(a, '0');
     const second = await feed.sync(a, first.cursor);
     const got = [first, second].map((page) => `${namesOf(page).join('')} ${page.cursor} ${page.more}`);
@@ -41,7 +43,7 @@ const SHORT_RESULTS: Scenarios = {
       const feed = await open({ shared });
       const follow = call === 'follow' ? feed.follow(id, '0') : undefined;
       const first = await (follow?.next() ?? feed.sync(id, '0'));
-      expect(first).to.deep.equal({ rows: [`${seq}:row:`], cursor: gap, more: true });
+      expect(first).to.deep.equal(pageAt(gap, { rows: [`${seq}:row:`], more: true }));
       expect((await (follow?.next() ?? feed.sync(id, gap)))?.rows).to.deep.equal([`${edit}:row:`]);
       follow?.hangUp();
     }
@@ -53,20 +55,20 @@ const SHORT_RESULTS: Scenarios = {
     await scene.begin(a, 'slow');
     await write(a, 'early');
     table.onRead = (rows, { after }) => (after === 0n ? rows.slice(0, 1) : rows);
-    const feed = await scene.open({ hasMark: false });
+    const feed = await scene.open({ hasMark: false, trustSettles: true });
     const page = await feed.sync(a, '0');
     expect([namesOf(page), page.cursor, page.more]).to.deep.equal([['first', 'second'], gap, true]);
     const copy = Copy.following(feed.follow(a, '0'));
     await until(() => copy.rows.has('early'));
     expect([copy.arrivals, copy.cursor]).to.deep.equal([['first', 'second', 'early'], gap]);
-    const ordered = await (await scene.open({ hasMark: false, early: false })).sync(a, '0');
+    const ordered = await (await scene.open({ hasMark: false, early: false, trustSettles: true })).sync(a, '0');
     expect(ordered).to.deep.equal({ ...page, more: false });
   },
 
   async 'gives each further read a new slot and timeout'({ a, b, table, open, write, until, pause }) {
     for (const name of 'abcd') await write(a, name);
     table.onRead = (rows, { id }) => pause(id === a ? 500 : 0).then(() => rows.slice(0, 1));
-    const feed = await open({ concurrency: 1, timeoutMs: 1_500 });
+    const feed = await open({ concurrency: 1, timeoutMs: 1_500, trustSettles: true });
     const page = feed.sync(a, '0');
     await until(() => table.reads.length === 1);
     await feed.sync(b, '0');
@@ -77,45 +79,41 @@ const SHORT_RESULTS: Scenarios = {
   async 'reads from the cursor again if a further read has failed'({ a, table, open, write, until }) {
     const seqs = [await write(a, 'a'), await write(a, 'b')];
     table.onRead = (rows) => (table.reads.length === 2 ? failDatabase() : rows.slice(0, 1));
-    const copy = Copy.following((await open()).follow(a, '0'));
+    const copy = Copy.following((await open({ trustSettles: true })).follow(a, '0'));
     await until(() => copy.cursor === seqs[1]);
     expect(copy.arrivals).to.deep.equal(['a', 'b']);
     expect(table.reads.map(({ after }) => String(after))).to.deep.equal(['0', seqs[0], '0', seqs[0]]);
   },
 
-  async 'warns of a read that repeats its rows, and treats that as the end'({ a, table, open, write, until }) {
+  async 'rejects a read that repeats its rows'({ a, table, open, write }) {
     for (const name of 'abc') await write(a, name);
-    const cursor = await write(a);
+    await write(a);
     table.onRead = () => table.rowsOf(a);
-    const feed = await open();
-    const page = await feed.sync(a, '0');
-    expect([namesOf(page).join(''), page.cursor, page.more, table.reads.length]).to.deep.equal([
-      'abc',
-      cursor,
-      false,
-      2,
-    ]);
-    await until(() => feed.warnings.length > 0);
-    expect(feed.warnings.join()).to.include(a).and.to.include('repeated');
+    expect(await outcomeOf((await open()).sync(a, '0'))).to.equal('INVALID_ARGUMENT');
   },
 };
 
 const WRONG_COUNTERS: Scenarios = {
-  async 'warns of a row above its counter, and still delivers it'({ a, table, open, write, until }) {
+  async 'fails the read of a row above its counter, until the counter has reached it'(scene) {
+    const { a, table, open, write, until } = scene;
     const cursor = await write(a, 'right');
-    const seq = BigInt(cursor) + 1_234_567n;
+    const seq = BigInt(cursor) + 2n;
     (await table.begin(a, seq, ['wrong']))!();
-    for (const call of ['new device', 'idle poll', 'follow']) {
-      const feed = await open();
-      const page = call === 'follow' ? feed.follow(a, '0').next() : feed.sync(a, call === 'idle poll' ? cursor : '0');
-      expect(namesOf(await page), call).to.include('wrong');
-      await until(() => feed.warnings.length > 0);
-      expect(feed.warnings[0], call).to.match(new RegExp(`${a}.* ${seq}\\b.* (key|uid) .* ${cursor}\\b`));
-      expect(feed.reported).to.deep.equal([]);
+    for (const from of ['0', cursor]) {
+      const error = await (await open()).sync(a, from).catch((thrown: Error) => thrown);
+      expect(error).to.include({ message: 'UNAVAILABLE' });
+      expect(String((error as Error).cause)).to.match(new RegExp(`${a}.* ${seq}\\b.*advance`, 'i'));
     }
+    const feed = await open({ hasMark: false });
+    const copy = Copy.following(feed.follow(a, '0'));
+    await until(() => feed.reported.includes(a));
+    expect(copy.arrivals).to.deep.equal([]);
+    await write(a).then(() => write(a));
+    await until(() => copy.cursor === String(seq));
+    expect([...copy.rows.keys()]).to.deep.equal(['right', 'wrong']);
   },
 
-  async 'follow samples a counter without news, and warns of rows above it'({ a, b, table, open, write, until }) {
+  async 'follow samples a counter without news, and reports rows above it'({ a, b, table, open, write, until }) {
     const cursor = await write(b, 'right');
     for (const id of [a, b]) (await table.begin(id, 1_234_567n, ['seeded']))!();
     for (const [id, from, settings] of [
@@ -125,11 +123,11 @@ const WRONG_COUNTERS: Scenarios = {
       [b, cursor, {}],
     ] as const) {
       const feed = await open(settings);
-      const warningCount = feed.warnings.length;
-      const copy = Copy.following(feed.follow(id, from));
-      await until(() => feed.warnings.length > warningCount);
-      expect(feed.warnings.at(-1)).to.match(new RegExp(`${id}.* 1234567\\b`));
-      if (!('early' in settings)) await until(() => copy.arrivals.includes('seeded'));
+      const follow = feed.follow(id, from);
+      const copy = Copy.following(follow);
+      await until(() => feed.reported.includes(id));
+      expect(copy.arrivals).to.deep.equal([]);
+      follow.hangUp();
     }
   },
 
@@ -150,41 +148,17 @@ const WRONG_COUNTERS: Scenarios = {
     const feed = await scene.open();
     Copy.following(feed.follow(a, '0'));
     await until(() => table.reads.length === 1);
-    const copy = Copy.following(feed.follow(b, '0'));
+    Copy.following(feed.follow(b, '0'));
     await pause(SAMPLE_EVERY_MS);
-    await until(() => copy.arrivals.includes('seeded'));
-    expect(table.reads.map(({ id }) => id)).to.deep.equal([a, b]);
+    await until(() => feed.reported.includes(b));
+    expect([...new Set(table.reads.map(({ id }) => id))]).to.deep.equal([a, b]);
   },
 
-  async 'asks the owner about such rows at most once a second'({ a, table, open, pause, nowMs }) {
-    (await table.begin(a, 1_234_567n, ['wrong']))!();
-    const [feed, startMs] = [await open(), nowMs()];
-    for (let count = 0; count < 30; count++, await pause(50)) await feed.sync(a, '0');
-    expect(feed.warnings.length).to.be.within(2, 1 + (nowMs() - startMs) / CONFIRM_EVERY_MS);
-  },
-
-  async 'warns once of a UUID in upper case if it has the mark, and still serves it'({ a, b, open, write, until }) {
-    const [upper, other] = [a, b].map((id) => `ABC${id.slice(3).toUpperCase()}`) as [string, string];
-    await write(upper, 'row');
-    const unmarked = await open({ hasMark: false });
-    await unmarked.sync(upper, '0');
-    expect(unmarked.warnings).to.deep.equal([]);
-    const feed = await open();
-    await feed.sync(a, '0');
-    expect(namesOf(await feed.sync(upper, '0'))).to.deep.equal(['row']);
-    await feed.sync(other, '0');
-    await until(() => feed.warnings.length > 0);
-    expect(feed.warnings).to.have.length(1);
-    expect(feed.warnings[0]).to.include(upper).and.to.include('as the database stores it');
-  },
-
-  async 'does not warn of a row that is newer than its stable number'({ a, table, open, write, pause }) {
+  async 'delivers a row that is newer than the answer of the owner'({ a, table, open, write }) {
     await write(a, 'first');
     table.onRaise = () => write(a, 'newer').then(() => undefined);
     const feed = await open();
     expect(namesOf(await feed.sync(a, '0'))).to.deep.equal(['first', 'newer']);
-    await pause(QUIET_MS);
-    expect(feed.warnings).to.deep.equal([]);
   },
 };
 
@@ -322,3 +296,15 @@ const CLOSING: Scenarios = {
 
 /** These scenarios check a feed when a callback or a writer misbehaves, and when the feed is closed. */
 export const FAULT_SCENARIOS: Scenarios = { ...SHORT_RESULTS, ...WRONG_COUNTERS, ...LOST_REPLIES, ...CLOSING };
+
+/** These scenarios need an owner that has keys. */
+export const KEY_SCENARIOS: Scenarios = {
+  async 'rejects a key that contains a UUID with capitals'({ a, table, open }) {
+    const [feed, id] = [await open({ hasMark: false }), `inbox/A${a.slice(1)}/x`];
+    expect(await outcomeOf(feed.sync(id, '0'))).to.equal('INVALID_ARGUMENT id');
+    expect(await outcomeOf(feed.follow(id, '0').next())).to.equal('INVALID_ARGUMENT id');
+    const { errors } = await feed.syncMany({ [id]: '0' });
+    expect([errors, table.reads]).to.deep.equal([[{ id, code: 'INVALID_ARGUMENT', argument: 'id' }], []]);
+    expect(await outcomeOf(feed.sync(`INBOX/${a}`, '0'))).to.equal('ok');
+  },
+};

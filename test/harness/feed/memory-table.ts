@@ -19,8 +19,12 @@ export interface Raise {
   endMs: number;
 }
 
+type Rows = ReadonlyMap<string, { readonly seq: bigint; readonly body: string }>;
+
 interface Inbox {
-  readonly rows: Map<string, { readonly seq: bigint; readonly body: string }>;
+  rows: Rows;
+  /** The earlier states of `rows` that a replica may still show, oldest first, each with the time of its end. */
+  readonly past: { readonly rows: Rows; readonly untilMs: number }[];
   mark: bigint;
   writerCount: number;
   /** New writers queue behind a waiting raise. */
@@ -33,6 +37,8 @@ export class MemoryTable {
   readonly raises: Raise[] = [];
   /** The highest number of reads that ran at once. */
   readsAtOnce = 0;
+  /** Reads go to a replica that is this far behind. */
+  lagMs = 0;
   /** A test sets this to delay, fail or alter a read. `rows` holds the rows as they were when the read began. */
   onRead: (rows: RowText[], read: Read) => RowText[] | Promise<RowText[]> = (rows) => rows;
   /** Runs before each raise. If it returns a string, the raise is skipped and the string is its answer. */
@@ -53,8 +59,8 @@ export class MemoryTable {
     return this.#inbox(id).mark;
   }
 
-  rowsOf(id: string, after = 0n): RowText[] {
-    return [...this.#inbox(id).rows]
+  rowsOf(id: string, after = 0n, rows = this.#inbox(id).rows): RowText[] {
+    return [...rows]
       .filter(([, { seq }]) => seq > after)
       .sort(([, one], [, other]) => Number(one.seq - other.seq))
       .map(([name, { seq, body }]) => `${seq}:${name}:${body}`);
@@ -70,10 +76,13 @@ export class MemoryTable {
     if (seq <= inbox.mark) return undefined;
     inbox.writerCount += 1;
     return () => {
+      const rows = new Map(inbox.rows);
       for (const name of names) {
-        const old = inbox.rows.get(name)?.seq ?? 0n;
-        inbox.rows.set(name, { seq: old > seq ? old : seq, body });
+        const old = rows.get(name)?.seq ?? 0n;
+        rows.set(name, { seq: old > seq ? old : seq, body });
       }
+      if (this.lagMs > 0) inbox.past.push({ rows: inbox.rows, untilMs: this.#clock.nowMs() + this.lagMs });
+      inbox.rows = rows;
       if (--inbox.writerCount === 0) inbox.waiting?.writersGone.abort(undefined);
     };
   }
@@ -82,7 +91,8 @@ export class MemoryTable {
     this.reads.push(read);
     this.readsAtOnce = Math.max(this.readsAtOnce, ++this.#runningCount);
     try {
-      return await this.onRead(this.rowsOf(read.id, read.after).slice(0, read.limit), read);
+      const shown = this.#inbox(read.id).past.find(({ untilMs }) => untilMs > this.#clock.nowMs());
+      return await this.onRead(this.rowsOf(read.id, read.after, shown?.rows).slice(0, read.limit), read);
     } finally {
       this.#runningCount -= 1;
     }
@@ -114,7 +124,7 @@ export class MemoryTable {
   }
 
   #inbox(id: string): Inbox {
-    if (!this.#inboxes.has(id)) this.#inboxes.set(id, { rows: new Map(), mark: 0n, writerCount: 0 });
+    if (!this.#inboxes.has(id)) this.#inboxes.set(id, { rows: new Map(), past: [], mark: 0n, writerCount: 0 });
     return this.#inboxes.get(id)!;
   }
 }

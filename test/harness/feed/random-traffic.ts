@@ -11,20 +11,26 @@ const DEVICES_PER_INBOX = 3;
 const SHARING_DEVICES_PER_INBOX = 8;
 /** The number of rows that concurrent edits and deletes are spread over. */
 const EDITED_COUNT = 5;
-const CATCH_UP_LIMIT_MS = 30_000;
+const CATCH_UP_LIMIT_MS = 60_000;
 
 /**
- * Runs random inserts, edits, deletes, slow writers, failing callbacks and reconnects with tiny pages, and checks that
- * every device's copy ends equal to the table. With the mark, some writers also settle before they commit. The seed
- * also selects the mark, early rows, shared reads and a store that cuts its results. With `usesSyncMany`, every device
- * has all of four inboxes, and mostly asks for them in one call.
+ * Runs random inserts, edits, deletes, rollbacks, slow writers, writers that settle before they commit, failing callbacks
+ * and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The seed also selects the
+ * mark, early rows, shared reads, a replica, a counter that all ids share, and a store that cuts its results. With
+ * `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
  */
-export async function runRandomTraffic(scene: Scene, seed: number, { usesSyncMany = false } = {}): Promise<void> {
+export async function runRandomTraffic(
+  scene: Scene,
+  seed: number,
+  { usesSyncMany = false, trustSettles = false } = {},
+): Promise<void> {
   const { table, pause } = scene;
   const random = new SeededRandom(seed);
   const [hasMark, early, shared, isCut] = [seed % 2 === 0, seed % 4 < 2, seed % 16 >= 8, seed % 3 > 0];
-  const feed = await scene.open({ hasMark, early, shared, pageSize: 1 + random.below(3) });
-  const ids = [scene.a, scene.b, ...(usesSyncMany ? [`${scene.a}/2`, `${scene.b}/2`] : [])];
+  const feed = await scene.open({ hasMark, early, shared, trustSettles, mapsIds: true, pageSize: 1 + random.below(3) });
+  table.lagMs = seed % 5 < 2 ? 50 : 0;
+  const other = seed % 7 < 2 ? `${scene.a}#other` : scene.b;
+  const ids = [scene.a, other, ...(usesSyncMany ? [`${scene.a}/2`, `${scene.b}/2`] : [])];
   const delay = () => pause(random.below(random.chance(0.03) ? 700 : 15));
   /** The last number of each inbox, once the writers have ended. */
   const lasts = new Map<string, string>();
@@ -35,8 +41,12 @@ export async function runRandomTraffic(scene: Scene, seed: number, { usesSyncMan
   async function writeAll(): Promise<void> {
     for (let count = 0; count < WRITES_EACH; count++) {
       const id = random.pick(ids);
-      const { seq, settle } = await scene.reserve(id);
-      const isCareless = hasMark && random.chance(0.3);
+      const { seq, settle, cancel } = await scene.reserve(id);
+      if (random.chance(0.1)) {
+        await delay().then(cancel);
+        continue;
+      }
+      const isCareless = random.chance(0.3);
       if (isCareless) await settle();
       await delay();
       const isInsert = random.chance(0.5);
@@ -50,21 +60,26 @@ export async function runRandomTraffic(scene: Scene, seed: number, { usesSyncMan
     }
   }
 
+  const positionOf = (copy: Copy): string => (random.chance(0.7) ? copy.resume : copy.cursor);
+
   async function connectOnce(id: string, copy: Copy): Promise<unknown> {
     if (random.chance(0.7))
-      return feed.sync(id, copy.cursor, { waitMs: random.pick([0, 50, 1_200]) }).then(
+      return feed.sync(id, positionOf(copy), { waitMs: random.pick([0, 50, 1_200]) }).then(
         (page) => random.chance(0.9) && copy.receive(page),
         (error: Error) => expect(error.message).to.equal('database'),
       );
-    const follow = feed.follow(id, copy.cursor);
+    const follow = feed.follow(id, positionOf(copy));
     return Promise.all([copy.follow(follow, delay), pause(random.below(800)).then(() => follow.hangUp())]);
   }
 
   async function syncAll(copies: ReadonlyMap<string, Copy>): Promise<void> {
-    const cursors = Object.fromEntries([...copies].map(([id, { cursor }]) => [id, cursor]));
+    const cursors = Object.fromEntries([...copies].map(([id, copy]) => [id, positionOf(copy)]));
     const { pages, errors, more } = await feed.syncMany(cursors);
     expect(errors.filter(({ code }) => code !== 'UNAVAILABLE')).to.deep.equal([]);
-    expect(!more || pages.some(({ id, cursor }) => cursor !== cursors[id]), 'more needs a moved cursor').to.equal(true);
+    expect(
+      !more || pages.some(({ id, cursor }) => cursor !== copies.get(id)!.cursor),
+      'more needs a moved cursor',
+    ).to.equal(true);
     for (const page of pages) if (random.chance(0.9)) copies.get(page.id)!.receive(page);
     if (!more) await pause(random.below(100));
   }
@@ -72,8 +87,10 @@ export async function runRandomTraffic(scene: Scene, seed: number, { usesSyncMan
   let endMs = Number.POSITIVE_INFINITY;
   async function runDevice(ownId: string): Promise<void> {
     const copies = new Map((usesSyncMany ? ids : [ownId]).map((id) => [id, new Copy()]));
-    while ([...copies].some(([id, { cursor }]) => cursor !== lasts.get(id))) {
+    while ([...copies].some(([id, { cursor }]) => !lasts.has(id) || BigInt(cursor) < BigInt(lasts.get(id)!))) {
       expect(scene.nowMs(), 'the device catches up').to.be.below(endMs);
+      // A device that waits for a gap to age would otherwise poll without a pause.
+      if (lasts.size > 0) await pause(random.below(200));
       await (usesSyncMany && random.chance(0.9) ? syncAll(copies) : connectOnce(ownId, copies.get(ownId)!));
     }
     const differs = violation(`with seed ${seed}, a copy differs from the table`);

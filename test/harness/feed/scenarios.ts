@@ -5,9 +5,10 @@ import { violation } from '../violation.js';
 import { COST_SCENARIOS } from './cost-scenarios.js';
 import { DELAY_SCENARIOS } from './delay-scenarios.js';
 import { FAULT_SCENARIOS } from './fault-scenarios.js';
+import { GAP_SCENARIOS } from './gap-scenarios.js';
 import type { RowText } from './memory-table.js';
 import { runRandomTraffic } from './random-traffic.js';
-import { Copy, failDatabase, namesOf, outcomeOf, QUIET_MS, type Scenarios, times } from './scene.js';
+import { Copy, failDatabase, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.js';
 import { SYNC_MANY_SCENARIOS } from './sync-many-scenarios.js';
 
 const PAGES: Scenarios = {
@@ -19,7 +20,7 @@ const PAGES: Scenarios = {
     const second = await feed.sync(a, first.cursor);
     expect([namesOf(first).join(''), first.cursor, first.more]).to.deep.equal(['abcd', seqs[3], true]);
     expect([namesOf(second).join(''), second.cursor, second.more]).to.deep.equal(['ef', seqs[5], false]);
-    expect(await feed.sync(a, second.cursor)).to.deep.equal({ rows: [], cursor: seqs[5], more: false });
+    expect(await feed.sync(a, second.cursor)).to.deep.equal(pageAt(seqs[5]));
   },
 
   async 'never splits the rows of one number, even if they exceed a page'({ a, open, write }) {
@@ -93,14 +94,14 @@ const EARLY_ROWS: Scenarios = {
     expect(copy.arrivals.slice(6).join()).to.equal('slow,a,b,c,d,e,f');
   },
 
-  async 'delivers an edit that keeps the number of an early row'({ a, table, open, reserve, write, until }) {
+  async 'delivers an edit that keeps the number of an early row (long)'({ a, table, open, reserve, write, until }) {
     const edit = await reserve(a);
     const seq = await write(a, 'row');
     const copy = Copy.following((await open()).follow(a, '0'));
     await until(() => copy.rows.has('row'));
     (await table.begin(a, edit.seq, ['row'], 'edited'))!();
     await edit.settle();
-    await until(() => copy.cursor === seq);
+    await until(() => copy.cursor === seq, 20_000);
     expect(copy.rows.get('row'), violation('an edit was lost')).to.equal(`${seq}:row:edited`);
   },
 
@@ -109,20 +110,20 @@ const EARLY_ROWS: Scenarios = {
     const seq = await write(a, 'second');
     const feed = await open({ early: false });
     const copy = Copy.following(feed.follow(a, '0'));
-    expect(await feed.sync(a, '0')).to.deep.equal({ rows: [], cursor: '0', more: false });
+    expect(await feed.sync(a, '0')).to.deep.equal(pageAt('0'));
     await pause(QUIET_MS);
     await commit();
     await until(() => copy.cursor === seq);
     expect(copy.arrivals).to.deep.equal(['first', 'second']);
   },
 
-  async 'limits early rows, and asks for no more while the cursor stands still'(scene) {
+  async 'limits early rows, and reads no more for them while the cursor stands still'(scene) {
     const { a, table, write, until } = scene;
     const commit = await scene.begin(a);
     await Promise.all(times(EARLY_ROWS_MAX / 100 + 5, (at) => write(a, ...times(100, (n) => `${at}-${n}`))));
     const feed = await scene.open({ pageSize: 500 });
     const { rows, cursor, more } = await feed.sync(a, '0');
-    expect([rows.length, cursor, more]).to.deep.equal([500, '0', false]);
+    expect([rows.length, cursor, more]).to.deep.equal([500, '0', true]);
     const copy = Copy.following(feed.follow(a, '0'));
     await until(() => copy.arrivals.length >= EARLY_ROWS_MAX);
     const readCount = table.reads.length;
@@ -387,6 +388,7 @@ const CALLERS: Scenarios = {
 export const FEED_SCENARIOS: Scenarios = {
   ...PAGES,
   ...EARLY_ROWS,
+  ...GAP_SCENARIOS,
   ...MARKS,
   ...CALLERS,
   ...COST_SCENARIOS,

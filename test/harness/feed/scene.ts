@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
 import { type Clock, sleep } from '../../../src/base/clock.js';
-import type { IdPage, Page } from '../../../src/client/client.js';
+import { type IdPage, type Page, positionOf } from '../../../src/client/client.js';
 import type { scaled } from '../slowdown.js';
 import { violation } from '../violation.js';
 import { MemoryTable, type RowText } from './memory-table.js';
@@ -16,6 +16,7 @@ const DEFAULTS = {
   hasMark: true,
   shared: false,
   mapsIds: false,
+  trustSettles: false,
 };
 /** How long a scenario watches for something that must not happen. */
 export const QUIET_MS = 400;
@@ -34,6 +35,7 @@ export interface ManyPages {
   readonly pages: IdPage<RowText>[];
   readonly errors: { readonly id: string; readonly code: string; readonly argument?: string }[];
   readonly more: boolean;
+  readonly partial: boolean;
 }
 
 export interface SyncTerms {
@@ -76,7 +78,9 @@ export interface Backend {
   /** How many commands or frames a request for the stable numbers of 500 counters may take. Default 1. */
   readonly commandsPerQuestion?: number;
   open(table: MemoryTable, settings: Settings): Promise<TestedFeed>;
-  reserve(id: string): Promise<{ readonly seq: bigint; readonly settle: () => Promise<unknown> }>;
+  reserve(
+    id: string,
+  ): Promise<{ readonly seq: bigint } & Readonly<Record<'settle' | 'cancel', () => Promise<unknown>>>>;
 }
 
 /** The fixture of a scenario: a table, helpers that write to it, and two unused ids. */
@@ -107,14 +111,14 @@ export class Scene {
 
   /**
    * Begins a correct transaction that stores rows under one number. The returned function commits and returns the
-   * number.
+   * number. Without rows, it cancels the number instead, which leaves a gap that a cursor may pass at once.
    */
   readonly begin = async (id: string, ...names: string[]): Promise<() => Promise<string>> => {
-    const { seq, settle } = await this.reserve(id);
+    const { seq, settle, cancel } = await this.reserve(id);
     const commit = (await this.table.begin(id, seq, names)) ?? expect.fail('the mark has rejected a timely writer');
     return async () => {
       commit();
-      await settle();
+      await (names.length > 0 ? settle() : cancel());
       return String(seq);
     };
   };
@@ -177,6 +181,7 @@ export class Copy {
   readonly arrivals: string[] = [];
   readonly rows = new Map<string, RowText>();
   cursor = '0';
+  resume = '0';
 
   static following(follow: TestedFollow): Copy {
     const copy = new Copy();
@@ -185,12 +190,13 @@ export class Copy {
   }
 
   receive(page: Page<RowText>): void {
-    const least = BigInt(this.cursor) + BigInt(page.more);
-    expect(BigInt(page.cursor) >= least, 'a cursor never goes back, and moves if there is more').to.equal(true);
+    expect(BigInt(page.cursor) >= BigInt(this.cursor), 'a cursor never goes back').to.equal(true);
+    expect(positionOf(page.resume)).to.equal(page.cursor);
     const names = namesOf(page);
     for (const [at, name] of names.entries()) this.rows.set(name, page.rows[at]!);
     this.arrivals.push(...names);
     this.cursor = page.cursor;
+    this.resume = page.resume!;
   }
 
   async follow(follow: TestedFollow, afterPage?: () => Promise<unknown>): Promise<void> {
@@ -205,6 +211,11 @@ export class Copy {
 export function counterNameOf(id: string): string | number {
   const [name = ''] = id.split('#');
   return name.startsWith('uid:') ? Number(name.slice('uid:'.length)) : name;
+}
+
+/** The page of a device that has no early rows. */
+export function pageAt(cursor: string | undefined, { rows = [] as RowText[], more = false } = {}): Page<RowText> {
+  return { rows, cursor: cursor!, resume: `r${cursor}`, more };
 }
 
 export function namesOf(page: Page<RowText> | undefined): string[] {

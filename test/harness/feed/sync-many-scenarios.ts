@@ -12,11 +12,12 @@ import {
   type ManyPages,
   namesOf,
   outcomeOf,
+  pageAt,
   type Scenarios,
   times,
 } from './scene.js';
 
-const NOTHING = { pages: [], errors: [], more: false };
+const NOTHING = { pages: [], errors: [], more: false, partial: false };
 const FAR_AHEAD = '999999999999';
 
 const RESULTS: Scenarios = {
@@ -170,11 +171,10 @@ const COSTS: Scenarios = {
     await expectCost(cursors, { pages: 5, more: false, reads: 5, raises: 1 });
   },
 
-  async 'syncMany finds a row above its counter with its sample'({ a, table, open, until }) {
+  async 'syncMany finds a row above its counter with its sample'({ a, table, open }) {
     (await table.begin(a, 1_234_567n, ['wrong']))!();
     const feed = await open();
-    expect(rowsById(await feed.syncMany({ [a]: '0' }))).to.deep.equal({ [a]: 'wrong' });
-    await until(() => feed.warnings.length > 0);
+    expect(await feed.syncMany({ [a]: '0' })).to.deep.equal({ ...NOTHING, errors: [{ id: a, code: 'UNAVAILABLE' }] });
     expect([await feed.syncMany({ [a]: '0' }), table.reads.length]).to.deep.equal([NOTHING, 1]);
   },
 
@@ -213,7 +213,10 @@ const LIMITS: Scenarios = {
     const commit = await begin(a);
     const cursors = atStart(times(READ_IDS_MAX + 20, (at) => `${a}#${at}`));
     const feed = await open({ mapsIds: true, hasMark: false });
-    expect([await feed.syncMany(cursors), table.reads.length]).to.deep.equal([NOTHING, READ_IDS_MAX]);
+    expect([await feed.syncMany(cursors), table.reads.length]).to.deep.equal([
+      { ...NOTHING, partial: true },
+      READ_IDS_MAX,
+    ]);
     await commit();
     const first = await feed.syncMany(cursors);
     const second = await feed.syncMany(after(cursors, first));
@@ -243,9 +246,14 @@ const LIMITS: Scenarios = {
     // Answer a waiting raise at once, because waiting would only delay the test.
     table.onRaise = ({ waitMs }) => (waitMs === undefined ? undefined : '0');
     const feed = await scene.open({ pageSize: 1 });
-    const page = { id: b, rows: [`${seq}:row:`], cursor: seq, more: false };
+    const page = { id: b, ...pageAt(seq, { rows: [`${seq}:row:`] }) };
     for (let count = 0; count < 3; count++)
-      expect(await feed.syncMany(atStart([...ids, b]))).to.deep.equal({ pages: [page], errors: [], more: true });
+      expect(await feed.syncMany(atStart([...ids, b]))).to.deep.equal({
+        pages: [page],
+        errors: [],
+        more: true,
+        partial: true,
+      });
     await feed.close();
   },
 

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events';
 import { SeqClient, type SeqClientOptions, SeqError } from '../../../src/client/client.js';
+import type { RecentRange } from '../../../src/model/recent.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { tableToWire } from '../../../src/rpc/codec/model.js';
 import type {
@@ -34,6 +35,7 @@ export interface Result {
   readonly durationMs?: number;
   readonly stable?: bigint;
   readonly token?: bigint;
+  readonly recent?: readonly RecentRange[] | undefined;
   readonly epoch?: bigint;
   /** Replaces the number. */
   readonly error?: ErrorDetail;
@@ -134,6 +136,7 @@ export class ScriptedCluster {
         const errors = result.error === undefined ? [] : [{ places: [at], error: result.error }];
         const details =
           kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable], tokens: [token] };
+        const recents = result.recent?.flatMap(({ first, last, leftMs }) => [first, last, BigInt(leftMs)]);
         this.#later(() =>
           stream.reply({
             id: frame.id,
@@ -143,6 +146,7 @@ export class ScriptedCluster {
             routing,
             errors,
             ...details,
+            ...(recents && { recentEnds: [recents.length], recents }),
           }),
         );
       }

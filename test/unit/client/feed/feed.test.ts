@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import type { FeedId, FeedOptions } from '../../../../src/client/client.js';
 import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.js';
-import { CONFIRM_EVERY_MS } from '../../../../src/client/feed/counter-check.js';
 import { PAUSE_MAX_MS, UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.js';
 import { runRandomTraffic } from '../../../harness/feed/random-traffic.js';
 import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.js';
@@ -255,11 +254,32 @@ describe('client/feed', () => {
     await until(() => owner.watch.watched.size === 0);
   });
 
-  scenario('delivers a row above its counter if the owner does not answer about it', async ({ a, nowMs }) => {
-    const startMs = nowMs();
+  scenario('leaves out a row above its counter if the owner does not answer about it', async ({ a }) => {
     const feed = feedOf({ read: () => ((owner.answer = () => 'lost'), [{ seq: 7 }]) });
-    expect([(await feed.sync(a)).rows, owner.warnings]).to.deep.equal([[{ seq: 7 }], []]);
-    expect(nowMs() - startMs).to.be.at.most(CONFIRM_EVERY_MS);
+    expect(await feed.sync(a).catch((error: unknown) => error)).to.include({ code: 'TIMEOUT' });
+  });
+
+  scenario('fails on a node that cannot name recent numbers, unless it trusts settles', async ({ a, write }) => {
+    owner.onRecent = () => undefined;
+    await write(a, 'row');
+    const feed = feedOf({ read });
+    for (const call of [feed.sync(a), feed.follow(a).next()])
+      expect(await outcomeOf(call)).to.include('upgrade all servers and gateways to 0.12.0');
+    expect((await feedOf({ read, trustSettles: true }).sync(a)).cursor).to.equal('1');
+  });
+
+  scenario('lets a poll pass a gap after one wait, although the owner keeps naming all numbers', async (scene) => {
+    const { a, write, pause } = scene;
+    owner.onRecent = (_recent, last) => [{ first: 1n, last, leftMs: 12_000 }];
+    const feed = feedOf({ read });
+    const cursors = [];
+    for (let count = 0; count < 4; count++, await pause(5_000))
+      cursors.push(await write(a).then(async () => (await feed.sync(a)).cursor));
+    expect(cursors).to.deep.equal(['0', '0', '0', '1']);
+  });
+
+  scenario('loses rows in random traffic if it trusts settles', async (scene) => {
+    expect(await outcomeOf(runRandomTraffic(scene, 1, { trustSettles: true }))).to.include('a copy differs');
   });
 
   scenario('blocks writers for under a third of the time with eight feeds and a stuck writer', async (scene) => {

@@ -1,6 +1,10 @@
+import { RecentNumbers } from '../../../../src/alloc/readers/recent-numbers.js';
+import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
 import { every } from '../../../../src/base/clock.js';
 import type { Counter } from '../../../../src/client/client.js';
+import type { SectionId, Slot } from '../../../../src/model/ids.js';
 import { parseKey } from '../../../../src/model/keys.js';
+import type { RecentRange } from '../../../../src/model/recent.js';
 import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
 import type { WatchedCounter } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { openNodeFeed } from '../../../harness/feed/node-feed.js';
@@ -12,24 +16,30 @@ import { tableOf } from '../tables.js';
 const TELL_EVERY_MS = 25;
 const STEP_MS = 50;
 const RUN_LIMIT_MS = 900_000;
+const SECTION = 0 as SectionId;
 
 /** The owner of a real client's counters in virtual time. Its reservations never expire. */
 export class VirtualOwner extends ScriptedCluster {
   readonly #uids = new Map<unknown, number>();
   readonly #counters: { latest: bigint; token: bigint; readonly open: Set<bigint> }[] = [];
   readonly #toldTokens = new WeakMap<WatchedCounter, bigint>();
+  readonly #timeline = new Timeline();
+  readonly #recent = new RecentNumbers(this.#timeline, 2 ** 16);
   readonly #stopTelling = every(this.clock, TELL_EVERY_MS, () => this.#tell());
 
   readonly warnings: string[];
+  /** A test sets this to alter the recent numbers of an answer. */
+  onRecent = (recent: RecentRange[], _latest: bigint): RecentRange[] | undefined => recent;
 
   constructor() {
     const warnings: string[] = [];
     super({ onWarning: (message) => warnings.push(message) });
     this.warnings = warnings;
     this.table = tableOf(1, Array<string>(10).fill('a:1'));
+    this.#timeline.adopt({}, [], this.clock.now());
     this.answer = ({ frame, at }) => {
-      const { latest, stable, token } = this.#stabilityOf(Number(frame.uids[at]));
-      return { kind: RESULT_KIND.stable, seq: latest, stable, token, durationMs: RUN_LIMIT_MS };
+      const { latest, stable, token, recent } = this.#stabilityOf(Number(frame.uids[at]));
+      return { kind: RESULT_KIND.stable, seq: latest, stable, token, recent: recent?.ranges, durationMs: RUN_LIMIT_MS };
     };
   }
 
@@ -49,10 +59,14 @@ export class VirtualOwner extends ScriptedCluster {
         return openNodeFeed(this.client, table, { ...settings, isBatched, counter, warnings, write });
       },
       reserve: async (id) => {
-        const counter = this.#counters[this.#uidOf(id)]!;
+        const slot = this.#uidOf(id) as Slot;
+        const counter = this.#counters[slot]!;
         const seq = ++counter.latest;
         counter.open.add(seq);
-        return { seq, settle: async () => counter.open.delete(seq) && counter.token++ };
+        this.#recent.noteReserved(SECTION, slot, seq, this.clock.now());
+        const settle = async () => counter.open.delete(seq) && counter.token++;
+        const cancel = () => (this.#recent.noteCancelled(SECTION, slot, seq, this.clock.now()), settle());
+        return { seq, settle, cancel };
       },
     });
   }
@@ -76,10 +90,20 @@ export class VirtualOwner extends ScriptedCluster {
   #stabilityOf(uid: number) {
     const { latest, token, open } = this.#counters[uid]!;
     const [firstOpen = latest + 1n] = open;
-    return { latest, token, stable: firstOpen - 1n, latestStableInMs: RUN_LIMIT_MS, epoch: 1n };
+    const terms = { latest, unknown: LONG_AGO, now: this.clock.now() };
+    const ranges = this.onRecent(this.#recent.of(SECTION, uid as Slot, terms), latest);
+    return {
+      latest,
+      token,
+      recent: ranges && { ranges },
+      stable: firstOpen - 1n,
+      latestStableInMs: RUN_LIMIT_MS,
+      epoch: 1n,
+    };
   }
 
   #tell(): void {
+    this.#timeline.tick(this.clock.now());
     if (this.watches.length === 0 || this.watch.isCancelled) return;
     const events = [...this.watch.watched].flatMap(([watchId, watched]) => {
       const stability = this.#stabilityOf(Number(watched.counter?.value));

@@ -351,8 +351,11 @@ function randomReply(random: SeededRandom) {
     randomBigs(random, detailCount),
   ];
   const tokens = random.chance(0.5) ? randomBigs(random, detailCount) : [];
+  const recentEnds = random.chance(0.5) ? kinds.map((_kind, at) => 3 * Math.floor(at / 2)) : [];
+  const recents = randomBigs(random, recentEnds.at(-1) ?? 0);
   const byHand = {
     ...head,
+    recentCount: recents.length,
     details:
       detailCount === 0
         ? undefined
@@ -361,6 +364,8 @@ function randomReply(random: SeededRandom) {
             durationsMs: smallBuffer(durationsMs),
             stables: bigBuffer(stables),
             tokens: tokens.length === 0 ? undefined : bigBuffer(tokens),
+            recentEnds: recentEnds.length === 0 ? undefined : smallBuffer(recentEnds),
+            recents: bigBuffer(recents),
           },
     errors: failed.map((place, at) => ({ place, error: at % 2 === 0 ? detail : other })),
     opCount,
@@ -375,7 +380,20 @@ function randomReply(random: SeededRandom) {
   });
   return {
     byHand,
-    plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs, kinds, durationsMs, stables, tokens },
+    plain: {
+      ...head,
+      errors,
+      epoch: BigInt(epoch),
+      places,
+      epochs,
+      seqs,
+      kinds,
+      durationsMs,
+      stables,
+      tokens,
+      recentEnds,
+      recents,
+    },
   };
 }
 
