@@ -7,18 +7,13 @@ import (
 	"fmt"
 	"iter"
 	"reflect"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 )
 
 const concurrencyMax = 1_000
-
-var uuidText = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
 
 // FeedID is a value of the table's counter column. Pass a UUID in the form in which the column stores it.
 type FeedID interface {
@@ -27,9 +22,9 @@ type FeedID interface {
 
 // FeedOptions describes a table to [NewFeed]. Only Read and Seq are required.
 type FeedOptions[ID FeedID, Row any] struct {
-	// Read returns the first limit rows of id whose numbers are above after, ordered by number, from the primary
-	// database. It may return fewer, but must not split the rows of one number. An empty result MUST mean that no
-	// rows remain. It runs in the caller's goroutine, unless the feed is Shared.
+	// Read returns the first limit rows of id whose numbers are above after, ordered by number. It may return fewer,
+	// but must not split the rows of one number. An empty result MUST mean that no rows remain. It runs in the caller's
+	// goroutine, unless the feed is Shared.
 	Read func(ctx context.Context, id ID, after int64, limit int) ([]Row, error)
 	// Seq returns the number of a row.
 	Seq func(Row) int64
@@ -52,24 +47,29 @@ type FeedOptions[ID FeedID, Row any] struct {
 	// Shared declares that a read does not depend on who asks, so NEVER set it under row-level security. Devices that
 	// wait for the same rows then share one call of Read, whose ctx has none of their values.
 	Shared bool
+	// TrustSettles lets a cursor pass a settled number although its row is missing. That spares a feed that filters most
+	// rows, or that has edits and is InOrder, a wait of about 12 s at each gap. Rows are then LOST unless every write is
+	// visible to Read when it is settled, which rules out replicas and transactions that seqsvr does not know.
+	TrustSettles bool
 }
 
 // Feed sends devices the rows of a table in pages, and misses none. It is safe for concurrent use.
 //
-// A cursor is that of the device's last page, as a decimal string or an integer. A new device has 0 or "".
+// A cursor is the Resume of the device's last page, or its Cursor as a string or an integer. A new device has 0 or "".
 // Sync and Follow return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an
 // invalid id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a
-// number. [Argument] tells a device's mistakes from the others.
+// number. [Argument] tells a device's mistakes from the others. They return the code PROTOCOL on a node older than
+// 0.12.0. A row above its counter fails the read with UNAVAILABLE, which Follow retries.
 type Feed[ID FeedID, Row any] struct {
-	client          *Client
-	options         FeedOptions[ID, Row]
-	reads           *callbackQueue
-	marks           *marks
-	shared          *sharedReads[Row]
-	owners          owners
-	check           counterCheck
-	warnings        pace
-	spellingWarning sync.Once
+	client  *Client
+	options FeedOptions[ID, Row]
+	reads   *callbackQueue
+	marks   *marks
+	shared  *sharedReads[Row]
+	owners  owners
+	// gaps is nil if the feed trusts settles.
+	gaps              *gaps
+	samples, warnings pace
 	// open ends at Close. It does not descend from the client's context, which would then keep every feed.
 	open  context.Context
 	close context.CancelCauseFunc
@@ -97,8 +97,11 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 	}
 	reads := newCallbackQueue(options.Concurrency, options.Timeout, client.delays)
 	f := &Feed[ID, Row]{client: client, options: options, reads: reads}
-	f.owners.client, f.check.owners = client, &f.owners
+	f.owners.client = client
 	f.open, f.close = context.WithCancelCause(context.Background())
+	if !options.TrustSettles {
+		f.gaps = &gaps{counters: map[Counter]*counterGaps{}}
+	}
 	if options.Shared {
 		f.shared = &sharedReads[Row]{queue: f.reads, waiting: map[rowsRequest]*sharedRead[Row]{}}
 	}
@@ -109,8 +112,9 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 }
 
 // Sync returns the next page for a device that polls, without a query if the counter has not moved. It waits up to wait
-// for news, but early rows alone end the wait only after a second. It returns a callback's own error, TIMEOUT if a
-// shared read has overrun, or RESOURCE_EXHAUSTED if a callback could not start in time or too many have never returned.
+// for news, but rows behind a slow writer end the wait only after a second. A page that has More but brings the device
+// no further also takes a second. Sync returns a callback's own error, TIMEOUT if a shared read has overrun, or
+// RESOURCE_EXHAUSTED if a callback could not start in time or too many have never returned.
 func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.Duration) (Page[Row], error) {
 	d, err := f.newDeviceReader(ctx, id, cursor)
 	if err != nil {
@@ -200,16 +204,19 @@ func (f *Feed[ID, Row]) raiseWhileOpen(ctx context.Context, batch string) (strin
 func (f *Feed[ID, Row]) newDeviceReader(ctx context.Context, id ID, cursor any) (*deviceReader[ID, Row], error) {
 	id = cloneID(id)
 	key, idErr := encodeID(reflect.ValueOf(id))
-	after, cursorErr := parseCursor(cursor)
+	start, cursorErr := parsePosition(cursor)
 	if err := cmp.Or(withArgument("id", idErr), withArgument("cursor", cursorErr)); err != nil {
 		return nil, err
 	}
 	if err := checkCaller(ctx); err != nil {
 		return nil, err
 	}
-	d := &deviceReader[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), upTo: after, safe: after}
-	f.checkSpelling(key, d.counter)
-	d.paging = paging[Row]{size: f.options.PageSize, isEarly: !f.options.InOrder, seqOf: f.options.Seq, cursor: after}
+	d := &deviceReader[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), start: start}
+	if err := d.counter.check(); err != nil {
+		return nil, withArgument("id", err)
+	}
+	d.upTo, d.safe, d.size, d.isEarly = start.cursor, start.cursor, f.options.PageSize, !f.options.InOrder
+	d.restart(start)
 	d.ctx, d.end = context.WithCancelCause(ctx)
 	return d, nil
 }
@@ -219,18 +226,6 @@ func checkCaller(ctx context.Context) error {
 		return invalid("a feed must not be read inside a transaction or scope, because an old snapshot can hide rows")
 	}
 	return nil
-}
-
-// checkSpelling warns once. A database gives both spellings of a UUID one mark, but as keys they are two counters.
-func (f *Feed[ID, Row]) checkSpelling(key string, counter Counter) {
-	id := strings.Trim(key, `"`)
-	lower := strings.ToLower(id)
-	if f.marks != nil && id != lower && !strings.Contains(counter.name, lower) && uuidText.MatchString(id) {
-		f.spellingWarning.Do(func() {
-			warn("the id "+id+" is a UUID in upper case", "if its writers use lower case, the feed raises their mark to "+
-				"the number of another counter, and their writes fail: pass the id as the database stores it")
-		})
-	}
 }
 
 func (f *Feed[ID, Row]) report(id ID, err error) {
@@ -275,13 +270,4 @@ func encodeID(id reflect.Value) (string, error) {
 	}
 	text, err := json.Marshal(id.String())
 	return string(text), err
-}
-
-func parseCursor(cursor any) (int64, error) {
-	text := cmp.Or(fmt.Sprint(cursor), "0")
-	after, err := strconv.ParseUint(text, 10, 63)
-	if err != nil || reflect.ValueOf(cursor).CanFloat() {
-		return 0, invalid("a cursor must be a decimal string or an integer from 0 to 2^63-1, got %T %.40q", cursor, text)
-	}
-	return int64(after), nil
 }

@@ -12,8 +12,8 @@ import (
 
 const (
 	syncIDsMax = 10_000
-	// readIDsMax limits the ids that one call reads. It also raises this many marks at a time, and gives up after as
-	// many failed raises.
+	// readIDsMax limits the ids that one call reads, apart from those that it finds behind a gap. It also raises this
+	// many marks at a time, and gives up after as many failed raises.
 	readIDsMax = 100
 	// No read starts once the reads have taken readTimeoutsMax of the feed's timeouts, as when the database hangs.
 	readTimeoutsMax = 3
@@ -26,9 +26,11 @@ type SyncManyResult[ID FeedID, Row any] struct {
 	Errors []IDFailure[ID]   `json:"errors"`
 	// More tells the device to save the pages, and to ask again immediately with all its ids.
 	More bool `json:"more"`
+	// Partial is true if rows or ids were left out, also when asking again immediately would bring nothing new.
+	Partial bool `json:"partial"`
 }
 
-// IDPage is the page of one id.
+// IDPage is the page of one id. Its More is true only if its cursor has moved.
 type IDPage[ID FeedID, Row any] struct {
 	ID ID `json:"id"`
 	Page[Row]
@@ -55,9 +57,10 @@ type batchPoll[ID FeedID, Row any] struct {
 	feed   *Feed[ID, Row]
 	ctx    context.Context
 	result SyncManyResult[ID, Row]
-	// The cursors of the movable readers can move, now that their marks are raised.
-	movable, unmoved []*deviceReader[ID, Row]
-	failedRaiseCount int
+	// The cursors of the movable readers can move, now that their marks are raised. Those of the uncertain ones move
+	// only if a read finds the row of a recent number.
+	movable, uncertain, unmoved []*deviceReader[ID, Row]
+	failedRaiseCount            int
 }
 
 func (b *batchPoll[ID, Row]) run(cursors iter.Seq2[ID, string]) error {
@@ -75,8 +78,9 @@ func (b *batchPoll[ID, Row]) run(cursors iter.Seq2[ID, string]) error {
 	if err != nil {
 		return err
 	}
-	hasMoved, hasUnread := b.read(b.choose())
-	b.result.More = hasMoved && (hasUnasked || hasUnread)
+	selected := b.choose()
+	b.result.Partial = b.read(selected) || hasUnasked
+	b.result.More = b.result.Partial && slices.ContainsFunc(selected, (*deviceReader[ID, Row]).hasMoved)
 	return context.Cause(b.ctx)
 }
 
@@ -88,7 +92,7 @@ func (b *batchPoll[ID, Row]) askAndRaise(cursors []idCursor[ID]) (hasRest bool, 
 			return true, nil
 		}
 		withNews, outage := b.ask(group)
-		if outage != nil && len(b.movable) == 0 {
+		if outage != nil && len(b.movable)+len(b.uncertain) == 0 {
 			return false, outage
 		}
 		if outage != nil {
@@ -106,14 +110,14 @@ func (b *batchPoll[ID, Row]) askAndRaise(cursors []idCursor[ID]) (hasRest bool, 
 
 // choose returns the readers that are worth a query, beginning with those whose cursors can move.
 func (b *batchPoll[ID, Row]) choose() []*deviceReader[ID, Row] {
-	selected := b.movable
+	selected := slices.Concat(b.movable, b.uncertain)
 	for _, d := range b.unmoved {
-		if d.isEarly && !d.isIdle() {
+		if d.canMove() || (d.isEarly && !d.isIdle()) {
 			selected = append(selected, d)
 		}
 	}
 	at := slices.IndexFunc(b.unmoved, (*deviceReader[ID, Row]).isIdle)
-	if len(selected) == 0 && at >= 0 && b.feed.check.samples.take(sampleEvery) {
+	if len(selected) == 0 && at >= 0 && b.feed.samples.take(sampleEvery) {
 		return b.unmoved[at : at+1]
 	}
 	return selected
@@ -129,9 +133,6 @@ func (b *batchPoll[ID, Row]) ask(group []idCursor[ID]) (withNews []*deviceReader
 	var questions []question
 	for _, it := range group {
 		d, err := b.feed.newDeviceReader(b.ctx, it.id, it.cursor)
-		if err == nil {
-			err = withArgument("id", d.counter.check())
-		}
 		if b.succeeded(it.id, err) {
 			readers, questions = append(readers, d), append(questions, question{d.counter, d.cursor})
 		}
@@ -144,7 +145,7 @@ func (b *batchPoll[ID, Row]) ask(group []idCursor[ID]) (withNews []*deviceReader
 		if !b.succeeded(d.id, err) {
 			continue
 		}
-		if d.upTo, d.latest = it.upTo, it.latest; d.upTo > d.cursor {
+		if d.hear(it.stability); d.upTo > d.cursor {
 			withNews = append(withNews, d)
 		} else {
 			b.unmoved = append(b.unmoved, d)
@@ -173,8 +174,10 @@ func (b *batchPoll[ID, Row]) raise(readers []*deviceReader[ID, Row]) {
 		switch {
 		case !b.succeeded(d.id, errs[at]):
 			b.failedRaiseCount++
-		case d.safe > d.cursor:
+		case d.canMove() && !d.isNextRecent():
 			b.movable = append(b.movable, d)
+		case d.canMove() && !b.feed.gaps.hasStopped(d.counter, d.cursor):
+			b.uncertain = append(b.uncertain, d)
 		default:
 			b.unmoved = append(b.unmoved, d)
 		}
@@ -182,22 +185,32 @@ func (b *batchPoll[ID, Row]) raise(readers []*deviceReader[ID, Row]) {
 }
 
 // read reads one id at a time, so that a call takes one slot, and the caller's context serves one query at a time.
-// hasRest is true if an id was not read, or its page has left out rows.
-func (b *batchPoll[ID, Row]) read(selected []*deviceReader[ID, Row]) (hasMoved, hasRest bool) {
-	startedAt, rowCount := time.Now(), 0
-	for readCount, d := range selected {
-		isLate := time.Since(startedAt)/readTimeoutsMax >= b.feed.options.Timeout || b.ctx.Err() != nil
-		if readCount == readIDsMax || rowCount >= b.feed.options.PageSize || isLate {
-			return hasMoved, true
+// hasRest is true if an id was not read, or rows were left out.
+func (b *batchPoll[ID, Row]) read(selected []*deviceReader[ID, Row]) (hasRest bool) {
+	type allowance struct{ readCount, rowCount int }
+	// Ids that turn out to be behind a gap have an allowance of their own, so that they take nothing from others.
+	var usual, stopped allowance
+	isUsedUp := func(it allowance) bool { return it.readCount >= readIDsMax || it.rowCount >= b.feed.options.PageSize }
+	startedAt := time.Now()
+	for at, d := range selected {
+		if isUsedUp(usual) || time.Since(startedAt)/readTimeoutsMax >= b.feed.options.Timeout || b.ctx.Err() != nil {
+			return true
 		}
-		before := d.cursor
-		if page, err := d.read(); b.succeeded(d.id, err) && (len(page.Rows) > 0 || d.cursor > before) {
+		page, err := d.read(false)
+		used := &usual
+		if b.succeeded(d.id, err) && at < len(b.movable)+len(b.uncertain) && !d.hasMoved() {
+			used = &stopped
+		}
+		isLeftOut := len(page.Rows) > 0 && isUsedUp(*used)
+		hasRest = hasRest || page.More || isLeftOut
+		if !isLeftOut && (len(page.Rows) > 0 || d.hasMoved()) {
+			page.More = page.More && d.hasMoved()
 			b.result.Pages = append(b.result.Pages, IDPage[ID, Row]{d.id, page})
-			rowCount += len(page.Rows)
-			hasMoved, hasRest = hasMoved || d.cursor > before, hasRest || page.More
 		}
+		used.readCount++
+		used.rowCount += len(page.Rows)
 	}
-	return hasMoved, hasRest
+	return hasRest
 }
 
 // succeeded records the error of an id, if there is one.

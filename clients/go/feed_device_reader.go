@@ -2,68 +2,109 @@ package seqsvr
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
 )
 
 const (
-	// holdBack is how long a waiting sync keeps an unmoved cursor, because the device would ask again immediately.
-	holdBack   = time.Second
-	backoffMin = 200 * time.Millisecond
-	backoffMax = 5 * time.Second
+	// holdBack is how long a sync keeps an unmoved cursor, because the device would ask again immediately.
+	holdBack = time.Second
+	// While a waiting device gets nothing new behind a gap, it checks this often that a short result is the end.
+	fullScanEvery = time.Second
+	backoffMin    = 200 * time.Millisecond
+	backoffMax    = 5 * time.Second
 )
 
-// deviceReader serves one call of Sync or Follow, or one id of SyncMany. It learns the stable number, THEN raises the
-// mark, and THEN reads.
+// deviceReader serves one call of Sync or Follow, or one id of SyncMany. It learns the stable number and the recent
+// numbers, THEN raises the mark, and THEN reads.
 type deviceReader[ID FeedID, Row any] struct {
 	paging[Row]
 	feed    *Feed[ID, Row]
 	id      ID
 	key     string
 	counter Counter
-	ctx     context.Context
-	end     context.CancelCauseFunc
+	// start is what the device had when the call began.
+	start position
+	ctx   context.Context
+	end   context.CancelCauseFunc
 	// upTo is the stable number, and safe how far the mark lets the cursor go. Both begin at the first cursor.
 	upTo, safe int64
-	// latest is the counter's highest number, as far as this device has heard.
+	// latest is the highest number that the counter is known to have reached.
 	latest int64
+	// heard is the answer with the highest number.
+	heard stability
 	// hasHint is true if a row may have been committed since the last read began.
 	hasHint bool
-	// isSample is true if a follow must read once without news, in case its rows are above the counter.
-	isSample bool
-	// news has only the newest range, so a slow device costs no memory.
-	news chan Range
+	// isDue is true if there has been news since the last raise began.
+	isDue bool
+	// mustRead makes a follow read without news: after a failure, or in case its rows are above the counter.
+	mustRead bool
+	// news has only the newest answer, so a slow device costs no memory.
+	news chan stability
 	// markChanged is nil unless the counter is busy.
 	markChanged <-chan struct{}
+	// gapDueAt is when to read again for a row that is missing at a recent number. It is zero without a gap.
+	gapDueAt  time.Time
+	scannedAt time.Time
 }
 
-func (d *deviceReader[ID, Row]) sync(wait time.Duration) (page Page[Row], err error) {
+func (d *deviceReader[ID, Row]) sync(wait time.Duration) (Page[Row], error) {
 	startedAt := time.Now()
-	d.upTo, d.latest, err = d.feed.owners.ask(d.ctx, d.counter, d.cursor)
-	for err = withArgument("id", err); err == nil; {
-		if err = d.raise(); err != nil {
-			break
+	first := d.feed.owners.ask(d.ctx, d.counter, d.cursor)
+	if first.err != nil {
+		return Page[Row]{}, withArgument("id", first.err)
+	}
+	d.hear(first.stability)
+	page, err := d.poll(startedAt, wait)
+	if pause := holdBack - time.Since(startedAt); page.More && !d.isProgress(page) && !sleep(d.ctx, pause) {
+		return Page[Row]{}, context.Cause(d.ctx)
+	}
+	return page, err
+}
+
+func (d *deviceReader[ID, Row]) poll(startedAt time.Time, wait time.Duration) (Page[Row], error) {
+	for {
+		if err := d.raise(); err != nil {
+			return Page[Row]{}, err
 		}
 		waited := time.Since(startedAt)
-		isOver := d.safe > d.cursor || waited >= wait
-		// A new device reads anyway, in case its rows are above the counter.
-		if isOver && d.cursor > 0 && d.isIdle() && !d.feed.check.samples.take(sampleEvery) {
-			return Page[Row]{Rows: []Row{}, Cursor: fmt.Sprint(d.cursor)}, nil
+		if waited >= wait {
+			return d.readUnlessIdle()
 		}
-		if isOver || (waited >= holdBack && d.expectsEarlyRows()) {
-			if page, err = d.read(); err != nil || isOver || len(page.Rows) > 0 {
-				break
+		if isHeldBack := waited < holdBack; d.canMove() || (!isHeldBack && d.expectsEarlyRows()) {
+			page, err := d.read(true)
+			if err != nil || d.isProgress(page) || (len(page.Rows) > 0 && !isHeldBack) {
+				return page, err
+			}
+			if len(page.Rows) > 0 { // The device does not get this page.
+				d.restart(d.start)
+				d.hasHint = true
 			}
 		}
 		until := wait
 		if d.expectsEarlyRows() {
 			until = min(wait, holdBack)
 		}
-		err = d.await(time.After(until - time.Since(startedAt)))
+		if err := d.await(time.After(until - time.Since(startedAt))); err != nil {
+			return Page[Row]{}, err
+		}
 	}
-	return page, err
+}
+
+// isProgress reports whether the device would ask for something else after this page. One that passes plain cursors
+// ignores Resume.
+func (d *deviceReader[ID, Row]) isProgress(page Page[Row]) bool {
+	return d.hasMoved() || (d.start.resume != "" && len(page.Rows) > 0 && page.Resume != d.start.resume)
+}
+
+// readUnlessIdle reads for a new device anyway, in case its rows are above the counter.
+func (d *deviceReader[ID, Row]) readUnlessIdle() (Page[Row], error) {
+	if d.start.cursor == 0 || !d.isIdle() || d.feed.samples.take(sampleEvery) {
+		return d.read(false)
+	}
+	return d.pageOf([]Row{}, false), nil
 }
 
 func (d *deviceReader[ID, Row]) follow(deliver func(Page[Row]) error) error {
@@ -83,11 +124,11 @@ func (d *deviceReader[ID, Row]) follow(deliver func(Page[Row]) error) error {
 
 // awaitNewsOrSample competes for the feed's samples until this follow gets one, or has news and so reads anyway.
 func (d *deviceReader[ID, Row]) awaitNewsOrSample() error {
-	for wait := followIdleAfter; !d.isSample; wait = sampleEvery {
+	for wait := followIdleAfter; !d.mustRead; wait = sampleEvery {
 		if err := d.await(time.After(wait)); err != nil || d.hasHint {
 			return err
 		}
-		d.isSample = d.feed.check.samples.take(sampleEvery)
+		d.mustRead = d.feed.samples.take(sampleEvery)
 	}
 	return nil
 }
@@ -95,13 +136,13 @@ func (d *deviceReader[ID, Row]) awaitNewsOrSample() error {
 // nextPage retries failed callbacks. Its page is empty if there is nothing to read.
 func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 	for backoff := backoffMin; d.ctx.Err() == nil; backoff = min(2*backoff, backoffMax) {
-		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest || d.isSample) {
-			page, err = d.read()
+		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest || d.mustRead) {
+			page, err = d.read(true)
 		}
-		if err == nil || Code(err) == "INVALID_ARGUMENT" {
+		if code := Code(err); err == nil || code == "INVALID_ARGUMENT" || code == "PROTOCOL" {
 			return page, err
 		}
-		if d.ctx.Err() == nil {
+		if d.mustRead = true; d.ctx.Err() == nil {
 			d.feed.report(d.id, err)
 		}
 		sleep(d.ctx, rand.N(backoff))
@@ -109,29 +150,49 @@ func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 	return page, context.Cause(d.ctx)
 }
 
-// isIdle reports whether the counter stands at the cursor, so that no row is above it.
-func (d *deviceReader[ID, Row]) isIdle() bool { return d.latest == d.cursor }
+// isIdle reports whether the counter stands at the first cursor, so that no row is above it.
+func (d *deviceReader[ID, Row]) isIdle() bool { return d.latest == d.start.cursor }
 
-func (d *deviceReader[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.acceptsEarlyRows() }
+// canMove reports whether the stable number and the mark are both above the first cursor.
+func (d *deviceReader[ID, Row]) canMove() bool { return d.safe > d.start.cursor }
 
-// await returns when the counter or its mark has changed, or at the deadline.
+func (d *deviceReader[ID, Row]) hasMoved() bool { return d.cursor > d.start.cursor }
+
+func (d *deviceReader[ID, Row]) expectsEarlyRows() bool { return d.hasHint && d.accepts(false) }
+
+func (d *deviceReader[ID, Row]) isNextRecent() bool {
+	hasNext := func(it recentRange) bool { return it.first-1 <= d.cursor && it.last > d.cursor }
+	return slices.ContainsFunc(d.feed.gaps.recent(d.counter, d.heard), hasNext)
+}
+
+// await returns when the counter or its mark has changed, when a gap is due for another read, or at the deadline.
 func (d *deviceReader[ID, Row]) await(deadline <-chan time.Time) error {
 	if d.news == nil {
-		d.news = make(chan Range, 1)
-		go d.listen(d.cursor)
+		d.news = make(chan stability, 1)
+		go d.listen()
 	}
-	select {
-	case next := <-d.news:
-		d.upTo, d.latest, d.hasHint = max(d.upTo, next.UpTo), max(d.latest, next.ShowUpTo), true
-	case <-d.markChanged:
-	case <-deadline:
-	case <-d.ctx.Done():
+	var gapDue <-chan time.Time
+	if !d.gapDueAt.IsZero() {
+		gapDue = time.After(time.Until(d.gapDueAt))
+	}
+	for !d.isDue {
+		select {
+		case next := <-d.news:
+			d.hear(next)
+			continue
+		case <-d.markChanged:
+		case <-gapDue:
+		case <-deadline:
+		case <-d.ctx.Done():
+		}
+		break
 	}
 	return context.Cause(d.ctx)
 }
 
-func (d *deviceReader[ID, Row]) listen(cursor int64) {
-	err := d.feed.client.follow(d.ctx, d.counter, cursor, d.isEarly, func(next Range) error {
+func (d *deviceReader[ID, Row]) listen() {
+	terms := followTerms{prefix: recentChannel, isEarly: !d.feed.options.InOrder}
+	err := d.feed.client.follow(d.ctx, d.counter, d.start.cursor, terms, func(_ Range, next stability) error {
 		select {
 		case <-d.news:
 		default:
@@ -142,9 +203,30 @@ func (d *deviceReader[ID, Row]) listen(cursor int64) {
 	d.end(withArgument("id", err))
 }
 
+// hear takes an answer. The first one of a subscription mostly repeats that with which a sync began.
+func (d *deviceReader[ID, Row]) hear(next stability) {
+	if next.upTo > d.upTo || (d.isEarly && next.latest > d.upTo) {
+		d.hasHint, d.isDue = true, true
+	}
+	d.upTo, d.latest = max(d.upTo, next.upTo), max(d.latest, next.upTo, next.latest)
+	if next.latest >= d.heard.latest {
+		d.heard = next
+	}
+}
+
+// catchUp hears the answer that has arrived meanwhile, if there is one.
+func (d *deviceReader[ID, Row]) catchUp() {
+	select {
+	case next := <-d.news:
+		d.hear(next)
+	default:
+	}
+}
+
 // raise never passes on the device's own cursor, which could lock timely writers out.
 func (d *deviceReader[ID, Row]) raise() error {
-	if d.upTo <= d.safe {
+	d.catchUp()
+	if d.isDue = false; d.upTo <= d.safe {
 		return nil
 	}
 	return d.awaitRaise(d.feed.marks.queue(map[string]int64{d.key: d.upTo})[d.key])
@@ -161,44 +243,62 @@ func (d *deviceReader[ID, Row]) awaitRaise(queued *raise) error {
 	return err
 }
 
-func (d *deviceReader[ID, Row]) read() (Page[Row], error) {
-	page, err := d.page(d.safe, d.scan)
-	d.hasHint, d.isSample = err != nil, false
-	return page, err
+// read returns the next page. isWaiting says that the caller will read again if that has nothing new.
+func (d *deviceReader[ID, Row]) read(isWaiting bool) (page Page[Row], err error) {
+	d.hasHint, d.mustRead = false, false
+	var found *scan[Row]
+	for isCut := false; !isCut; {
+		if found, err = d.scan(isWaiting); err == nil && len(found.groups) > 0 {
+			err = d.requireAllocated(found.after())
+		}
+		if err == nil {
+			page, isCut, err = d.cut(found)
+		}
+		if err != nil {
+			return Page[Row]{}, err
+		}
+	}
+	d.gapDueAt = time.Time{}
+	// The numbers beyond a full page are missing only because they were not read.
+	if gap, hasGap := found.gap(); hasGap && gap.first == d.cursor+1 {
+		d.gapDueAt = d.feed.gaps.note(d.counter, gap, d.heard)
+	}
+	return page, nil
 }
 
-// scan collects at least limit rows, or all up to safe. A store may cut its answers by size, so a short result is the
-// end only if it is empty or has reached safe. A further read adds no row above safe, which may be an edit of a
-// collected one. leftOut is the first number whose rows may be missing, or 0 at the end of the table.
-func (d *deviceReader[ID, Row]) scan(limit int) (rows []Row, leftOut int64, err error) {
-	after := d.cursor
-	isSame := func(one, other Row) bool { return d.seqOf(one) == d.seqOf(other) }
-	isUnsafe := func(row Row) bool { return d.seqOf(row) > d.safe }
-	for lastAt := 0; len(rows) == 0 || (len(rows) < limit && after < d.safe); {
-		result, err := d.feed.read(d.ctx, d.id, rowsRequest{d.key, after, limit})
+func (d *deviceReader[ID, Row]) scan(isWaiting bool) (*scan[Row], error) {
+	found := &scan[Row]{
+		cursor: d.cursor, limit: d.limit(), safe: d.safe, recent: d.feed.gaps.recent(d.counter, d.heard),
+		latest: d.latest, seqOf: d.feed.options.Seq,
+	}
+	for {
+		result, err := d.feed.read(d.ctx, d.id, rowsRequest{d.key, found.after(), found.limit})
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
-		if len(result) == 0 {
-			break
+		if isComplete, err := found.add(result); isComplete || err != nil {
+			d.scannedAt = time.Now()
+			return found, err
 		}
-		if slices.EqualFunc(result, rows[lastAt:], isSame) {
-			d.feed.warn(fmt.Sprintf("a read of %v above %d repeated its rows", d.id, after), "Read must use after")
-			break
+		maySkip := isWaiting && time.Since(d.scannedAt) < fullScanEvery
+		if maySkip && found.passed() < found.safe && d.findsNothingNew(found) {
+			return found, nil
 		}
-		if err = d.check(result, after, limit); err != nil {
-			return nil, 0, err
-		}
-		if at := slices.IndexFunc(result, isUnsafe); at >= 0 && len(rows) > 0 {
-			return append(rows, result[:at]...), d.seqOf(result[at]), nil
-		}
-		lastAt, rows, after = len(rows), append(rows, result...), d.seqOf(result[len(result)-1])
 	}
-	if len(rows) > 0 && after > d.latest {
-		d.feed.check.confirm(d.ctx, d.id, d.counter, after)
+}
+
+// requireAllocated fails for a row above its counter. The row may be newer than the last answer, so its number is sent
+// as a cursor, which only the owner's STRICT answer rejects.
+func (d *deviceReader[ID, Row]) requireAllocated(seq int64) error {
+	if d.catchUp(); seq <= d.latest {
+		return nil
 	}
-	if len(rows) >= limit {
-		leftOut = after // The limit may have split the last number.
+	reply := d.feed.owners.ask(d.ctx, d.counter, seq)
+	if errors.Is(reply.err, ErrCursorAhead) {
+		return rowAboveError(d.id, d.counter, seq)
 	}
-	return rows, leftOut, nil
+	if reply.err == nil {
+		d.latest = max(seq, reply.latest) // reply.upTo may be only that cursor, and is then NOT stable.
+	}
+	return reply.err
 }

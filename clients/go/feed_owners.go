@@ -3,18 +3,13 @@ package seqsvr
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/redis/go-redis/v9"
 )
 
-const (
-	// questionsMax limits the counters of one SEQ.STABLE.
-	questionsMax = 1_000
-	// unknownLatest equals no cursor that has a row above it, and no row exceeds it.
-	unknownLatest = math.MaxInt64
-)
+// questionsMax limits the counters of one SEQ.STABLE.
+const questionsMax = 1_000
 
 // owners asks the owners of a feed's counters for their numbers.
 type owners struct {
@@ -26,18 +21,14 @@ type question struct {
 	cursor  int64
 }
 
-// answer has the stable number, which is at least the cursor, and the counter's highest number.
+// answer has an upTo of at least the cursor.
 type answer struct {
-	upTo, latest int64
-	err          error
+	stability
+	err error
 }
 
-func (o *owners) ask(ctx context.Context, counter Counter, cursor int64) (upTo, latest int64, err error) {
-	if err := counter.check(); err != nil {
-		return cursor, unknownLatest, err
-	}
-	only := o.askTogether(ctx, []question{{counter, cursor}})[0]
-	return only.upTo, only.latest, only.err
+func (o *owners) ask(ctx context.Context, counter Counter, cursor int64) answer {
+	return o.askTogether(ctx, []question{{counter, cursor}})[0]
 }
 
 // askAll answers up to questionsMax questions about valid counters, usually with one command for each kind.
@@ -59,7 +50,8 @@ func (o *owners) askAll(ctx context.Context, questions []question) map[question]
 			if reply.err == nil && q != asked[at] && !isReached {
 				return false
 			}
-			answers[q] = answer{max(q.cursor, reply.upTo), reply.latest, reply.err}
+			reply.upTo = max(q.cursor, reply.upTo)
+			answers[q] = reply
 			return true
 		})
 	}
@@ -81,7 +73,7 @@ func lowestCursors(questions []question) (lowest []question, indexOf map[Counter
 
 // askTogether asks about different counters of one kind in one command, whose failure is the answer to each.
 func (o *owners) askTogether(ctx context.Context, questions []question) []answer {
-	args := append(make([]any, 0, 3+3*len(questions)), "SEQ.STABLE", "EARLY", questions[0].counter.kind)
+	args := append(make([]any, 0, 4+3*len(questions)), "SEQ.STABLE", "EARLY", "WITHRECENT", questions[0].counter.kind)
 	for _, q := range questions {
 		args = append(args, q.counter.name, q.cursor, 0)
 	}
@@ -92,11 +84,14 @@ func (o *owners) askTogether(ctx context.Context, questions []question) []answer
 // EARLY, a counter without a row stands at its cursor, unless its owner is down.
 func parseAnswers(reply *redis.Cmd, questions []question) []answer {
 	rows, err := reply.Slice()
+	if refusesRecent(err) {
+		err = errNoRecent
+	}
 	answers := make([]answer, len(questions))
 	for at, q := range questions {
-		it := answer{q.cursor, q.cursor, err}
+		it := answer{stability{upTo: q.cursor, latest: q.cursor}, err}
 		if len(rows) > 0 && (len(questions) == 1 || isRowOf(rows[0], q.counter)) {
-			it.upTo, it.latest, it.err = parseStableRow(rows[0], q.cursor)
+			it.stability, it.err = parseRecentRow(rows[0])
 			rows = rows[1:]
 		}
 		answers[at] = it
@@ -105,6 +100,32 @@ func parseAnswers(reply *redis.Cmd, questions []question) []answer {
 		return slices.Repeat([]answer{{err: unexpectedReply("SEQ.STABLE", rows)}}, len(questions))
 	}
 	return answers
+}
+
+// parseRecentRow reads [name, upTo, latest, token, ranges], where an error may stand for upTo or for ranges.
+func parseRecentRow(reply any) (stability, error) {
+	if _, err := parseStableRow(reply, 0); err != nil {
+		return stability{}, err
+	}
+	if row, _ := reply.([]any); len(row) >= 5 {
+		switch ranges := row[4].(type) {
+		case error:
+			return stability{}, errNoRecent
+		case []any:
+			words := []string{fmt.Sprint(row[1]), fmt.Sprint(row[2])}
+			for _, it := range ranges {
+				fields, _ := it.([]any)
+				if len(fields) != 3 {
+					return stability{}, unexpectedReply("SEQ.STABLE", reply)
+				}
+				words = append(words, fmt.Sprint(fields[0]), fmt.Sprint(fields[1]), fmt.Sprint(fields[2]))
+			}
+			if found, isValid := parseStability(words); isValid {
+				return found, nil
+			}
+		}
+	}
+	return stability{}, unexpectedReply("SEQ.STABLE", reply)
 }
 
 func isRowOf(row any, counter Counter) bool {

@@ -1,6 +1,7 @@
 package seqsvr
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 )
@@ -8,18 +9,22 @@ import (
 const (
 	// rowsPerNumberMax limits the rows that share a number, because a page cannot end between them.
 	rowsPerNumberMax = 10_000
-	// earlyRowsMax limits the rows that a device receives above its cursor. Further rows wait for the cursor.
+	// earlyRowsMax limits the rows that a device receives above the stable number. Further rows wait for it.
 	earlyRowsMax = 2_000
-	limitGrowth  = 4
+	// limitGrowth is the factor by which a read grows if it held no complete number to send.
+	limitGrowth = 4
 )
 
-// Page is what a device receives. It replaces its rows by id, and saves them together with the cursor.
+// Page is what a device receives. It replaces its rows by id, and saves them together with Resume.
 type Page[Row any] struct {
 	// Rows are ordered by number. Those above Cursor are early, and come again when the cursor passes them.
 	Rows []Row `json:"rows"`
-	// Cursor is a decimal string, to pass to the next call.
+	// Cursor is the number up to which the device has all rows, as a decimal string. The next call accepts it too.
 	Cursor string `json:"cursor"`
-	// More tells the device to ask again immediately.
+	// Resume is what to pass to the next call: the cursor, and the early rows that the device has, so that a poll does
+	// not repeat them. It is opaque, and safe in a URL. [PositionOf] returns its cursor.
+	Resume string `json:"resume"`
+	// More is true if rows were left out, so the device should ask again immediately.
 	More bool `json:"more"`
 }
 
@@ -27,79 +32,118 @@ type Page[Row any] struct {
 type paging[Row any] struct {
 	size    int
 	isEarly bool
-	seqOf   func(Row) int64
 	cursor  int64
-	// sent has the number of each row above the cursor that the device has received, in ascending order.
-	sent []int64
+	// sent has the numbers above the cursor that the device has received, with the count of their rows.
+	sent map[int64]int
+	// sentCount counts all those rows, and unstableCount the ones that were above the stable number at the last read.
+	sentCount, unstableCount int
+	// room is how many rows a read takes beyond those that the device has.
+	room int
 	// hasRest is true if the last page has left out rows that the device may receive now.
 	hasRest bool
 }
 
-func (p *paging[Row]) acceptsEarlyRows() bool { return p.isEarly && len(p.sent) < earlyRowsMax }
-
-// page scans until it has a complete number to send, and moves the cursor no further than safe.
-func (p *paging[Row]) page(safe int64, scan func(limit int) ([]Row, int64, error)) (Page[Row], error) {
-	// The extra row shows whether the last number of a full page is complete.
-	for limit := len(p.sent) + p.size + 1; ; limit = min(limit*limitGrowth, rowsPerNumberMax+1) {
-		result, cutOff, err := scan(limit)
-		if err != nil {
-			return Page[Row]{}, err
-		}
-		rows, leftOut := p.take(result, cutOff, safe)
-		isRestDue := leftOut > 0 && (leftOut <= safe || p.acceptsEarlyRows())
-		if len(rows) == 0 && isRestDue && (leftOut <= safe || limit <= earlyRowsMax) {
-			if limit > rowsPerNumberMax {
-				return Page[Row]{}, invalid("at most %d rows may share a number, but more have the number %d: "+
-					"give them new numbers, 500 rows at a time", rowsPerNumberMax, leftOut)
-			}
-			continue
-		}
-		if leftOut > 0 {
-			safe = min(safe, leftOut-1)
-		}
-		more := isRestDue && safe > p.cursor
-		p.cursor, p.hasRest = safe, more || (isRestDue && len(rows) > 0)
-		p.sent = slices.DeleteFunc(p.sent, func(seq int64) bool { return seq <= safe })
-		return Page[Row]{rows, strconv.FormatInt(safe, 10), more}, nil
+// restart forgets all pages since the device's own position.
+func (p *paging[Row]) restart(start position) {
+	*p = paging[Row]{size: p.size, isEarly: p.isEarly, cursor: start.cursor, sent: map[int64]int{}, room: p.usualRoom()}
+	for _, seq := range start.early {
+		p.sent[seq] = 1
 	}
+	p.sentCount = len(start.early)
+}
+
+// usualRoom has an extra row, which shows whether the last number of a full page is complete.
+func (p *paging[Row]) usualRoom() int { return p.size + 1 }
+
+func (p *paging[Row]) limit() int { return p.sentCount + p.room }
+
+// accepts reports whether the device may receive a further early row. Rows that wait only for a recent gap are stable,
+// and do not count towards earlyRowsMax.
+func (p *paging[Row]) accepts(isStable bool) bool {
+	return p.isEarly && p.sentCount < sentRowsMax && (isStable || p.unstableCount < earlyRowsMax)
+}
+
+// findsNothingNew reports whether a scan has found only rows that the device has, and cannot move its cursor.
+func (p *paging[Row]) findsNothingNew(found *scan[Row]) bool {
+	isNew := func(group rowGroup[Row]) bool { return p.sent[group.seq] == 0 }
+	return found.passed() == p.cursor && !slices.ContainsFunc(found.groups, isNew)
+}
+
+// cut makes a page from a complete scan. If that needs a higher limit, isCut is false, and the caller must scan again.
+func (p *paging[Row]) cut(found *scan[Row]) (page Page[Row], isCut bool, err error) {
+	// A resume says which numbers the device has, but not how many rows share them.
+	for _, group := range found.groups {
+		if count := p.sent[group.seq]; count > 0 {
+			p.sent[group.seq] = max(count, len(group.rows))
+		}
+	}
+	p.recount(found.safe)
+	passed := found.passed()
+	rows, leftOut := p.take(found, passed)
+	acceptsRest := leftOut > 0 && (leftOut <= passed || p.accepts(leftOut <= found.safe))
+	if len(rows) == 0 && acceptsRest {
+		if p.limit() > found.limit {
+			return page, false, nil
+		}
+		if leftOut <= passed || p.room <= earlyRowsMax {
+			return page, false, p.grow(leftOut)
+		}
+	}
+	more := leftOut > 0 && (leftOut <= passed || p.isEarly)
+	if leftOut > 0 {
+		passed = min(passed, leftOut-1)
+	}
+	p.hasRest = more && (passed > p.cursor || (acceptsRest && len(rows) > 0))
+	p.cursor, p.room = passed, p.usualRoom()
+	maps.DeleteFunc(p.sent, func(seq int64, _ int) bool { return seq <= passed })
+	p.recount(found.safe)
+	return p.pageOf(rows, more), true, nil
 }
 
 // take returns the rows to send, and the first number that it or the scan has left out, or 0 at the end of the table.
-func (p *paging[Row]) take(result []Row, cutOff, safe int64) (rows []Row, leftOut int64) {
-	rows = []Row{}
-	for count := 0; len(result) > 0; result = result[count:] {
-		seq := p.seqOf(result[0])
-		if seq == cutOff {
-			break
-		}
-		if count = slices.IndexFunc(result, func(row Row) bool { return p.seqOf(row) != seq }); count < 0 {
-			count = len(result)
-		}
-		at, isSent := slices.BinarySearch(p.sent, seq)
-		switch isEarly := seq > safe; {
-		case isEarly && isSent:
+func (p *paging[Row]) take(found *scan[Row], passed int64) (rows []Row, leftOut int64) {
+	rows, leftOut = []Row{}, found.firstLeftOut()
+	for _, group := range found.groups {
+		switch isEarly := group.seq > passed; {
+		case group.seq == leftOut:
+			return rows, leftOut
+		case isEarly && p.sent[group.seq] > 0:
 			continue
-		case isEarly && !p.acceptsEarlyRows(), len(rows) > 0 && len(rows)+count > p.size:
-			return rows, seq
+		case isEarly && !p.accepts(group.seq <= found.safe), len(rows) > 0 && len(rows)+len(group.rows) > p.size:
+			return rows, group.seq
 		case isEarly:
-			p.sent = slices.Insert(p.sent, at, slices.Repeat([]int64{seq}, count)...)
+			p.noteSent(group.seq, len(group.rows), found.safe)
 		}
-		rows = append(rows, result[:count]...)
+		rows = append(rows, group.rows...)
 	}
-	return rows, cutOff
+	return rows, leftOut
 }
 
-func (p *paging[Row]) check(result []Row, after int64, limit int) error {
-	if len(result) > limit {
-		return invalid("Read must return at most its limit of %d rows, got %d", limit, len(result))
+// grow raises the limit, so that all rows of seq may fit.
+func (p *paging[Row]) grow(seq int64) error {
+	if p.room > rowsPerNumberMax {
+		return invalid("at most %d rows may share a number, but more have the number %d: "+
+			"give them new numbers, 500 rows at a time", rowsPerNumberMax, seq)
 	}
-	last := after
-	for _, row := range result {
-		seq := p.seqOf(row)
-		if seq <= after || seq < last {
-			return invalid("Read must return rows above %d, ordered by number, got %d after %d", after, seq, last)
-		}
-		last = seq
-	}
+	p.room = min(p.room*limitGrowth, rowsPerNumberMax+1)
 	return nil
+}
+
+func (p *paging[Row]) noteSent(seq int64, rowCount int, safe int64) {
+	p.sent[seq] = rowCount
+	if p.sentCount += rowCount; seq > safe {
+		p.unstableCount += rowCount
+	}
+}
+
+func (p *paging[Row]) recount(safe int64) {
+	p.sentCount, p.unstableCount = 0, 0
+	for seq, rowCount := range p.sent {
+		p.noteSent(seq, rowCount, safe)
+	}
+}
+
+func (p *paging[Row]) pageOf(rows []Row, more bool) Page[Row] {
+	resume := resumeOf(p.cursor, slices.Sorted(maps.Keys(p.sent)))
+	return Page[Row]{Rows: rows, Cursor: strconv.FormatInt(p.cursor, 10), Resume: resume, More: more}
 }

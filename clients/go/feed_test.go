@@ -17,8 +17,14 @@ import (
 
 // The rules that feeds share in all languages are tested in test/clients/feed.suite.ts.
 
+// stableRow answers that a counter is stable up to its latest number. Each range is an array of first, last and leftMs.
+func stableRow(name, latest string, ranges ...string) rule {
+	row := "*5" + array(name, latest, latest, "1")[len("*4"):]
+	return rule{reply: fmt.Sprintf("*1\r\n%s*%d\r\n%s", row, len(ranges), strings.Join(ranges, ""))}
+}
+
 func feedOptions[ID seqsvr.FeedID](g *gateway, raise func(string) string) seqsvr.FeedOptions[ID, int64] {
-	g.on("SEQ.STABLE", rule{reply: "*1\r\n" + array(inbox.Name(), "5")})
+	g.on("SEQ.STABLE", stableRow(inbox.Name(), "5"))
 	return seqsvr.FeedOptions[ID, int64]{
 		Read:       func(context.Context, ID, int64, int) ([]int64, error) { return nil, nil },
 		Seq:        func(seq int64) int64 { return seq },
@@ -80,16 +86,6 @@ func countingFeed(t *testing.T, g *gateway) (*seqsvr.Feed[string, int64], *int) 
 	feed, err := seqsvr.NewFeed(g.client, options)
 	is(t, err, nil)
 	return feed, readCount
-}
-
-func TestAFeedReadsForEveryPollIfAReplyLacksTheLatestNumber(t *testing.T) {
-	test(t, func(t *testing.T, g *gateway) {
-		feed, readCount := countingFeed(t, g)
-		for range 3 {
-			is(t, errorOf(feed.Sync(t.Context(), "ada", 5, 0)), nil)
-		}
-		equal(t, *readCount, 3)
-	})
 }
 
 func TestARefusedCounterDoesNotEndIdlePolls(t *testing.T) {
@@ -224,8 +220,8 @@ func TestSyncManyFailsAsAWholeOnlyIfSeqsvrAnswersForNoID(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		feed := manyFeed(t, g)
 		g.script = func(_ string, args []string) rule {
-			if args[1] == "uid" {
-				return rule{reply: "*1\r\n" + array("7", "5", "5", "1")}
+			if args[2] == "uid" {
+				return stableRow("7", "5")
 			}
 			return rule{reply: loading}
 		}

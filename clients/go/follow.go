@@ -32,6 +32,9 @@ const (
 	probesMax           = 16
 	retriesPerAdmission = 2
 	warnOfRoomEvery     = time.Minute
+	// These begin the names of channels. Only a feed needs the recent numbers.
+	earlyChannel  = "early:"
+	recentChannel = "early+recent:"
 )
 
 // Range tells a reader what to read from its primary database: the records above After, up to ShowUpTo. UpTo is its
@@ -44,15 +47,24 @@ type Range struct{ After, UpTo, ShowUpTo int64 }
 // Follow outlasts any outage. It returns the cause of ctx, ErrClosed, ErrCursorAhead, or why it cannot continue: the
 // counter is invalid, the Redis client is closed, or the token, the node's certificate or its cluster is refused.
 func (c *Client) Follow(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
-	return c.follow(ctx, counter, cursor, false, read)
+	terms := followTerms{prefix: earlyChannel}
+	return c.follow(ctx, counter, cursor, terms, func(next Range, _ stability) error { return read(next) })
 }
 
 // FollowEarly is Follow, and also calls read whenever a record was committed behind one that is still being written.
 func (c *Client) FollowEarly(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
-	return c.follow(ctx, counter, cursor, true, read)
+	terms := followTerms{prefix: earlyChannel, isEarly: true}
+	return c.follow(ctx, counter, cursor, terms, func(next Range, _ stability) error { return read(next) })
 }
 
-func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, early bool, read func(Range) error) error {
+type followTerms struct {
+	prefix  string
+	isEarly bool
+}
+
+func (c *Client) follow(
+	ctx context.Context, counter Counter, cursor int64, terms followTerms, read func(Range, stability) error,
+) error {
 	if err := counter.check(); err != nil {
 		return err
 	}
@@ -60,7 +72,7 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 	defer end(nil)
 	defer context.AfterFunc(c.follower.ctx, func() { end(ErrClosed) })()
 	c.closeWhenDropped()
-	channel, leave := c.follower.join("early:" + counter.kind + ":" + counter.name)
+	channel, leave := c.follower.join(terms.prefix + counter.kind + ":" + counter.name)
 	defer leave()
 	for isChecked := false; ctx.Err() == nil; {
 		now := c.follower.stateOf(channel)
@@ -68,7 +80,7 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 			return now.err
 		}
 		var err error
-		if now.isKnown && !isChecked && cursor > now.showUpTo {
+		if now.isKnown && !isChecked && cursor > max(now.upTo, now.latest) {
 			// The node may lag, so only the owner can reject the cursor.
 			if _, err = c.Stable(ctx, counter, cursor); err != nil && !isTransient(err) {
 				return err
@@ -76,11 +88,11 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 		}
 		isChecked = isChecked || (now.isKnown && err == nil)
 		next := Range{After: cursor, UpTo: max(cursor, now.upTo), ShowUpTo: max(cursor, now.upTo)}
-		if early {
-			next.ShowUpTo = max(cursor, now.showUpTo)
+		if terms.isEarly {
+			next.ShowUpTo = max(next.UpTo, now.latest)
 		}
 		if next.ShowUpTo > cursor {
-			err = read(next)
+			err = read(next, now.stability)
 		}
 		if err != nil {
 			if sleep(ctx, rereadAfter) {
@@ -99,10 +111,10 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 
 // state is the newest message of a channel. outdated is closed when the next one arrives, even if that is equal.
 type state struct {
-	isKnown        bool
-	upTo, showUpTo int64
-	err            error
-	outdated       chan struct{}
+	stability
+	isKnown  bool
+	err      error
+	outdated chan struct{}
 }
 
 type channel struct {
@@ -163,9 +175,14 @@ func (f *follower) run(nodes *nodes) {
 		if err = f.serve(nodes, route); err == errMoved || route.chosen.Err() != nil {
 			continue
 		}
+		if refusesRecent(err) {
+			f.endAll(recentChannel, errNoRecent) // The other channels go on, on a new connection.
+			sleep(f.ctx, resendEvery)
+			continue
+		}
 		nodes.noteError(route.node, err)
 		if f.ctx.Err() == nil && f.isFinal(err) {
-			f.endAll(fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
+			f.endAll("", fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
 			f.wrongNode = wrongNodeTimer{}
 		}
 		if sleep(f.ctx, resendEvery) && !isWrongNode(err) {
@@ -184,14 +201,17 @@ func (f *follower) isFinal(err error) bool {
 	return !f.hasWorked || errors.Is(err, redis.ErrClosed) || time.Since(f.refusedSince) >= refusedFor
 }
 
-func (f *follower) endAll(err error) {
+// endAll ends the channels whose names begin with prefix.
+func (f *follower) endAll(prefix string, err error) {
 	f.lock.Lock()
 	defer f.lock.Unlock()
-	for _, channel := range f.channels {
-		close(channel.outdated)
-		channel.state = state{err: err}
+	for name, channel := range f.channels {
+		if strings.HasPrefix(name, prefix) {
+			close(channel.outdated)
+			channel.state = state{err: err}
+			delete(f.channels, name)
+		}
 	}
-	clear(f.channels)
 }
 
 // noteAllChanged prepares for a new connection, and reports whether any channel needs one.
@@ -385,12 +405,13 @@ func (f *follower) receive(name, text string) {
 	f.lock.Lock()
 	defer f.lock.Unlock()
 	channel := f.channels[name]
-	next := state{isKnown: true, outdated: make(chan struct{})}
+	heard, isValid := parseStability(strings.Fields(text))
+	next := state{stability: heard, isKnown: true, outdated: make(chan struct{})}
 	code := "PROTOCOL"
 	if rest, isError := strings.CutPrefix(text, "error "); isError {
 		code, _, _ = strings.Cut(rest, " ")
 	}
-	switch _, err := fmt.Sscan(text, &next.upTo, &next.showUpTo); {
+	switch {
 	case channel == nil:
 		return
 	case code == "UNAVAILABLE":
@@ -400,7 +421,7 @@ func (f *follower) receive(name, text string) {
 		f.stopWaiting(channel)
 		channel.place, f.refusal = f.refused.PushBack(channel), text
 		return
-	case err != nil:
+	case !isValid:
 		next.err = withCode(code, fmt.Errorf("seqsvr: %s: %s", name, text))
 		f.remove(channel)
 	case channel.isRetried:

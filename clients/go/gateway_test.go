@@ -190,7 +190,7 @@ func (g *gateway) usualReply(verb string, args []string) string {
 	case "SUBSCRIBE":
 		var states strings.Builder
 		for _, channel := range args {
-			if !strings.HasPrefix(channel, "early:key:") {
+			if !strings.HasPrefix(channel, "early:key:") && !strings.HasPrefix(channel, "early+recent:key:") {
 				return "-REFUSED INVALID_ARGUMENT: not a channel\r\n"
 			}
 			if g.isFull && g.roomCount == 0 {

@@ -134,28 +134,25 @@ func (c *Client) Stable(ctx context.Context, counter Counter, after int64) (upTo
 	if err != nil || len(rows) == 0 {
 		return after, err
 	}
-	upTo, _, err = parseStableRow(rows[0], after)
-	return upTo, err
+	return parseStableRow(rows[0], after)
 }
 
-// parseStableRow reads the row of one counter. latest is unknownLatest unless the command had EARLY.
-func parseStableRow(reply any, after int64) (upTo, latest int64, err error) {
+// parseStableRow reads the stable number from the row of one counter. With an error, it returns after.
+func parseStableRow(reply any, after int64) (upTo int64, err error) {
 	if row, _ := reply.([]any); len(row) >= 2 {
 		switch value := row[1].(type) {
 		case string:
-			latest = unknownLatest
-			if upTo, err = strconv.ParseInt(value, 10, 64); err == nil && len(row) > 2 {
-				latest, err = strconv.ParseInt(fmt.Sprint(row[2]), 10, 64)
+			if upTo, isValid := parseNumber(value); isValid {
+				return upTo, nil
 			}
-			return upTo, latest, err
 		case error:
 			if Code(value) == "OUT_OF_RANGE" {
 				value = fmt.Errorf("%w: %w", ErrCursorAhead, value)
 			}
-			return after, after, value
+			return after, value
 		}
 	}
-	return after, after, unexpectedReply("SEQ.STABLE", reply)
+	return after, unexpectedReply("SEQ.STABLE", reply)
 }
 
 // WaitStable is Stable for a long poll: if there is no news, it waits up to wait for some, and then returns after.

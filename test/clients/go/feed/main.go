@@ -77,13 +77,14 @@ func open(client *seqsvr.Client, callID string, args []string) feed {
 			rows, err := ask(args[0], "read", id, after, limit, cmp.Or[any](ctx.Value(callerKey{}), "nobody"))
 			return strings.Fields(rows), err
 		},
-		Seq:         func(row string) int64 { return must(strconv.ParseInt(strings.Split(row, ":")[0], 10, 64)) },
-		PageSize:    must(strconv.Atoi(args[1])),
-		Concurrency: must(strconv.Atoi(args[2])),
-		Timeout:     must(time.ParseDuration(args[3] + "ms")),
-		InOrder:     args[4] == "false",
-		Shared:      args[6] == "true",
-		OnError:     func(id string, _ error) { fmt.Println(callID, id) },
+		Seq:          func(row string) int64 { return must(strconv.ParseInt(strings.Split(row, ":")[0], 10, 64)) },
+		PageSize:     must(strconv.Atoi(args[1])),
+		Concurrency:  must(strconv.Atoi(args[2])),
+		Timeout:      must(time.ParseDuration(args[3] + "ms")),
+		InOrder:      args[4] == "false",
+		Shared:       args[6] == "true",
+		TrustSettles: args[8] == "true",
+		OnError:      func(id string, _ error) { fmt.Println(callID, id) },
 	}
 	if args[5] == "true" {
 		options.RaiseMarks = func(_ context.Context, batch string) (string, error) { return ask(args[0], "raise", batch) }
@@ -142,7 +143,7 @@ func (it call) syncMany(ctx context.Context, own feed, ids, cursors []string) er
 }
 
 func (it call) print(page seqsvr.Page[string]) {
-	fmt.Println(it.id, "page", page.Cursor, page.More, strings.Join(page.Rows, " "))
+	fmt.Println(it.id, "page", page.Cursor, page.Resume, page.More, strings.Join(page.Rows, " "))
 	clear(page.Rows)
 }
 
