@@ -19,7 +19,7 @@ var (
 	// ErrRolledBack says that the function of a write or scope has stored nothing. Wrap it only if the transaction can
 	// no longer commit, as after a successful ROLLBACK, and never for a failed COMMIT.
 	ErrRolledBack = errors.New("rolled back")
-	// ErrLate says that a record is committed, but that readers may have passed it. Write it again.
+	// ErrLate says that a record is committed, but that readers may have passed it. Give it a new number.
 	ErrLate = withCode("TIMEOUT", errors.New("seqsvr: the record was committed too late"))
 	// ErrExpired says that a transaction is too slow to commit in time. Try it again after its rollback.
 	ErrExpired = withCode("TIMEOUT",
@@ -53,8 +53,9 @@ func (e *LateError) Error() string {
 // Unwrap returns ErrLate.
 func (e *LateError) Unwrap() error { return ErrLate }
 
-// LateCommitError is the ErrLate of [Transaction] and [Client.Scope], and wraps a [*LateError]. The transaction IS
-// committed, so do not repeat it. Give its records in Counters new numbers with Write. Seqs has the late ones.
+// LateCommitError is the ErrLate of [Client.WriteMany], [Transaction] and [Client.Scope], and wraps a [*LateError]. The
+// records ARE committed, so do not insert them again. Give those in Counters new numbers with [Client.WriteRepeatable].
+// Seqs has the late ones.
 type LateCommitError struct {
 	Counters []Counter
 	Seqs     []int64
@@ -62,11 +63,19 @@ type LateCommitError struct {
 
 // Error says how many records were late.
 func (e *LateCommitError) Error() string {
-	return fmt.Sprintf("seqsvr: the transaction committed, but too late for %d of its records; renumber them", len(e.Seqs))
+	return fmt.Sprintf("seqsvr: the commit succeeded, but too late for %d of its records; renumber them", len(e.Seqs))
 }
 
 // Unwrap returns a *LateError with the same counters.
 func (e *LateCommitError) Unwrap() error { return &LateError{e.Counters} }
+
+func (e *LateCommitError) add(reservation *Reservation, late []Counter) {
+	for counter, seq := range reservation.numbers {
+		if slices.Contains(late, counter) {
+			e.Counters, e.Seqs = append(e.Counters, counter), append(e.Seqs, seq)
+		}
+	}
+}
 
 // handledRollback wraps an ErrRolledBack that an inner write or scope has already acted on.
 type handledRollback struct{ error }

@@ -212,7 +212,7 @@ func (f *Feed[ID, Row]) newDeviceReader(ctx context.Context, id ID, cursor any) 
 		return nil, err
 	}
 	d := &deviceReader[ID, Row]{feed: f, id: id, key: key, counter: f.options.Counter(id), start: start}
-	if err := d.counter.check(); err != nil {
+	if err := f.client.checkSpelling(d.counter); err != nil {
 		return nil, withArgument("id", err)
 	}
 	d.upTo, d.safe, d.size, d.isEarly = start.cursor, start.cursor, f.options.PageSize, !f.options.InOrder

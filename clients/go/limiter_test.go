@@ -28,7 +28,7 @@ func TestWritersRecoverFromADatabaseStall(t *testing.T) {
 		for range 600 {
 			time.Sleep(200 * time.Millisecond)
 			writers.Go(func() {
-				_, err := g.client.Write(t.Context(), inbox, store)
+				_, err := g.client.WriteRepeatable(t.Context(), inbox, store)
 				if err != nil && !errors.Is(err, seqsvr.ErrSlowDatabase) {
 					t.Error(err)
 				}
@@ -42,7 +42,7 @@ func TestWritersRecoverFromADatabaseStall(t *testing.T) {
 
 func TestLimiterStaysOffAfterAFewLateWrites(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
-		is(t, errorOf(g.client.Write(t.Context(), inbox, taking(writeTimeout))), seqsvr.ErrLate)
+		is(t, errorOf(g.client.WriteRepeatable(t.Context(), inbox, taking(writeTimeout))), seqsvr.ErrLate)
 		startWrites(t, g, 100, taking(time.Second))
 		equal(t, len(g.sent("SEQ.RESERVE")), 105)
 	})

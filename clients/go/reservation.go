@@ -47,7 +47,7 @@ type Reservation struct {
 // Reserve takes a number of each of 1 to 1,000 keys, or as many uids, for a transaction that the caller commits itself.
 // If it fails, it frees all of them. Prefer Write: a Reservation ignores scopes and the visibility check.
 func (c *Client) Reserve(ctx context.Context, counters ...Counter) (*Reservation, error) {
-	if err := checkGroup(counters); err != nil {
+	if err := c.checkGroup(counters); err != nil {
 		return nil, err
 	}
 	var lastErr error
@@ -133,12 +133,12 @@ func (r *Reservation) elapsedAt(now time.Time) time.Duration {
 	return max(now.Sub(r.start), now.Sub(r.start.Round(0)))
 }
 
-func checkGroup(counters []Counter) error {
+func (c *Client) checkGroup(counters []Counter) error {
 	if len(counters) == 0 || len(counters) > countersMax {
 		return invalid("a write must have 1 to %d counters, got %d", countersMax, len(counters))
 	}
 	for _, counter := range counters {
-		if err := counter.check(); err != nil {
+		if err := c.checkSpelling(counter); err != nil {
 			return err
 		}
 		if counter.kind != counters[0].kind {
@@ -150,6 +150,7 @@ func checkGroup(counters []Counter) error {
 
 // reserveOnce reserves under one new id, which gives a resend the same numbers.
 func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time.Duration) (*Reservation, error) {
+	// Each id takes fresh randomness from the system, so two copies of a process from one snapshot share none.
 	words := []any{"ID", unorderedPrefix + rand.Text()[:idRandomLength], counters[0].kind}
 	for _, counter := range counters {
 		words = append(words, counter.name)

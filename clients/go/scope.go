@@ -203,10 +203,8 @@ func lateCommitOf(writes []*scopedWrite, committedAt time.Time) error {
 		if answer := write.late.Load(); answer != nil {
 			late = *answer
 		}
-		for counter, seq := range write.reservation.numbers {
-			if write.isStored && slices.Contains(late, counter) {
-				err.Counters, err.Seqs = append(err.Counters, counter), append(err.Seqs, seq)
-			}
+		if write.isStored {
+			err.add(write.reservation, late)
 		}
 	}
 	if err.Counters == nil {

@@ -15,7 +15,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-const keyBytesMax = 512
+const (
+	keyBytesMax = 512
+	uuidShape   = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"
+)
 
 // Counter names a sequence. Key("42") and UID(42) are different counters.
 type Counter struct{ kind, name string }
@@ -35,6 +38,31 @@ func (c Counter) check() error {
 		return invalid("a key must have 1 to %d bytes of UTF-8, got %.40q (%d bytes)", keyBytesMax, c.name, len(c.name))
 	}
 	return nil
+}
+
+// checkSpelling is check for writes and feeds. A database takes both spellings of a UUID for one value, but as keys they
+// are two counters, and one would number its rows below the cursors of the other.
+func (c *Client) checkSpelling(counter Counter) error {
+	if err := counter.check(); err != nil || c.config.AllowCapitalUUIDs {
+		return err
+	}
+	for rest := counter.name; len(rest) >= len(uuidShape); rest = rest[1:] {
+		if text := rest[:len(uuidShape)]; isUUID(text) && strings.ContainsAny(text, "ABCDEF") {
+			return invalid("a key must not contain a UUID with capitals, got %q: pass it in lower case, "+
+				"or set Config.AllowCapitalUUIDs if all writers and feeds spell it alike", text)
+		}
+	}
+	return nil
+}
+
+// isUUID takes a text of the length of uuidShape.
+func isUUID(text string) bool {
+	for at, shape := range uuidShape {
+		if (shape == '-') != (text[at] == '-') || strings.IndexByte("0123456789abcdefABCDEF-", text[at]) < 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // Client is safe for concurrent use. It resends a command for up to 30 s while no node answers. A call returns when
@@ -70,6 +98,9 @@ type Config struct {
 	// database connection whether the counter has a record with seq or a higher number. It runs just before settling,
 	// for up to 8 numbers of a write or scope at once, and has 2 s for each. Any result but true gives ErrNotVisible.
 	IsVisible func(ctx context.Context, counter Counter, seq int64) (bool, error)
+	// AllowCapitalUUIDs lets writes, reservations and feeds use a key that contains a UUID with capital letters, which
+	// otherwise gives the code INVALID_ARGUMENT. Rows are LOST unless all of them spell each key alike.
+	AllowCapitalUUIDs bool
 }
 
 // New is [New] with these settings. Invalid ones give the code INVALID_ARGUMENT.

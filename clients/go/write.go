@@ -18,36 +18,61 @@ const (
 
 // Write is WriteMany for one counter.
 func (c *Client) Write(ctx context.Context, counter Counter, store func(seq int64) error) (int64, error) {
-	seqs, err := c.WriteMany(ctx, []Counter{counter}, func(seqs []int64) error { return store(seqs[0]) })
-	if err != nil {
-		return 0, err
-	}
-	return seqs[0], nil
+	return onlySeq(c.WriteMany(ctx, []Counter{counter}, func(seqs []int64) error { return store(seqs[0]) }))
+}
+
+// WriteRepeatable is WriteManyRepeatable for one counter.
+func (c *Client) WriteRepeatable(ctx context.Context, counter Counter, store func(seq int64) error) (int64, error) {
+	return onlySeq(c.WriteManyRepeatable(ctx, []Counter{counter}, func(seqs []int64) error { return store(seqs[0]) }))
 }
 
 // WriteMany numbers a record for 1 to 1,000 keys, or as many uids, so that no reader misses it.
 //
-// store gets a number for each counter, and must return nil only after its commit. If it was late, it runs again with
-// higher numbers, so it must upsert by the record's id and KEEP THE HIGHER NUMBER. An error that wraps ErrRolledBack
-// frees the numbers. After any other error of WriteMany the record may exist without reaching readers: write it again.
+// store runs at most once. It gets a number for each counter, and returns nil after its commit. If that was late,
+// WriteMany returns the numbers together with a [*LateCommitError]. An error that wraps ErrRolledBack frees the numbers.
+// After any other error of WriteMany the record may exist without reaching readers: write it again.
 //
 // While store functions outlast the write timeout, the Client runs only a few at once. A new write then waits up to
 // 5 s for its turn, or fails with ErrSlowDatabase.
 //
-// If ctx comes from [Transaction] or [Client.Scope], store runs once, without waiting for a turn, and does not commit.
+// If ctx comes from [Transaction] or [Client.Scope], store does not wait for a turn, and does not commit.
 // If it returns late, the error is ErrExpired. A write that outlasts its scope is never settled, and logs a warning.
 //
 // ctx ends every wait except those for store and Config.IsVisible. The reservation is settled or cancelled even if ctx
 // is done, which delays the return by at most 100 ms.
 func (c *Client) WriteMany(ctx context.Context, counters []Counter, store func(seqs []int64) error) ([]int64, error) {
-	if err := checkGroup(counters); err != nil {
+	return c.write(ctx, counters, store, c.writeOnce)
+}
+
+// WriteManyRepeatable is WriteMany for a store function that is safe to repeat: it must upsert by the record's id and
+// KEEP THE HIGHER NUMBER. If it was late, it runs again with higher numbers, up to five times in all, and then the error
+// is ErrLate. In a [Transaction] or [Client.Scope], it runs once.
+func (c *Client) WriteManyRepeatable(
+	ctx context.Context, counters []Counter, store func(seqs []int64) error,
+) ([]int64, error) {
+	return c.write(ctx, counters, store, c.writeUntilInTime)
+}
+
+func onlySeq(seqs []int64, err error) (int64, error) {
+	if seqs == nil {
+		return 0, err
+	}
+	return seqs[0], err
+}
+
+// write calls run, unless ctx has a scope.
+func (c *Client) write(
+	ctx context.Context, counters []Counter, store func([]int64) error,
+	run func(context.Context, []Counter, func([]int64) error) ([]int64, error),
+) ([]int64, error) {
+	if err := c.checkGroup(counters); err != nil {
 		return nil, err
 	}
-	scopes, write := scopesOf(ctx), c.writeAndSettle
+	scopes := scopesOf(ctx)
 	if scopes.isJoined {
-		write = c.writeInScope
+		run = c.writeInScope
 	}
-	seqs, err := write(ctx, counters, store)
+	seqs, err := run(ctx, counters, store)
 	return seqs, scopes.handled(err)
 }
 
@@ -87,7 +112,29 @@ func (c *Client) writeInScope(
 	return slices.Clone(reservation.Seqs), nil
 }
 
-func (c *Client) writeAndSettle(ctx context.Context, counters []Counter, store func([]int64) error) ([]int64, error) {
+func (c *Client) writeOnce(ctx context.Context, counters []Counter, store func([]int64) error) ([]int64, error) {
+	reservation, err := c.reserveAndStore(ctx, counters, false, store)
+	if _, isLate := errors.AsType[*LateCommitError](err); isLate {
+		// Wrapping the error of a nested write or transaction would claim that this record is committed.
+		const text = "seqsvr: the write failed, because another one inside it committed late: %v"
+		return nil, withCode("ABORTED", fmt.Errorf(text, err))
+	}
+	if err != nil {
+		return nil, err
+	}
+	late, err := checkAndSettle(ctx, reservation)
+	if err != nil {
+		return nil, err
+	}
+	if len(late) == 0 {
+		return reservation.Seqs, nil
+	}
+	lateCommit := &LateCommitError{}
+	lateCommit.add(reservation, late)
+	return reservation.Seqs, lateCommit
+}
+
+func (c *Client) writeUntilInTime(ctx context.Context, counters []Counter, store func([]int64) error) ([]int64, error) {
 	seqs, newest := make([]int64, len(counters)), make(map[Counter]int64, len(counters))
 	pending := counters
 	for round := range roundsMax {
@@ -103,10 +150,6 @@ func (c *Client) writeAndSettle(ctx context.Context, counters []Counter, store f
 			}
 			return store(slices.Clone(seqs))
 		})
-		// After any other error the record may still be committed, so the reservation must expire.
-		if reservation != nil && errors.Is(err, ErrRolledBack) {
-			_ = reservation.Cancel(ctx) // It logs its failure, and the caller needs the error of store.
-		}
 		if err != nil && round > 0 {
 			// Wrapping ErrRolledBack would deny the commit of the first round.
 			return nil, fmt.Errorf("%w, and storing it again failed: %v", ErrLate, err)
@@ -114,19 +157,39 @@ func (c *Client) writeAndSettle(ctx context.Context, counters []Counter, store f
 		if err != nil {
 			return nil, err
 		}
-		committedAt := time.Now()
-		if err := checkVisible(reservation); err != nil {
+		if pending, err = checkAndSettle(ctx, reservation); err != nil {
 			return nil, err
 		}
-		if pending = reservation.settle(ctx, committedAt); len(pending) == 0 {
+		if len(pending) == 0 {
 			return seqs, nil
 		}
 	}
 	return nil, fmt.Errorf("%w, %d times", ErrLate, roundsMax)
 }
 
-// reserveAndStore is the part of a round that the limiter counts. It returns the reservation also if store fails.
+// checkAndSettle returns the counters that were late. Call it immediately after the commit.
+func checkAndSettle(ctx context.Context, reservation *Reservation) (late []Counter, err error) {
+	committedAt := time.Now()
+	if err := checkVisible(reservation); err != nil {
+		return nil, err
+	}
+	return reservation.settle(ctx, committedAt), nil
+}
+
+// reserveAndStore frees the numbers after a rollback. After any other error the record may still be committed, so they
+// must expire.
 func (c *Client) reserveAndStore(
+	ctx context.Context, counters []Counter, isRepeat bool, store func([]int64) error,
+) (*Reservation, error) {
+	reservation, err := c.storeInTurn(ctx, counters, isRepeat, store)
+	if reservation != nil && errors.Is(err, ErrRolledBack) {
+		_ = reservation.Cancel(ctx) // It logs its failure, and the caller needs the error of store.
+	}
+	return reservation, err
+}
+
+// storeInTurn is the part of a round that the limiter counts. It returns the reservation also if store fails.
+func (c *Client) storeInTurn(
 	ctx context.Context, counters []Counter, isRepeat bool, store func([]int64) error,
 ) (reservation *Reservation, err error) {
 	var permit *window

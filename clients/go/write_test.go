@@ -81,11 +81,54 @@ func TestWriteCancelsOnlyAfterARollback(t *testing.T) {
 	}
 }
 
-func TestWriteManyRenumbersOnlyLateCountersAndGivesUpAfterFiveRounds(t *testing.T) {
+func TestAWriteStoresOnceAndReturnsItsNumbersWithTheLateRecords(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.SETTLE", rule{reply: array("other")})
+		storeCount := 0
+		seqs, err := g.client.WriteMany(t.Context(), group, func([]int64) error { storeCount++; return nil })
+		equal[error](t, err, &seqsvr.LateCommitError{Counters: group[1:], Seqs: []int64{2}})
+		equal(t, []any{seqs, storeCount}, []any{[]int64{1, 2}, 1})
+		seq, err := g.client.Write(t.Context(), other, taking(0))
+		equal(t, []any{seq, err}, []any{int64(3), &seqsvr.LateCommitError{Counters: group[1:], Seqs: []int64{3}}})
+	})
+}
+
+func TestAWriteDoesNotClaimTheLateCommitOfANestedOne(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		nested := func(int64) error { return errorOf(g.client.Write(t.Context(), other, taking(writeTimeout))) }
+		err := errorOf(g.client.Write(t.Context(), inbox, nested))
+		equal(t, []any{seqsvr.Code(err), errors.Is(err, seqsvr.ErrLate)}, []any{"ABORTED", false})
+	})
+}
+
+func TestWritesAndFeedsRejectAUUIDWithCapitalsUnlessItIsAllowed(t *testing.T) {
+	const uuid = "123e4567-e89b-12d3-a456-426614174000"
+	for key, want := range map[string]string{
+		"Inbox/" + uuid + "/A":                "",
+		strings.ToUpper(uuid[1:]):             "",
+		strings.ToUpper(uuid):                 "INVALID_ARGUMENT",
+		"é/" + uuid[:35] + "F0":               "INVALID_ARGUMENT",
+		uuid + "-E89B-12d3-a456-426614174000": "INVALID_ARGUMENT",
+	} {
+		test(t, func(t *testing.T, g *gateway) {
+			ctx, counter := t.Context(), seqsvr.Key(key)
+			equal(t, seqsvr.Code(errorOf(g.client.Write(ctx, counter, taking(0)))), want)
+			equal(t, seqsvr.Code(errorOf(g.client.Reserve(ctx, inbox, counter))), want)
+			err := errorOf(openFeed(t, g, fixedRows()).Sync(ctx, key, 0, 0))
+			equal(t, []any{seqsvr.Code(err), seqsvr.Argument(err) == "id"}, []any{want, want != ""})
+			is(t, errorOf(g.client.Next(ctx, counter)), nil)
+			g.client, _ = seqsvr.Config{AllowCapitalUUIDs: true}.New(g.rdb)
+			is(t, errorOf(g.client.Write(ctx, counter, taking(0))), nil)
+			is(t, errorOf(openFeed(t, g, fixedRows()).Sync(ctx, key, 0, 0)), nil)
+		})
+	}
+}
+
+func TestARepeatableWriteRenumbersOnlyLateCountersAndGivesUpAfterFiveRounds(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.SETTLE", rule{reply: array("other")})
 		stored := ""
-		_, err := g.client.WriteMany(t.Context(), group, func(seqs []int64) error {
+		_, err := g.client.WriteManyRepeatable(t.Context(), group, func(seqs []int64) error {
 			stored += fmt.Sprint(seqs)
 			return nil
 		})
@@ -102,7 +145,7 @@ func TestWriteLogsALateRecordAtMostOnceAMinute(t *testing.T) {
 		g.on("SEQ.SETTLE", rule{reply: array("other")})
 		for _, step := range []struct{ pause, lineCount int }{{0, 1}, {59, 1}, {2, 2}} {
 			time.Sleep(time.Duration(step.pause) * time.Second)
-			_, err := g.client.WriteMany(t.Context(), group, func([]int64) error { return nil })
+			_, err := g.client.WriteManyRepeatable(t.Context(), group, func([]int64) error { return nil })
 			is(t, err, seqsvr.ErrLate)
 			equal(t, strings.Count(log.String(), `key \"other\" was late, so it is stored again`), step.lineCount)
 		}
