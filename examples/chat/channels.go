@@ -81,7 +81,7 @@ func (c *channels) send(ctx context.Context, statement string, post draft) error
 	if _, isSubscribed := cursors[post.Channel]; !isSubscribed {
 		return fmt.Errorf("%w: the sender must subscribe to %q", errInvalid, post.Channel)
 	}
-	_, err = c.client.Write(ctx, counterOf(post.Channel), func(seq int64) error {
+	_, err = c.client.WriteRepeatable(ctx, counterOf(post.Channel), func(seq int64) error {
 		args := post.args()
 		args["seq"] = seq
 		return storeNumbered(ctx, c.db, statement, args)

@@ -46,9 +46,9 @@ type inboxes interface {
 	// send runs the statement for all the users or for none. After an error, send the message again with the same id.
 	send(ctx context.Context, statement string, users []int64, args pgx.NamedArgs) error
 	// sync returns the next page, and waits for a while if there is none.
-	sync(ctx context.Context, user, cursor int64) (page, error)
-	// follow delivers the messages above the cursor until ctx ends, or the process stops.
-	follow(ctx context.Context, user, cursor int64, deliver func(page) error) error
+	sync(ctx context.Context, user int64, from bookmark) (page, error)
+	// follow delivers the messages after the bookmark until ctx ends, or the process stops.
+	follow(ctx context.Context, user int64, from bookmark, deliver func(page) error) error
 }
 
 type server struct {
@@ -122,24 +122,25 @@ func (s server) send(toInboxes, toChannel string) handler {
 	}
 }
 
-// deviceOf returns the user from the access check, and the device's cursor.
-func (s server) deviceOf(r *http.Request) (user, cursor int64, err error) {
+// deviceOf returns the user from the access check, and where the device stands.
+func (s server) deviceOf(r *http.Request) (user int64, from bookmark, err error) {
 	named, userErr := strconv.ParseInt(r.PathValue("user"), 10, 64)
-	after, cursorErr := strconv.ParseUint(cmp.Or(r.URL.Query().Get("cursor"), "0"), 10, 63)
+	resume := cmp.Or(r.URL.Query().Get("cursor"), "0")
+	cursor, cursorErr := seqsvr.PositionOf(resume)
 	if err := errors.Join(userErr, cursorErr); err != nil {
-		return 0, 0, fmt.Errorf("%w: %v", errInvalid, err)
+		return 0, bookmark{}, fmt.Errorf("%w: %v", errInvalid, err)
 	}
 	user, err = authorize(r.Context(), s.db, named)
-	return user, int64(after), err
+	return user, bookmark{cursor, resume}, err
 }
 
 // sync answers a long poll.
 func (s server) sync(w http.ResponseWriter, r *http.Request) error {
-	user, cursor, err := s.deviceOf(r)
+	user, from, err := s.deviceOf(r)
 	if err != nil {
 		return err
 	}
-	next, err := s.inboxes.sync(r.Context(), user, cursor)
+	next, err := s.inboxes.sync(r.Context(), user, from)
 	if err != nil {
 		return err
 	}
@@ -147,12 +148,12 @@ func (s server) sync(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s server) follow(w http.ResponseWriter, r *http.Request) error {
-	user, cursor, err := s.deviceOf(r)
+	user, from, err := s.deviceOf(r)
 	if err != nil {
 		return err
 	}
-	return stream(w, r, emptyPage(cursor), func(ctx context.Context, deliver func(page) error) error {
-		return s.inboxes.follow(ctx, user, cursor, deliver)
+	return stream(w, r, emptyPage(from), func(ctx context.Context, deliver func(page) error) error {
+		return s.inboxes.follow(ctx, user, from, deliver)
 	})
 }
 
@@ -186,7 +187,7 @@ func (s server) followChannels(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return stream(w, r, emptyPage(0), func(ctx context.Context, deliver func(page) error) error {
+	return stream(w, r, emptyPage(bookmark{resume: "0"}), func(ctx context.Context, deliver func(page) error) error {
 		ctx, end := context.WithCancel(ctx)
 		defer context.AfterFunc(s.stopping, end)() // Without channels, no feed would end this stream.
 		defer end()

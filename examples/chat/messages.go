@@ -77,17 +77,27 @@ type message struct {
 	Read *position `json:"read,omitempty"`
 }
 
-// page is saved as a whole: the messages together with the cursor.
+// page is saved as a whole: the messages together with Resume.
 type page struct {
 	Messages []message `json:"messages"`
-	Cursor   string    `json:"cursor"`
+	// Cursor is the number up to which the device has all messages. It passes Resume as the cursor of its next request.
+	Cursor string `json:"cursor"`
+	Resume string `json:"resume"`
 	// Channel is empty in a page of the inbox.
 	Channel string `json:"channel,omitempty"`
 	// More is true while the device is catching up.
 	More bool `json:"more,omitempty"`
 }
 
-func emptyPage(cursor int64) page { return page{Messages: []message{}, Cursor: fmt.Sprint(cursor)} }
+// bookmark is the resume that a device has sent, and the cursor in it.
+type bookmark struct {
+	cursor int64
+	resume string
+}
+
+func emptyPage(from bookmark) page {
+	return page{Messages: []message{}, Cursor: fmt.Sprint(from.cursor), Resume: from.resume}
+}
 
 func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(url)

@@ -47,11 +47,11 @@ func (r *rowInboxes) send(ctx context.Context, statement string, users []int64, 
 	return store(ctx, r.db, storeUnderRow+statement, args)
 }
 
-func (r *rowInboxes) sync(ctx context.Context, user, cursor int64) (page, error) {
-	next, errDone := emptyPage(cursor), errors.New("the wait is over")
+func (r *rowInboxes) sync(ctx context.Context, user int64, from bookmark) (page, error) {
+	next, errDone := emptyPage(from), errors.New("the wait is over")
 	ctx, cancel := context.WithTimeoutCause(ctx, longPollFor, errDone)
 	defer cancel()
-	err := r.follow(ctx, user, cursor, func(first page) error {
+	err := r.follow(ctx, user, from, func(first page) error {
 		next = first
 		return errDone
 	})
@@ -61,8 +61,8 @@ func (r *rowInboxes) sync(ctx context.Context, user, cursor int64) (page, error)
 	return next, nil
 }
 
-func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
-	news := make(chan int64, 1)
+func (r *rowInboxes) follow(ctx context.Context, user int64, from bookmark, deliver func(page) error) error {
+	cursor, news := from.cursor, make(chan int64, 1)
 	news <- unknown
 	r.lock.Lock()
 	if r.devices[user] == nil {
@@ -98,7 +98,8 @@ func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver fun
 				if cursor = upTo; len(messages) > 0 {
 					cursor = messages[len(messages)-1].Seq
 				}
-				if err := deliver(page{Messages: messages, Cursor: fmt.Sprint(cursor), More: cursor < upTo}); err != nil {
+				text := fmt.Sprint(cursor)
+				if err := deliver(page{Messages: messages, Cursor: text, Resume: text, More: cursor < upTo}); err != nil {
 					return err
 				}
 			}

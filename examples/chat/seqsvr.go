@@ -69,20 +69,20 @@ func (s seqsvrInboxes) send(ctx context.Context, statement string, users []int64
 	for at, user := range users {
 		counters[at] = inboxOf(user)
 	}
-	_, err := s.client.WriteMany(ctx, counters, func(seqs []int64) error {
+	_, err := s.client.WriteManyRepeatable(ctx, counters, func(seqs []int64) error {
 		args["users"], args["seqs"] = users, seqs
 		return storeNumbered(ctx, s.db, storeUnderSeqs+statement, args)
 	})
 	return err
 }
 
-func (s seqsvrInboxes) sync(ctx context.Context, user, cursor int64) (page, error) {
-	next, err := s.feed.Sync(ctx, user, cursor, longPollFor)
+func (s seqsvrInboxes) sync(ctx context.Context, user int64, from bookmark) (page, error) {
+	next, err := s.feed.Sync(ctx, user, from.resume, longPollFor)
 	return pageOf("", next), err
 }
 
-func (s seqsvrInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
-	return s.feed.Follow(ctx, user, cursor, func(next seqsvr.Page[message]) error {
+func (s seqsvrInboxes) follow(ctx context.Context, user int64, from bookmark, deliver func(page) error) error {
+	return s.feed.Follow(ctx, user, from.resume, func(next seqsvr.Page[message]) error {
 		return deliver(pageOf("", next))
 	})
 }
@@ -99,7 +99,7 @@ func storeNumbered(ctx context.Context, db *pgxpool.Pool, statement string, args
 }
 
 func pageOf(channel string, it seqsvr.Page[message]) page {
-	return page{Messages: it.Rows, Cursor: it.Cursor, Channel: channel, More: it.More}
+	return page{Messages: it.Rows, Cursor: it.Cursor, Resume: it.Resume, Channel: channel, More: it.More}
 }
 
 func inboxOf(user int64) seqsvr.Counter { return seqsvr.Key(fmt.Sprint("inbox/", user)) }

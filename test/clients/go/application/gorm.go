@@ -19,7 +19,7 @@ type service struct {
 // go.suite.ts checks that the README of clients/go shows these functions unchanged.
 
 func (s service) save(db *gorm.DB, m message) error {
-	_, err := s.client.Write(db.Statement.Context, seqsvr.Key(m.Inbox), func(seq int64) error {
+	_, err := s.client.WriteRepeatable(db.Statement.Context, seqsvr.Key(m.Inbox), func(seq int64) error {
 		return db.Exec(`INSERT INTO messages (inbox, id, seq, body, deleted) VALUES (?, ?, ?, ?, ?)
 			ON CONFLICT (inbox, id) DO UPDATE SET seq = GREATEST(messages.seq, excluded.seq),
 			body = excluded.body, deleted = excluded.deleted`, m.Inbox, m.ID, seq, m.Body, m.Deleted).Error
@@ -52,7 +52,7 @@ func (s service) renumberIfLate(ctx context.Context, m message, txErr error) err
 	if !slices.Contains(late.Counters, seqsvr.Key(m.Inbox)) {
 		return nil
 	}
-	_, err := s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+	_, err := s.client.WriteRepeatable(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
 		const update = `UPDATE messages SET seq = GREATEST(seq, ?) WHERE inbox = ? AND id = ?`
 		return s.db.WithContext(ctx).Exec(update, seq, m.Inbox, m.ID).Error
 	})

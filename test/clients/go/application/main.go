@@ -40,6 +40,7 @@ type message struct {
 type page struct {
 	Rows   []message `json:"messages"`
 	Cursor string    `json:"upTo"`
+	Resume string    `json:"resume"`
 	More   bool      `json:"more"`
 }
 
@@ -109,7 +110,7 @@ func (s service) post(ctx context.Context, m message) (int64, error) {
 func (s server) post(ctx context.Context, m message) (int64, error) {
 	switch rand.N(3) {
 	case 0:
-		return s.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+		return s.client.WriteRepeatable(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
 			err := pgx.BeginFunc(ctx, s.db, func(tx pgx.Tx) error { return upsert(ctx, tx, m, seq) })
 			if errors.Is(err, errSpam) {
 				return errors.Join(seqsvr.ErrRolledBack, err)

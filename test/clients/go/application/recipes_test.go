@@ -197,7 +197,7 @@ func TestAFeedOnGormRaisesTheMark(t *testing.T) {
 	s.inboxes = must(seqsvr.NewFeed(s.client, inboxOptions(s.db)))
 	m.Seq = must(s.post(ctx, m))
 	page := must(s.inboxes.Sync(ctx, m.Inbox, 0, 0))
-	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d false}", m, m.Seq))
+	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d r%[2]d false}", m, m.Seq))
 	err := s.db.Model(&m).Update("body", "unnumbered").Error
 	rejection, isRejection := errors.AsType[*pgconn.PgError](err)
 	expect(t, fmt.Sprint(err), isRejection && rejection.Code == "40001", true)

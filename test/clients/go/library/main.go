@@ -63,7 +63,7 @@ func (it call) run(ctx context.Context, client *seqsvr.Client, verb string, args
 		for _, name := range args {
 			counters = append(counters, counterOf(name))
 		}
-		return client.WriteMany(ctx, counters, func(seqs []int64) error { return it.ask("store", seqs) })
+		return client.WriteManyRepeatable(ctx, counters, func(seqs []int64) error { return it.ask("store", seqs) })
 	}
 	follow := map[string]func(context.Context, seqsvr.Counter, int64, func(seqsvr.Range) error) error{
 		"follow": client.Follow, "followEarly": client.FollowEarly,

@@ -58,7 +58,7 @@ func send(inboxes []string, id string) {
 	for _, inbox := range inboxes {
 		counters = append(counters, seqsvr.Key(inbox))
 	}
-	must(client.WriteMany(ctx, counters, func(seqs []int64) error {
+	must(client.WriteManyRepeatable(ctx, counters, func(seqs []int64) error {
 		var upserts []mongo.WriteModel
 		for at, inbox := range inboxes {
 			update := bson.M{"$max": bson.M{"seq": seqs[at]}, "$setOnInsert": bson.M{"body": "hello", "editedAt": int64(0)}}
