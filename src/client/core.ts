@@ -22,6 +22,7 @@ import { withTracked } from './reading/stable-tracker.js';
 import { resultOp, stabilityOp } from './transport/operations.js';
 import type { Items } from './transport/request.js';
 import { Subscriptions } from './transport/watch.js';
+import { LateCommit } from './writing/late-commit.js';
 import { Writer } from './writing/writer.js';
 
 /** The conditions of an operation. Its floor is part of the operation itself. */
@@ -127,6 +128,7 @@ export class ClientCore implements CounterHost {
     const handleOf = (target: Target): Counter => new CounterHandle(this, target);
     return new Writer({
       handleOf,
+      lateCommitOf: (facts) => new LateCommit(facts),
       clock,
       random,
       allowCapitalUuids,

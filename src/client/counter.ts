@@ -81,8 +81,8 @@ export interface Counter {
    * observable, which nothing runs, the call rejects with INVALID_ARGUMENT.
    *
    * If the transaction begins OUTSIDE `store`, SeqClient.transaction() settles the number after the commit, which feeds
-   * learn sooner, and which other readers need. There `store` is never limited. If it returns late, the call rejects with
-   * TIMEOUT, so that the transaction can roll back.
+   * learn sooner, and which other readers need. There `store` is never limited. If it returns late, the call rejects
+   * with TIMEOUT, so that the transaction can roll back.
    */
   write(store: StoreRecord, options?: WriteOptions): Promise<bigint>;
   /**

@@ -118,8 +118,8 @@ export interface ScopeOptions {
 /** What the options of Counter.write() and SeqClient.writeMany() share. */
 export interface StoreOptions extends ScopeOptions {
   /**
-   * Declares that `store` is safe to run again, as an upsert by the record's own id is. A record that was committed late
-   * is then stored again under a higher number, and the write fails only after five late rounds. Default false.
+   * Declares that `store` is safe to run again, as an upsert by the record's own id is. A record that was committed
+   * late is then stored again under a higher number, and the write fails only after five late rounds. Default false.
    */
   readonly repeatable?: boolean | undefined;
 }

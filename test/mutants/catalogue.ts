@@ -17,6 +17,7 @@ import { SCOPE_MUTANTS } from './scope-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { SHARING_MUTANTS } from './sharing-mutants.js';
 import { STABILITY_MUTANTS } from './stability-mutants.js';
+import { RECENT_MUTANTS } from './recent-mutants.js';
 import { STORAGE_MUTANTS } from './storage-mutants.js';
 import { STORE_MUTANTS } from './store-mutants.js';
 import { WRITER_MUTANTS } from './writer-mutants.js';
@@ -42,6 +43,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SECOND_FAULT_MUTANTS,
   ...SHARING_MUTANTS,
   ...STABILITY_MUTANTS,
+  ...RECENT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...STORE_MUTANTS,
   ...WRITER_MUTANTS,

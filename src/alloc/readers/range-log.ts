@@ -27,7 +27,8 @@ interface Period {
 
 /**
  * Remembers ranges of numbers for each counter until their buckets expire. Like PlainLog, it is a ring of typed arrays
- * that doubles while its entries are needed, at 32 bytes each, so that a write leaves nothing for the garbage collector.
+ * that doubles while its entries are needed, at 32 bytes each, so that a write leaves nothing for the garbage
+ * collector.
  */
 export class RangeLog {
   readonly #timeline: Timeline;

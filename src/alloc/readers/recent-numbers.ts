@@ -40,7 +40,9 @@ export class RecentNumbers {
     this.#cancelled.add(section, slot, seq, { nowMs: now.monoMs, maySkip: false });
   }
 
-  /** Returns the recent numbers up to `latest`. Until `unknown` expires, earlier owners may have reserved any number. */
+  /**
+   * Returns the recent numbers up to `latest`. Until `unknown` expires, earlier owners may have reserved any number.
+   */
   of(
     section: SectionId,
     slot: Slot,

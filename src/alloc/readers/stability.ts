@@ -47,8 +47,8 @@ export const STABILITY_LIMITS = {
    */
   plainMax: 2 ** 20,
   /**
-   * Entries for recent reservations, at 32 bytes each. A counter takes one for each eighth of the write timeout in which
-   * it is written. Above the limit, all numbers of some counters count as recent.
+   * Entries for recent reservations, at 32 bytes each. A counter takes one for each eighth of the write timeout in
+   * which it is written. Above the limit, all numbers of some counters count as recent.
    */
   recentMax: 2 ** 20,
 };

@@ -6,7 +6,10 @@ import { type DeviceReader, type FeedParts, stopErrorOf } from './device-reader.
 import type { IdCursor } from './options.js';
 import type { Page } from './paging.js';
 
-/** How many ids one call reads, apart from those that it finds behind a gap. It also raises this many marks at a time, and gives up after as many failed raises. */
+/**
+ * How many ids one call reads, apart from those that it finds behind a gap. It also raises this many marks at a time,
+ * and gives up after as many failed raises.
+ */
 export const READ_IDS_MAX = 100;
 /** No read starts once the reads have taken this many of the feed's timeouts, as when the database hangs. */
 export const READ_TIMEOUTS_MAX = 3;

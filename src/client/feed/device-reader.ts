@@ -156,7 +156,9 @@ export class DeviceReader<Row, Id> implements WatchReader {
     }
   }
 
-  /** Whether the device would ask for something else after this page. One that passes plain cursors ignores `resume`. */
+  /**
+   * Whether the device would ask for something else after this page. One that passes plain cursors ignores `resume`.
+   */
   #isProgress(page: Page<Row>): boolean {
     const { resume } = this.#device.position;
     return this.hasMoved || (resume !== undefined && page.rows.length > 0 && page.resume !== resume);

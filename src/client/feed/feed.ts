@@ -30,15 +30,15 @@ import { parsePosition } from './position.js';
  *
  * sync() and follow() fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
  * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
- * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`. They fail with PROTOCOL on a node older
- * than 0.12.0. A row above its counter fails the read with UNAVAILABLE, which follow() retries.
+ * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`. They fail with PROTOCOL on a node
+ * older than 0.12.0. A row above its counter fails the read with UNAVAILABLE, which follow() retries.
  */
 export interface Feed<Row, Id = string> {
   /**
-   * Returns the next page for a device that polls, without a query if the counter has not moved. A page that says `more`
-   * but brings the device no further takes a second. Rejects like
-   * Counter.stable(), with a callback's own error, with RESOURCE_EXHAUSTED if a callback could not start within the
-   * feed's `timeoutMs` or too many have never returned, and with TIMEOUT if it ran longer.
+   * Returns the next page for a device that polls, without a query if the counter has not moved. A page that says
+   * `more` but brings the device no further takes a second. Rejects like Counter.stable(), with a callback's own error,
+   * with RESOURCE_EXHAUSTED if a callback could not start within the feed's `timeoutMs` or too many have never
+   * returned, and with TIMEOUT if it ran longer.
    */
   sync(id: Id, cursor?: SeqLike | null, options?: SyncOptions): Promise<Page<Row>>;
   /**
@@ -60,7 +60,9 @@ export interface Feed<Row, Id = string> {
 
 /** The options of Feed.sync(). follow() and syncMany() take only the signal. */
 export interface SyncOptions {
-  /** How long to wait for news, in [0, 600000]. Rows behind a slow writer end the wait only after a second. Default 0. */
+  /**
+   * How long to wait for news, in [0, 600000]. Rows behind a slow writer end the wait only after a second. Default 0.
+   */
   readonly waitMs?: number | undefined;
   /** Ends a sync with ABORTED, and a follow without an error. */
   readonly signal?: AbortSignal | undefined;

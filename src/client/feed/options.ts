@@ -56,9 +56,10 @@ export interface FeedOptions<Row, Id = string> {
   /** If false, rows arrive once and in order, but wait for slower writers. Default true. */
   readonly early?: boolean | undefined;
   /**
-   * If true, a cursor passes a settled number although its row is missing. That spares a feed that filters most rows, or
-   * that has edits and no early rows, a wait of about 12 s at each gap. Rows are then LOST unless every write is visible
-   * to `read` when it is settled, which rules out replicas and transactions that seqsvr does not know. Default false.
+   * If true, a cursor passes a settled number although its row is missing. That spares a feed that filters most rows,
+   * or that has edits and no early rows, a wait of about 12 s at each gap. Rows are then LOST unless every write is
+   * visible to `read` when it is settled, which rules out replicas and transactions that seqsvr does not know. Default
+   * false.
    */
   readonly trustSettles?: boolean | undefined;
   /** How many reads run at once, in [1, 1000]. One id gets half of them. Raises add up to 3 calls. Default 8. */

@@ -6,8 +6,8 @@ import { showTarget, type Target } from '../routing/table.js';
 const LATE_COMMIT = Symbol.for('seqsvr.LateCommit');
 
 /**
- * The TIMEOUT of a write or transaction that COMMITTED, but so late that readers may have passed some of its records. Do
- * not repeat it. Give each record in `late` a new number with another write, and go on with `result`.
+ * The TIMEOUT of a write or transaction that COMMITTED, but so late that readers may have passed some of its records.
+ * Do not repeat it. Give each record in `late` a new number with another write, and go on with `result`.
  */
 export class LateCommit extends ErrorAfterCommit {
   /** The counter of each late record, and the number under which it is stored. */

@@ -5,7 +5,6 @@ import type { Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { longestMs } from '../../model/lease.js';
 import type { Calls } from '../calls.js';
-import type { Counter } from '../counter.js';
 import type { DelayWarnings } from '../delay-warnings.js';
 import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
 import {
@@ -19,7 +18,6 @@ import {
   type WriteOptions,
 } from '../options.js';
 import { showTarget, type Target } from '../routing/table.js';
-import { LateCommit } from './late-commit.js';
 import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.js';
 import { StoreDeadline } from './store-deadline.js';
 import { pendingWorkOf } from './store-result.js';
@@ -75,6 +73,8 @@ const UNSETTLED_WARNING_EVERY_MS = 60_000;
 interface WriterOptions<Handle> {
   /** Returns the object by which the application knows a counter. */
   readonly handleOf: (target: Target) => Handle;
+  /** Returns the error of a write whose records were committed late. */
+  readonly lateCommitOf: (facts: { late: { counter: Handle; seq: bigint }[]; result: unknown }) => Error;
   readonly calls: Pick<Calls, 'one' | 'termsOf'>;
   /** The number of calls that wait for an unavailable owner. They leave their room to other writes. */
   readonly waitingCount: () => number;
@@ -128,14 +128,14 @@ interface ScopedRequest {
 }
 
 /** A write that its scope settles. */
-export interface ScopedWrite<Handle extends Counter> {
+export interface ScopedWrite<Handle> {
   readonly writer: Pick<Writer<Handle>, 'finish'>;
   readonly round: WriteRound;
   readonly options: CallOptions | undefined;
 }
 
 /** Carries out the writes of one client: reserve, store and settle, and again for late records if that is allowed. */
-export class Writer<Handle extends Counter> {
+export class Writer<Handle> {
   readonly scopes = new Scopes<ScopedWrite<Handle>>();
   readonly #options: WriterOptions<Handle>;
   readonly #limiter: WriteLimiter;
@@ -297,7 +297,8 @@ export class Writer<Handle extends Counter> {
           if (!isInTime(claim, await verdicts[at], tookMs)) late.push(claim);
         }
         if (late.length === 0) return seqsOf(claims);
-        if (isRepeatable !== true) throw new LateCommit({ late: this.#lateRecordsOf(late), result: seqsOf(claims) });
+        if (isRepeatable !== true)
+          throw this.#options.lateCommitOf({ late: this.#lateRecordsOf(late), result: seqsOf(claims) });
       }
     } finally {
       this.#leave(claims.length);

@@ -168,7 +168,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
         stable: '1',
         latest: '1',
         latestStableInMs: 0,
-        recent: [{ first: '1', last: '1', leftMs: 12_000 }],
+        recent: [{ first: '1', last: '1', leftMs: 10_000 }],
         token: '4294967298',
       },
     },

@@ -18,11 +18,11 @@ const RESULT = 'result ';
  * A feed in a library's process, driven by the line protocol of library.ts in UTF-8. Ids are keys, or
  * with MAPS_IDS follow counterNameOf().
  *
- * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED MAPS_IDS TRUST_SETTLES`, with `true` or `false`, creates a
- *   feed and prints `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for each line
- *   that the library logs until the next feed is created. FEED is the id of this call.
- * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR RESUME MORE ROW...`, and then overwrites the
- *   page's list of rows.
+ * - `feed PORT PAGE_SIZE CONCURRENCY TIMEOUT_MS EARLY HAS_MARK SHARED MAPS_IDS TRUST_SETTLES`, with `true` or `false`,
+ *   creates a feed and prints `ok`. It then prints the id of each failure that the feed reports, and `warning TEXT` for
+ *   each line that the library logs until the next feed is created. FEED is the id of this call.
+ * - `sync FEED ID CURSOR CALLER WAIT_MS IS_IN_TRANSACTION` prints `page CURSOR RESUME MORE ROW...`, and then overwrites
+ *   the page's list of rows.
  * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.
  * - `syncMany FEED IDS CURSORS CALLER 0 IS_IN_TRANSACTION` prints `result JSON`. Each item of its two lists follows a
  *   comma, and each list begins with `-`.

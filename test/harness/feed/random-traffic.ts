@@ -14,10 +14,10 @@ const EDITED_COUNT = 5;
 const CATCH_UP_LIMIT_MS = 60_000;
 
 /**
- * Runs random inserts, edits, deletes, rollbacks, slow writers, writers that settle before they commit, failing callbacks
- * and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The seed also selects the
- * mark, early rows, shared reads, a replica, a counter that all ids share, and a store that cuts its results. With
- * `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
+ * Runs random inserts, edits, deletes, rollbacks, slow writers, writers that settle before they commit, failing
+ * callbacks and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The seed also
+ * selects the mark, early rows, shared reads, a replica, a counter that all ids share, and a store that cuts its
+ * results. With `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
  */
 export async function runRandomTraffic(
   scene: Scene,

@@ -36,7 +36,9 @@ describe('client/counter', () => {
     /** Only the first round takes time. */
     function write(tookMs: number): Promise<unknown> {
       return cluster.after(
-        cluster.client.uid(1).write((seq) => sleep(cluster.clock, stored.push(seq) === 1 ? tookMs : 0)),
+        cluster.client
+          .uid(1)
+          .write((seq) => sleep(cluster.clock, stored.push(seq) === 1 ? tookMs : 0), { repeatable: true }),
         30_000,
       );
     }
@@ -107,7 +109,9 @@ describe('client/counter', () => {
     it('writes again if the machine was suspended past the timeout', async () => {
       cluster.script = [reserved(5n), verdict('unknown', 0n), ...again];
       expect(
-        await cluster.after(cluster.client.uid(1).write((seq) => seq === 5n && cluster.clock.suspend(3_000))),
+        await cluster.after(
+          cluster.client.uid(1).write((seq) => seq === 5n && cluster.clock.suspend(3_000), { repeatable: true }),
+        ),
       ).to.equal(9n);
     });
 

@@ -94,7 +94,7 @@ describe('counters on a MemorySeqServer', () => {
   it('expires plain numbers and open writes on skipWriteTimeout()', async () => {
     const counter = client.uid(1);
     expect([await counter.next(), await counter.stable({ after: 0, waitMs: 0 })]).to.deep.equal([1n, 0n]);
-    expect(await counter.write((seq) => seq === 2n && server.skipWriteTimeout())).to.equal(3n);
+    expect(await counter.write((seq) => seq === 2n && server.skipWriteTimeout(), { repeatable: true })).to.equal(3n);
     expect(await counter.stable({ after: 0 })).to.equal(3n);
   });
 

@@ -52,7 +52,8 @@ describe('CountersFile', () => {
       { slot: 0 as Slot, stable: undefined, waitMs: 3, id: undefined },
       { slot: 0 as Slot, stable: 0n, waitMs: 4, id: 'key\xffid' },
     ];
-    const holds = { grantMs: 1, anyPlainMs: 2, tracked, plain: [{ waitMs: 5, slots: [1024 as Slot] }] };
+    const recent = { anyMs: 6, ranges: [{ slot: 0 as Slot, first: 1n, last: 1n, leftMs: 7 }] };
+    const holds = { grantMs: 1, anyPlainMs: 2, tracked, recent, plain: [{ waitMs: 5, slots: [1024 as Slot] }] };
     await file.save([{ ...all[0]!, holds }, all[1]!], CLUSTER);
     expect((await load()).map((section) => section.holds)).to.deep.equal([holds, undefined]);
   });

@@ -4,6 +4,7 @@ import { CHAIN_MASK } from '../../../../src/alloc/readers/plain-log.js';
 import { STABILITY_LIMITS, StabilityTracker, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
 import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
+import { RECENT_RANGES_MAX } from '../../../../src/model/recent.js';
 import { stableAfterMsOf } from '../../../../src/model/stable.js';
 import type { WindowRange } from '../../../../src/model/window.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
@@ -374,6 +375,58 @@ describe('StabilityTracker after a handoff', () => {
   }
 });
 
+describe('The recent numbers of a StabilityTracker', () => {
+  const passAll = (owner: Owner, ms: number): void => {
+    for (let step = 0; step < ms / 10; step++) owner.pass(10);
+  };
+
+  it('are the reserved numbers that were not cancelled, until the wait of readers has passed', () => {
+    const owner = new Owner();
+    for (const cancel of [false, false, true, false]) owner.write(0, { cancel });
+    passAll(owner, STABLE_AFTER_MS / 2);
+    owner.write(0);
+    expect([owner.ranges(0), owner.ranges(1)]).to.deep.equal(['1-2 4-4 5-5', '']);
+    expect(owner.recent(0)[0]!.leftMs).to.be.closeTo(STABLE_AFTER_MS / 2, 30);
+    passAll(owner, STABLE_AFTER_MS / 2 + 30);
+    expect(owner.ranges(0)).to.equal('5-5');
+  });
+
+  it('take a few ranges for a busy counter with many cancels, whose old numbers still age', () => {
+    const owner = new Owner();
+    for (let count = 1; count <= 3_000; count++, owner.pass(1)) owner.write(0, { cancel: count % 7 === 0 });
+    const recent = owner.recent(0);
+    expect(recent).to.have.length(RECENT_RANGES_MAX);
+    expect(Number(recent[0]!.first)).to.be.within(3_000 - 1.2 * STABLE_AFTER_MS, 3_000 - STABLE_AFTER_MS);
+    expect(recent.at(-1)).to.include({ first: 2_997n, last: 3_000n });
+  });
+
+  it('travel with a handoff, also back to their first owner', () => {
+    const owner = new Owner();
+    owner.write(0);
+    passAll(owner, STABLE_AFTER_MS + 30);
+    for (const cancel of [false, true, false]) owner.write(0, { cancel });
+    for (const isNewProcess of [false, true, false]) {
+      owner.handOff({ isNewProcess });
+      expect(owner.ranges(0)).to.equal('2-2 4-4');
+    }
+  });
+
+  for (const [cause, limits, lose] of [
+    ['a takeover', {}, (owner: Owner) => owner.takeOver({ isNewProcess: true })],
+    ['a handoff that names none', {}, (owner: Owner) => (owner.handOff({ hasRecent: false }), owner.handOff())],
+    ['an overflow of their log', { recentMax: 2 }, (owner: Owner) => [0, 1, 2].forEach((slot) => owner.write(slot))],
+  ] as const)
+    it(`include all numbers for one wait after ${cause}`, () => {
+      const owner = new Owner(limits);
+      owner.write(0);
+      passAll(owner, STABLE_AFTER_MS + 30);
+      lose(owner);
+      expect(owner.ranges(0)).to.equal(`1-${owner.stable(0).latest}`);
+      passAll(owner, STABLE_AFTER_MS + 30);
+      expect(owner.ranges(0)).to.equal('');
+    });
+});
+
 describe('Timeline', () => {
   it('returns from grantOf() when each section got its epoch, however ranges split and merge', () => {
     const [random, timeline, now] = [new SeededRandom(1), new Timeline(), new VirtualClock().now()];
@@ -452,14 +505,18 @@ class Owner {
   /**
    * Starts the next epoch with the counters and holds of this one. `meanwhile` runs between the seal and the install.
    */
-  handOff({ isNewProcess = true, meanwhile = (): void => undefined } = {}): void {
+  handOff({ isNewProcess = true, hasRecent = true, meanwhile = (): void => undefined } = {}): void {
     const holds = holdsToWire(this.#tracker.holdsOf(this.#source, this.clock.now()));
     meanwhile();
     if (isNewProcess) this.#tracker = new StabilityTracker(this.limits);
     this.#source.isLost = true;
     this.#source = this.#sourceOf(this.#source.epoch + 1);
     this.adopt();
-    this.#tracker.install(this.#source, holdsFromWire(holds), this.clock.now());
+    this.#tracker.install(
+      this.#source,
+      holdsFromWire(hasRecent ? holds : { ...holds, recent: undefined }),
+      this.clock.now(),
+    );
   }
 
   next(slot: number): bigint {
@@ -485,6 +542,24 @@ class Owner {
 
   stable(slot: number) {
     return this.#tracker.stabilityOf(this.#source, slot as Slot, this.clock.now());
+  }
+
+  recent(slot: number) {
+    return this.#tracker.recentOf({ section: SECTION, slot: slot as Slot }, this.stable(slot).latest, this.clock.now());
+  }
+
+  /** The recent numbers as text, such as `1-3 5-5`. */
+  ranges(slot: number): string {
+    return this.recent(slot)
+      .map(({ first, last }) => `${first}-${last}`)
+      .join(' ');
+  }
+
+  /** Reserves a number, and settles or cancels it. */
+  write(slot: number, { cancel = false } = {}): void {
+    const id = `write ${this.stats.reservedCount} of ${this.#source.epoch}`;
+    this.reserve(slot, id);
+    this.settle(slot, id, { cancel });
   }
 
   explain(slot: number) {
@@ -527,6 +602,7 @@ interface Write {
   /** The true time from which a reader with the fastest clock may be past the number. */
   passedAtMs: number;
   isSettled: boolean;
+  isCancelled?: boolean;
 }
 
 /** Random writers, readers, takeovers, handoffs and clock faults against one owner, judged in true time. */
@@ -613,15 +689,21 @@ class History {
       .at(-1 - this.#random.below(4));
     if (write === undefined) return;
     write.isSettled = true;
-    if (this.#owner.settle(write.slot, write.id!) === 'inTime' && write.passedAtMs <= this.#nowMs)
+    write.isCancelled = write.seq % 5n === 0n;
+    const outcome = this.#owner.settle(write.slot, write.id!, { cancel: write.isCancelled });
+    if (outcome === 'inTime' && write.passedAtMs <= this.#nowMs)
       expect.fail(`seed ${this.#seed}: ${write.seq} was called in time after a reader had passed it`);
   }
 
   #read(slot: number): void {
     const { stable = 0n, latest, latestStableInMs } = this.#owner.stable(slot);
     if (stable > latest) expect.fail(`seed ${this.#seed}: ${stable} is stable before it was handed out`);
+    const recent = this.#owner.recent(slot);
     for (const write of this.#writes) {
       if (write.slot !== slot) continue;
+      const { leftMs = 0 } = recent.find(({ first, last }) => first <= write.seq && write.seq <= last) ?? {};
+      if (write.id !== undefined && !write.isCancelled && this.#nowMs + leftMs / (1 + DRIFT) < write.deadlineMs)
+        expect.fail(`seed ${this.#seed}: ${write.seq} stops being recent too early`);
       write.passedAtMs = Math.min(
         write.passedAtMs,
         this.#nowMs + (write.seq <= stable ? 0 : latestStableInMs / (1 + DRIFT)),

@@ -362,17 +362,14 @@ describe('client/reading/reader', () => {
       expect(await cluster.after(ended, 100)).to.equal('pending');
     });
 
-    it('makes a watch warn once, emit an event for each counter, and go on', async () => {
+    it('makes a watch emit an event, and throw OUT_OF_RANGE', async () => {
       const seen: unknown[] = [];
-      cluster = new ScriptedCluster({ onWarning: () => seen.push('warning') });
       cluster.answer = () => known(9n);
       cluster.client.on('cursorAhead', ({ counter, after, latest }) => seen.push([counter.uid, after, latest]));
-      const watch = await watchAll(2);
+      const watch = await watchAll(1);
       cluster.watch.tell({ stable: 9n });
-      await cluster.clock.elapse(100);
-      expect(seen).to.have.deep.members(['warning', [0n, 10n, 9n], [1n, 10n, 9n]]);
-      cluster.watch.tell({ stable: 12n });
-      expect((await watch.next()).value).to.include({ after: 10n, upTo: 12n });
+      expect(await cluster.after(watch.next(), 100)).to.include({ code: 'OUT_OF_RANGE' });
+      expect(seen).to.deep.equal([[0n, 10n, 9n]]);
     });
 
     it('can be reset from the onCursorAhead handler of a watch', async () => {

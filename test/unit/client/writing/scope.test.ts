@@ -142,21 +142,6 @@ describe('client/writing/scope', () => {
     expect(cluster.lastSeq).to.equal(0n);
   });
 
-  it('warns once of a manual settle inside it, but not of a cancel or of a settle after it', async () => {
-    const counter = client.uid(1);
-    await cluster.after(client.scope(() => counter.reserve()).then(({ id, seq }) => counter.settle(id, { seq })));
-    await cluster.after(client.scope(() => counter.settle('a', { seq: 2n, cancel: true })));
-    expect(cluster.warnings).to.deep.equal([]);
-    for (const seq of [3n, 4n]) await cluster.after(client.scope(() => counter.settle('b', { seq })));
-    expect([cluster.warnings.length, ...cluster.ended]).to.deep.equal([
-      1,
-      'settle 1',
-      'cancel 2',
-      'settle 3',
-      'settle 4',
-    ]);
-  });
-
   describe('after an error', () => {
     for (const [what, [run, ...ended]] of Object.entries<[() => Promise<unknown>, ...string[]]>({
       'lets the numbers of a failed scope expire': [() => transaction(fail)],

@@ -195,14 +195,5 @@ describe('client/writing/transaction', () => {
       expect([await other.after(call, 99), other.ended]).to.deep.equal(['pending', []]);
       expect([await other.after(call, 1), other.ended]).to.deep.equal([undefined, ['settle 1']]);
     });
-
-    it('only warns in a plain scope, where a late record is still stored again', async () => {
-      await other.after(cluster.client.scope(() => other.write(undefined, { independent: true })));
-      await other.after(other.client.scope(() => cluster.client.scope(() => other.write())));
-      expect(other.warnings).to.deep.equal([]);
-      other.verdicts.set(3n, 'late');
-      expect(await other.after(cluster.client.scope(() => other.write()))).to.equal(4n);
-      expect(other.warnings.join()).to.include('a scope of another client');
-    });
   });
 });

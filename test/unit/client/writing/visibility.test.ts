@@ -73,7 +73,7 @@ describe('client/writing/visibility', () => {
 
   it('checks a late record again under its new number', async () => {
     cluster.verdicts.set(2n, 'late');
-    await cluster.after(cluster.writeGroup(2));
+    await cluster.after(cluster.writeGroup(2, { repeatable: true }));
     expect(asked).to.deep.equal(['1: 1', '2: 2', '2: 3']);
   });
 

@@ -29,7 +29,7 @@ describe('client/writing/write-limiter', () => {
   const write = (store: StoreRecord = commit, options?: CallOptions): Promise<unknown> =>
     cluster.client
       .uid(1)
-      .write(store, options)
+      .write(store, { repeatable: true, ...options })
       .catch((error: unknown) => error);
 
   async function start(count: number, store?: StoreRecord): Promise<void> {

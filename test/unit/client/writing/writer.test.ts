@@ -3,7 +3,13 @@ import { Canceller } from '../../../../src/base/cancellation.js';
 import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Calls } from '../../../../src/client/calls.js';
-import { type CallOptions, RolledBack, type SeqClient, type StoreRecords } from '../../../../src/client/client.js';
+import {
+  type CallOptions,
+  LateCommit,
+  RolledBack,
+  type SeqClient,
+  type StoreRecords,
+} from '../../../../src/client/client.js';
 import { HOLD_MAX_MS } from '../../../../src/client/transport/stream.js';
 import { CLOSE_GRACE_MS, Writer } from '../../../../src/client/writing/writer.js';
 import { makeKeySlots } from '../../../../src/model/keys.js';
@@ -38,7 +44,10 @@ describe('client/writing/writer', () => {
     options?: CallOptions,
   ): Promise<bigint[]> {
     const counters = uids.map((uid) => client.uid(uid));
-    return client.writeMany(counters, (seqs, signal) => (stored.push(seqs), store(seqs, signal)), options);
+    return client.writeMany(counters, (seqs, signal) => (stored.push(seqs), store(seqs, signal)), {
+      repeatable: true,
+      ...options,
+    });
   }
 
   beforeEach(async () => {
@@ -63,6 +72,53 @@ describe('client/writing/writer', () => {
   });
 
   afterEach(() => expectIdle(client, cluster.clock));
+
+  describe('by default', () => {
+    it('runs a late store once, and reports its records with a LateCommit', async () => {
+      const [writes, seen] = [new ScriptedWrites(), [] as bigint[]];
+      writes.verdicts.set(1n, 'late').set(3n, 'late');
+      const errors = [
+        await writes.after(writes.write((seq) => seen.push(seq))),
+        await writes.after(writes.writeGroup(2)),
+      ];
+      const facts = errors
+        .filter((error) => LateCommit.is(error))
+        .map(({ late, result }) => [late[0]?.counter.uid, late[0]?.seq, result]);
+      expect(facts).to.deep.equal([
+        [1n, 1n, 1n],
+        [2n, 3n, [2n, 3n]],
+      ]);
+      expect([seen, writes.lastSeq]).to.deep.equal([[1n], 3n]);
+    });
+
+    it('rejects a key that contains a UUID with capitals, and no other key with capitals', async () => {
+      const uuid = '6f1c2a9e-4b7d-4e0a-9c3f-d2b8a5e71f04';
+      const counter = client.key(`chat/${uuid}/${uuid.replace('f04', 'F04')}`);
+      const store = () => expect.fail('the record was stored');
+      for (const call of [
+        counter.write(store),
+        counter.reserve(),
+        client.writeMany([counter], store),
+        client.reserveMany([counter]),
+      ])
+        expect(String(await cluster.after(call))).to.include('a UUID in a key must be in lower case');
+      expect(sent()).to.deep.equal([]);
+      const allowing = new ScriptedWrites({ allowCapitalUuids: true }).client;
+      expect(() => allowing.feed({ read: () => [] }).follow(counter.key!)).to.not.throw();
+      expect(() => client.feed({ read: () => [] }).follow(`INBOX/${uuid}`)).to.not.throw();
+    });
+
+    it('draws new randomness for its ids after a pause, as in a process that resumes from a snapshot', async () => {
+      const writes = new ScriptedWrites();
+      const prefixes = new Set<string>();
+      for (const pauseMs of [0, 5, 5]) {
+        await writes.clock.elapse(pauseMs);
+        const { id } = (await writes.after(writes.client.uid(1).reserve())) as { id: string };
+        prefixes.add(id.slice(0, 16));
+      }
+      expect(prefixes.size).to.equal(3);
+    });
+  });
 
   describe('a store callback with lazy or pending results', () => {
     function* generator() {
@@ -95,11 +151,11 @@ describe('client/writing/writer', () => {
       'an iterator': { next: () => undefined, return: () => undefined },
       'an observable': { subscribe: () => undefined, pipe: () => undefined },
     })) {
-      it(`settles, and warns once, if it returns ${what}`, async () => {
+      it(`rejects, and does not settle, if it returns ${what}`, async () => {
         const writes = new ScriptedWrites();
-        for (const form of [result, [result], [Promise.resolve(result)]]) await writes.after(writes.write(() => form));
-        expect(writes.ended).to.deep.equal(['settle 1', 'settle 2', 'settle 3']);
-        expect(writes.warnings.map((warning) => warning.includes(what))).to.deep.equal([true]);
+        for (const form of [result, [result], [Promise.resolve(result)]])
+          expect(String(await writes.after(writes.write(() => form)))).to.include(`it returned ${what}`);
+        expect(writes.ended).to.deep.equal([]);
       });
     }
 
@@ -173,7 +229,7 @@ describe('client/writing/writer', () => {
         await own.clock.elapse(pauseMs);
         const seq = BigInt(10 * counts.length + 1);
         own.script = [reserved(seq), late(seq), reserved(seq + 1n), { seq: seq + 1n, kind: RESULT_KIND.inTime }];
-        await own.after(own.client.uid(7).write(() => undefined));
+        await own.after(own.client.uid(7).write(() => undefined, { repeatable: true }));
         counts.push(warnings.length);
       }
       expect(counts).to.deep.equal([1, 1, 2]);
@@ -232,7 +288,8 @@ describe('client/writing/writer', () => {
       const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
       const { clock } = cluster;
       const writer = new Writer({
-        handleOf: () => cluster.client.uid(1),
+        handleOf: (target) => target,
+        lateCommitOf: () => new Error('late'),
         waitingCount: () => 0,
         calls,
         closingCalls: calls,

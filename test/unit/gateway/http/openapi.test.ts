@@ -219,7 +219,7 @@ describe("the HTTP port's OpenAPI document", () => {
 
 function withoutVarying(answer: object): unknown {
   return JSON.parse(
-    JSON.stringify(answer, (key, value: unknown) => (key === 'lastsMs' || key === 'token' ? 0 : value)),
+    JSON.stringify(answer, (key, value: unknown) => (['lastsMs', 'leftMs', 'token'].includes(key) ? 0 : value)),
   );
 }
 

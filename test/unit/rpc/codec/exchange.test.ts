@@ -497,6 +497,8 @@ function shownReply({ seqs, places, epochs, opCount, details, ...head }: OpsRepl
       smalls(details.durationsMs),
       bigs(details.stables),
       details.tokens ? bigs(details.tokens) : [],
+      details.recentEnds ? smalls(details.recentEnds) : [],
+      details.recents ? bigs(details.recents) : [],
     ],
     seqs: bigs(seqs),
     places: places && smalls(places),
@@ -514,12 +516,14 @@ function shownPlainReply({
   durationsMs,
   stables,
   tokens,
+  recentEnds,
+  recents,
   ...rest
 }: wire.OpsReply) {
   const all = places.length === 0 ? seqs.map((_, at) => at) : places;
   return {
     ...rest,
-    details: kinds.length === 0 ? undefined : [kinds, durationsMs, stables, tokens],
+    details: kinds.length === 0 ? undefined : [kinds, durationsMs, stables, tokens, recentEnds, recents],
     errors: errors.flatMap(({ places: its, error }) =>
       (its.length === 0 ? all : its).map((place) => ({ place, error })),
     ),

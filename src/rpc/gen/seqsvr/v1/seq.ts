@@ -741,8 +741,8 @@ export interface OpsReply {
   /** For each result, StableResponse.token if its kind is 5 or 6, or else 0. Empty: 0 for all. */
   tokens: bigint[];
   /**
-   * For each result, the number of values in `recents` up to and including its own. Empty if no result has the kind 5 or
-   * 6, or if the node is older than 0.12.0.
+   * For each result, the number of values in `recents` up to and including its own. Empty if no result has the kind 5
+   * or 6, or if the node is older than 0.12.0.
    */
   recentEnds: number[];
   /** The ranges of StableResponse.recent of all results, with three values for each: `first`, `last` and `left_ms`. */
