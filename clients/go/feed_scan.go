@@ -6,8 +6,8 @@ import (
 )
 
 // scan checks and collects the rows for one page. A store may cut its answers by size, so a short result is the end
-// only if it is empty, or ends at safe or at latest. A further read adds no row above safe, which may be an edit of a
-// collected one.
+// only if it is empty, or ends at safe or at latest. A further read adds no row that is recent or above safe, because
+// that may be an edit of a collected one.
 type scan[Row any] struct {
 	cursor int64
 	limit  int
@@ -22,7 +22,7 @@ type scan[Row any] struct {
 	// groups is ordered by number.
 	groups   []rowGroup[Row]
 	rowCount int
-	// unsafeSeq is the first number above safe that a further read has returned, or 0.
+	// unsafeSeq is the first number that a further read has returned, but could not add, or 0.
 	unsafeSeq int64
 }
 
@@ -44,7 +44,7 @@ func (s *scan[Row]) add(result []Row) (isComplete bool, err error) {
 			return false, invalid("Read must return only rows above `after`, which is %d, got %d", after, seq)
 		case seq < last:
 			return false, invalid("Read must order its rows by number, got %d after %d", seq, last)
-		case isFurtherRead && seq > s.safe:
+		case isFurtherRead && s.mayBeNew(seq):
 			s.unsafeSeq = seq
 			return true, nil
 		case seq > last:
@@ -55,6 +55,12 @@ func (s *scan[Row]) add(result []Row) (isComplete bool, err error) {
 	}
 	s.rowCount += len(result)
 	return len(result) == 0 || s.firstLeftOut() > 0 || s.after() == s.safe || s.after() >= s.latest, nil
+}
+
+// mayBeNew reports whether the row of this number may have become visible since the first read.
+func (s *scan[Row]) mayBeNew(seq int64) bool {
+	hasSeq := func(it recentRange) bool { return it.first <= seq && seq <= it.last }
+	return seq > s.safe || slices.ContainsFunc(s.recent, hasSeq)
 }
 
 // after returns the highest number so far, above which the next read begins.
@@ -107,5 +113,5 @@ func (s *scan[Row]) passed() int64 {
 func (s *scan[Row]) has(seq int64) bool {
 	compare := func(group rowGroup[Row], seq int64) int { return cmp.Compare(group.seq, seq) }
 	_, isFound := slices.BinarySearchFunc(s.groups, seq, compare)
-	return isFound
+	return isFound || seq == s.unsafeSeq
 }
