@@ -572,8 +572,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('feed-sends-early-rows-only-once', {
     rule: 'an early row comes again when the cursor passes it',
     file: 'client/feed/paging.ts',
-    from: 'isEarly && sent?.has(seq)',
-    to: 'sent?.has(seq)',
+    from: 'isEarly && this.#sent.has(seq)',
+    to: 'this.#sent.has(seq)',
     test: ['client/feed/feed.test.ts', 'delivers an edit that keeps the number'],
   }),
   mutant('feed-raises-to-a-cursor', {
@@ -622,21 +622,21 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('feed-trusts-a-short-result', {
     rule: 'a short result is the end only if it has reached the stable number',
     file: 'client/feed/scan.ts',
-    from: 'this.after >= this.terms.safe',
+    from: 'this.after === safe',
     to: 'true',
     test: ['client/feed/feed.test.ts', 'seeds, half of them with readMany'],
   }),
   mutant('feed-reads-on-above-the-cursor', {
     rule: 'a further read adds only rows up to the next cursor',
     file: 'client/feed/scan.ts',
-    from: 'isFurtherRead && seq > this.terms.safe',
+    from: 'isFurtherRead && this.#mayBeNew(seq)',
     to: 'false',
     test: ['client/feed/feed.test.ts', 'edited while it reads on'],
   }),
   mutant('feed-is-idle-beside-early-rows', {
     rule: 'a poll is idle only if its cursor equals the latest number',
     file: 'client/feed/device-reader.ts',
-    from: 'this.#latest === cursor &&',
+    from: 'this.#latest === this.#start &&',
     to: '',
     test: ['client/feed/feed.test.ts', 'reads as soon as an idle counter'],
   }),
@@ -671,15 +671,15 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('feed-sync-many-ignores-the-page-size', {
     rule: 'syncMany starts no read once it has a page of rows',
     file: 'client/feed/batch-poll.ts',
-    from: 'rowCount >= pageSize',
+    from: 'rows >= pageSize',
     to: 'false',
     test: ['client/feed/feed.test.ts', 'once it has a page of rows'],
   }),
   mutant('feed-sync-many-spins', {
     rule: 'syncMany sets more only if a cursor has moved',
     file: 'client/feed/batch-poll.ts',
-    from: 'isAnyLeft && selected.some((reader) => reader.hasMoved)',
-    to: 'isAnyLeft',
+    from: 'partial && selected.some((reader) => reader.hasMoved)',
+    to: 'partial',
     test: ['client/feed/feed.test.ts', 'only if a cursor has moved'],
   }),
   mutant('feed-sync-many-starts-at-the-first-id', {
@@ -692,8 +692,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('feed-sync-many-prefers-busy-marks', {
     rule: 'syncMany prefers cursors that can move after their raise',
     file: 'client/feed/batch-poll.ts',
-    from: 'reader.canMove ?',
-    to: 'true ?',
+    from: 'if (!reader.canMove)',
+    to: 'if (false)',
     test: ['client/feed/feed.test.ts', 'prefers a cursor that can move'],
   }),
   mutant('feed-sync-many-asks-for-all-ids', {

@@ -78,12 +78,12 @@ export const READER_MUTANTS: readonly Mutant[] = [
     to: 'options.termsOf({})',
     test: ['client/reading/reader.test.ts', 'is accepted if only an outdated owner is below it'],
   }),
-  mutant('high-cursor-ends-a-watch', {
-    rule: 'one wrong cursor does not stop the other counters of a watch',
+  mutant('watch-goes-on-above-its-counter', {
+    rule: 'a cursor above its counter fails, because it would skip records',
     file: 'client/reading/reader.ts',
-    from: 'this.#hasWarned = true;',
-    to: 'this.fail(error);',
-    test: ['client/reading/reader.test.ts', 'makes a watch warn once'],
+    from: 'this.#onError(error, watched);\n        else',
+    to: 'return;\n        else',
+    test: ['client/reading/reader.test.ts', 'makes a watch emit an event'],
   }),
   mutant('devices-share-a-cursor', {
     rule: 'each subscription of a watch has its own cursor',

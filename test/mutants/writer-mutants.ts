@@ -58,8 +58,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-reuses-its-id', {
     rule: 'every round has an id of its own',
     file: 'client/writing/writer.ts',
-    from: 'this.#idPrefix}${count',
-    to: 'this.#idPrefix',
+    from: 'this.#idPrefix}${this.#idCount++',
+    to: "'id'",
     test: ['client/counter.test.ts', 'keeps its id for retries'],
   }),
   mutant('client-write-repeat-is-checked', {

@@ -55,6 +55,22 @@ describe('subscriptions on the Redis port', () => {
   }
   const isMark = (value: unknown): boolean => String(value).endsWith('-mark');
 
+  it('adds the recent numbers on request, with the time that is left, or says that the owner names none', async () => {
+    const { redis } = await open();
+    const state = { type: 'stability', stable: 5n, latest: 6n, latestStableInMs: 60_000, epoch: toEpoch(1) } as const;
+    await heard(redis, 'SUBSCRIBE early+recent:uid:7');
+    watches.get(7n)!.onStability(state);
+    expect((await heard(redis)).join()).to.match(/early\+recent:uid:7 error UNAVAILABLE .*upgrade all servers/);
+    const recent = [
+      { first: 1n, last: 2n, leftMs: 100 },
+      { first: 4n, last: 6n, leftMs: 900 },
+    ];
+    watches.get(7n)!.onStability({ ...state, recent });
+    expect(await heard(redis)).to.deep.equal(['message early+recent:uid:7 5 6 1 2 100 4 6 900']);
+    clock.advance(300);
+    expect(await heard(redis, 'SUBSCRIBE stable+recent:uid:7')).to.include('message stable+recent:uid:7 5 6 4 6 600');
+  });
+
   it('publishes the stable number once it is known, on each increase and on each SUBSCRIBE', async () => {
     const { redis } = await open();
     expect(await heard(redis, 'SUBSCRIBE stable:key:é stable:uid:7')).to.deep.equal([

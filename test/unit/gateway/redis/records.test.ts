@@ -156,6 +156,17 @@ describe('writers and readers on the Redis port', () => {
     expect(cancels).to.deep.equal([{ type: 'settle', counter: 'd', id: 'x', seq: 7n, cancel: true }]);
   });
 
+  it('SEQ.STABLE WITHRECENT ends each row with the ranges of recent numbers', async () => {
+    const redis = await open();
+    for (const ending of ['SETTLE # 1', 'CANCEL #', 'SETTLE # 1']) {
+      const [ticket] = await reserve(redis, 'KEY r');
+      await redis.say(`SEQ.${ending.replace('#', ticket!)}`);
+    }
+    const [[name, upTo, ranges]] = (await redis.say('SEQ.STABLE WITHRECENT KEY r 0')) as [[string, string, string[][]]];
+    expect([name, upTo, ranges.map(([first, last]) => `${first}-${last}`)]).to.deep.equal(['r', '3', ['1-1', '3-3']]);
+    for (const [, , leftMs] of ranges) expect(Number(leftMs)).to.be.above(0);
+  });
+
   it('SEQ.STABLE EARLY returns once per settle, and keeps the cursor below an open reservation', async () => {
     const [writer, reader] = [await open(), await open()];
     const [[first], [second]] = [await reserve(writer, 'KEY e'), await reserve(writer, 'KEY e')];
