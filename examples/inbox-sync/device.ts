@@ -1,12 +1,13 @@
 import type { Page } from './inbox.js';
 import type { Message } from './store.js';
 
-/** One device of a user, in Node or in a browser tab. It needs only its own cursor for the next sync. */
+/** One device of a user, in Node or in a browser tab. It needs only its own `resume` for the next sync. */
 export class Device {
   readonly name: string;
   /** By id, because a message comes again after a resend or a change, and while it is above the cursor. */
   readonly #messages = new Map<string, Message>();
   #cursor = 0n;
+  #resume = '0';
 
   constructor(name: string) {
     this.name = name;
@@ -27,9 +28,13 @@ export class Device {
     return this.#cursor;
   }
 
+  get resume(): string {
+    return this.#resume;
+  }
+
   /** What the device must save, in one step. receive() restores it. */
   get state(): Page {
-    return { messages: [...this.#messages.values()], cursor: this.#cursor };
+    return { messages: [...this.#messages.values()], cursor: this.#cursor, resume: this.#resume };
   }
 
   /** Fetches one page by a long poll. */
@@ -49,16 +54,18 @@ export class Device {
     }
   }
 
-  receive({ messages, cursor }: Page): void {
+  receive({ messages, cursor, resume }: Page): void {
     // Replace even if `seq` is the same: the later of two concurrent edits may have had the lower number.
     for (const message of messages) this.#messages.set(message.id, message);
     this.#cursor = cursor;
+    this.#resume = resume;
   }
 
   /** Forgets the messages as well as the cursor, because the server may have no tombstones for them. */
   reset(): void {
     this.#messages.clear();
     this.#cursor = 0n;
+    this.#resume = '0';
   }
 
   #ofType(wanted: Message['type']): Message[] {
@@ -66,7 +73,7 @@ export class Device {
   }
 
   async #get(url: string, signal: AbortSignal): Promise<Response> {
-    const response = await fetch(`${url}?after=${this.#cursor}`, { signal });
+    const response = await fetch(`${url}?after=${this.#resume}`, { signal });
     // The cursor is above the counter, so it is not from this inbox. The next attempt syncs everything.
     if (response.status === 410) this.reset();
     if (!response.ok) throw new Error(`${url} answered ${response.status}: ${await response.text()}`);

@@ -2,34 +2,33 @@ import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { SeqError } from 'seqsvr/client';
 import { toJson } from './device.js';
-import type { Page } from './inbox.js';
+import { cursorIn, type Page } from './inbox.js';
 
 const RECONNECT_AFTER_MS = 1_000;
 /** Pings keep proxies from closing an idle stream, and let the page notice a dead one. */
 export const PING_EVERY_MS = 15_000;
-const SEQ_MAX = 2n ** 63n - 1n;
 
 interface Stream {
-  /** The cursor as the browser sent it. */
+  /** The `resume` as the browser sent it. */
   readonly lastId: string;
-  readonly push: (after: bigint) => AsyncIterable<Page>;
+  readonly push: (after: string) => AsyncIterable<Page>;
   /** Aborted when the connection closes. */
   readonly signal: AbortSignal;
 }
 
 /** Streams pages to a browser's EventSource. It cannot read a status, so resets and failures are events too. */
 export async function serveEventSource(response: ServerResponse, { lastId, push, signal }: Stream): Promise<void> {
-  const isWellFormed = /^\d{1,19}$/.test(lastId) && BigInt(lastId) <= SEQ_MAX;
-  let cursor = isWellFormed ? BigInt(lastId) : 0n;
+  const isWellFormed = cursorIn(lastId) !== undefined;
+  let resume = isWellFormed ? lastId : '0';
 
-  /** The browser resumes from the id, so that is the cursor and NEVER the number of a message. */
+  /** The browser resumes from the id, so that is the page's `resume` and NEVER the number of a message. */
   function send(event: 'message' | 'reset' | 'ping' | 'failure', data: object = {}): boolean {
-    return response.write(`event: ${event}\nid: ${cursor}\ndata: ${toJson(data)}\n\n`);
+    return response.write(`event: ${event}\nid: ${resume}\ndata: ${toJson(data)}\n\n`);
   }
 
   async function sendPages(): Promise<void> {
-    for await (const page of push(cursor)) {
-      cursor = page.cursor;
+    for await (const page of push(resume)) {
+      resume = page.resume;
       if (!send('message', page)) await once(response, 'drain', { signal });
     }
   }
@@ -41,7 +40,7 @@ export async function serveEventSource(response: ServerResponse, { lastId, push,
   try {
     await sendPages().catch((error: unknown) => {
       if (!SeqError.is(error, 'OUT_OF_RANGE')) throw error;
-      cursor = 0n;
+      resume = '0';
       send('reset');
       return sendPages();
     });

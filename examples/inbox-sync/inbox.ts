@@ -1,15 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { RolledBack, type SeqClient } from 'seqsvr/client';
+import { type Page as FeedPage, positionOf, RolledBack, type SeqClient, SeqError } from 'seqsvr/client';
 import type { Draft, Message, Store } from './store.js';
 
 const PAGE_SIZE = 100;
 const LONG_POLL_MS = 20_000;
 const PLAIN_POLL_EVERY_MS = 5;
 
-/** What a device receives. It saves the messages and the cursor together. Messages above the cursor will come again. */
+/** What a device receives. It saves all of it together. Messages above the cursor will come again. */
 export interface Page {
   readonly messages: readonly Message[];
   readonly cursor: bigint;
+  /** What the device passes as `after` next time. */
+  readonly resume: string;
 }
 
 /** The messages of all users. Any number of processes may send and read at once. */
@@ -20,9 +22,9 @@ export interface Inboxes {
    */
   send(uids: readonly bigint[], draft: Draft): Promise<readonly bigint[]>;
   /** Returns the next page, and waits a while if there is none. A new device begins after 0. */
-  sync(uid: bigint, after: bigint, signal: AbortSignal): Promise<Page>;
+  sync(uid: bigint, after: string, signal: AbortSignal): Promise<Page>;
   /** Yields pages until the signal aborts. */
-  push(uid: bigint, after: bigint, signal: AbortSignal): AsyncIterable<Page>;
+  push(uid: bigint, after: string, signal: AbortSignal): AsyncIterable<Page>;
   /** Ends the waiting devices' requests, while sends go on. */
   close(): void;
 }
@@ -40,26 +42,40 @@ export function inboxesOf(client: SeqClient, store: Store): Inboxes {
   return {
     send(uids, draft) {
       const counters = uids.map((uid) => client.uid(uid));
-      return client.writeMany(counters, (seqs) => store.put(draft, { uids, seqs }));
+      return client.writeMany(counters, (seqs) => store.put(draft, { uids, seqs }), { repeatable: true });
     },
     async sync(uid, after, signal) {
-      const { rows, cursor } = await feed.sync(uid, after, { waitMs: LONG_POLL_MS, signal });
-      return { messages: rows, cursor: BigInt(cursor) };
+      return pageOf(await feed.sync(uid, after, { waitMs: LONG_POLL_MS, signal }));
     },
     async *push(uid, after, signal) {
-      for await (const { rows, cursor } of feed.follow(uid, after, { signal }))
-        yield { messages: rows, cursor: BigInt(cursor) };
+      for await (const page of feed.follow(uid, after, { signal })) yield pageOf(page);
     },
     close: () => feed.close(),
   };
 }
 
+function pageOf({ rows, cursor, resume = cursor }: FeedPage<Message>): Page {
+  return { messages: rows, cursor: BigInt(cursor), resume };
+}
+
+/** Returns the cursor in what a device has sent as `after`, or `undefined` if that is malformed. */
+export function cursorIn(after: string): bigint | undefined {
+  try {
+    return BigInt(positionOf(after));
+  } catch (error) {
+    if (SeqError.is(error, 'INVALID_ARGUMENT')) return undefined;
+    throw error;
+  }
+}
+
 /** The obvious inboxes, which LOSE messages: if 102 is stored before 101, a cursor passes 101 for good. */
 export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
-  async function sync(uid: bigint, after: bigint): Promise<Page> {
+  async function sync(uid: bigint, resume: string): Promise<Page> {
+    const after = BigInt(positionOf(resume));
     await sleep(PLAIN_POLL_EVERY_MS);
     const messages = await store.read(uid, { after, limit: PAGE_SIZE });
-    return { messages, cursor: messages.at(-1)?.seq ?? after };
+    const cursor = messages.at(-1)?.seq ?? after;
+    return { messages, cursor, resume: String(cursor) };
   }
 
   return {
@@ -72,7 +88,7 @@ export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
     },
     sync,
     async *push(uid, after, signal) {
-      for (let page = await sync(uid, after); !signal.aborted; page = await sync(uid, page.cursor)) yield page;
+      for (let page = await sync(uid, after); !signal.aborted; page = await sync(uid, page.resume)) yield page;
     },
     close: () => undefined,
   };

@@ -8,7 +8,7 @@ import { SeqClient, SeqError } from 'seqsvr/client';
 import { toJson } from './device.js';
 import { PING_EVERY_MS, serveEventSource } from './event-source.js';
 import { openFolder } from './folder-store.js';
-import { type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.js';
+import { cursorIn, type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.js';
 import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './store.js';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
@@ -109,26 +109,26 @@ async function handle(
   if (resource === 'events' && request.headers.accept?.includes('text/event-stream') === true) {
     // EventSource reconnects to its original URL, so the header is newer than `after`.
     const lastId = String(request.headers['last-event-id'] ?? after);
-    return serveEventSource(response, { lastId, signal, push: (cursor) => inboxes.push(uid, cursor, signal) });
+    return serveEventSource(response, { lastId, signal, push: (resume) => inboxes.push(uid, resume, signal) });
   }
-  if (!/^\d{1,19}$/.test(after)) return reply(response, 400, { error: 'after must be the cursor of a page' });
-  const cursor = BigInt(after);
-  if (resource === 'messages') return reply(response, 200, await inboxes.sync(uid, cursor, signal));
-  return streamPages(response, inboxes.push(uid, cursor, signal), { cursor, signal });
+  const cursor = cursorIn(after);
+  if (cursor === undefined) return reply(response, 400, { error: 'after must be the resume of a page' });
+  if (resource === 'messages') return reply(response, 200, await inboxes.sync(uid, after, signal));
+  return streamPages(response, inboxes.push(uid, after, signal), { cursor, resume: after, signal });
 }
 
 /** For clients that can read a status. The headers leave with the first page, so that a wrong cursor still gets one. */
 async function streamPages(
   response: ServerResponse,
   pages: AsyncIterable<Page>,
-  { cursor, signal }: { cursor: bigint; signal: AbortSignal },
+  { cursor, resume, signal }: { cursor: bigint; resume: string; signal: AbortSignal },
 ): Promise<void> {
   const send = (page: Page): boolean => response.write(`data: ${toJson(page)}\n\n`);
-  const heartbeats = setInterval(() => send({ messages: [], cursor }), PING_EVERY_MS);
+  const heartbeats = setInterval(() => send({ messages: [], cursor, resume }), PING_EVERY_MS);
   response.setHeader('content-type', 'text/event-stream');
   try {
     for await (const page of pages) {
-      cursor = page.cursor;
+      ({ cursor, resume } = page);
       if (!send(page)) await once(response, 'drain', { signal });
     }
     response.end();

@@ -114,14 +114,14 @@ for (const store of ['PostgreSQL', 'a folder']) {
       for (const id of ['a', 'b']) await change('PUT', id, id);
       await change('PATCH', 'b', 'revived');
       const [request] = await Promise.all([tab.waitForRequest(/events/), tab.goto(`${origin}/?uid=${uid}`)]);
-      expect(new URL(request.url()).search).to.equal(`?after=${savedCursor}`);
+      expect(new URL(request.url()).search).to.equal(`?after=r${savedCursor}`);
       expect(await expectTexts(tab, ['edited', 'c'])).to.deep.equal(['edited', 'c']);
     });
 
     for (const cursor of [10n ** 12n, 2n ** 63n]) {
       it(`discards its messages and starts over from the wrong cursor ${cursor}`, async () => {
         await change('PUT', 'a', 'real');
-        const state = toJson({ cursor, messages: [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }] });
+        const state = toJson({ cursor, resume: `r${cursor}`, messages: [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }] });
         await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
         const tab = await openTab();
         await tab.getByText('real').waitFor();

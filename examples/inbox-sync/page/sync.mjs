@@ -25,7 +25,7 @@ export function follow(inboxUrl, { onChange, onStatus }) {
 
   function connect() {
     source?.close();
-    source = new EventSource(`${inboxUrl}/events?after=${device.cursor}`);
+    source = new EventSource(`${inboxUrl}/events?after=${device.resume}`);
     reconnectIn(SILENCE_MAX_MS);
     source.addEventListener('open', () => onStatus('Connected'));
     source.addEventListener('ping', () => reconnectIn(SILENCE_MAX_MS));

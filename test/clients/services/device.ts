@@ -11,6 +11,7 @@ export class Device {
   /** The id of every row that has arrived, with repeats. */
   readonly arrivals: string[] = [];
   cursor = '0';
+  resume = '0';
   readonly #running: RunningService;
   readonly #user: string;
 
@@ -19,19 +20,20 @@ export class Device {
     this.#user = user;
   }
 
-  receive({ rows, cursor }: ServicePage): void {
+  receive({ rows, cursor, resume }: ServicePage): void {
     for (const { id, body } of rows) {
       this.arrivals.push(id);
       if (body === undefined) this.messages.delete(id);
       else this.messages.set(id, body);
     }
     this.cursor = cursor;
+    this.resume = resume;
   }
 
   /** Makes one long poll, and returns its status. */
   async poll(signal?: AbortSignal): Promise<number> {
     const { routes } = this.#running;
-    const { status, text } = await this.#running.get(routes.poll(this.#user, this.cursor), signal);
+    const { status, text } = await this.#running.get(routes.poll(this.#user, this.resume), signal);
     if (status === 200) this.receive(routes.parse(text));
     return status;
   }
@@ -48,7 +50,7 @@ export class Device {
   /** Opens a stream from the cursor. A browser's EventSource keeps its first URL, and sends `lastEventId`. */
   connect({ lastEventId, ignoresPages }: { lastEventId?: string | undefined; ignoresPages?: boolean } = {}): Stream {
     const { routes, service, url } = this.#running;
-    const address = `${url}${routes.stream(this.#user, lastEventId === undefined ? this.cursor : '0')}`;
+    const address = `${url}${routes.stream(this.#user, lastEventId === undefined ? this.resume : '0')}`;
     const stream = new Stream((text) => ignoresPages || this.receive(routes.parse(text)));
     if (service.stream === 'websocket') stream.openWebsocket(address);
     else stream.openHttp(address, { isEvents: service.stream === 'events', lastEventId });

@@ -10,6 +10,7 @@ export interface Call {
 /** A page of any service. A deleted message has no body. */
 export interface ServicePage {
   readonly cursor: string;
+  readonly resume: string;
   readonly rows: readonly { readonly id: string; readonly body: string | undefined }[];
 }
 
@@ -51,9 +52,9 @@ export const INBOX_ROUTES: Routes = {
   poll: (user, cursor) => `/inboxes/${user}/messages?after=${cursor}&wait=20`,
   stream: (user, cursor) => `/inboxes/${user}/stream?after=${cursor}`,
   parse(text) {
-    const page = JSON.parse(text) as { upTo: string; messages: { id: string; body: string; deleted: boolean }[] };
+    const page = JSON.parse(text) as { upTo: string; resume: string; messages: { id: string; body: string; deleted: boolean }[] };
     const rows = page.messages.map(({ id, body, deleted }) => ({ id, body: deleted ? undefined : body }));
-    return { cursor: page.upTo, rows };
+    return { cursor: page.upTo, resume: page.resume, rows };
   },
   select: 'SELECT id, body FROM messages WHERE inbox = ? AND NOT is_deleted',
   block: 'UPDATE users SET is_active = false WHERE name = ?',
@@ -71,8 +72,8 @@ export const MANUAL_ROUTES: Routes = {
   ...INBOX_ROUTES,
   aheadStatus: 410,
   parse(text) {
-    const { cursor, rows } = JSON.parse(text) as { cursor: string; rows: { id: string; body: string | null }[] };
-    return { cursor, rows: rows.map(({ id, body }) => ({ id, body: body ?? undefined })) };
+    const { cursor, resume, rows } = JSON.parse(text) as { cursor: string; resume: string; rows: { id: string; body: string | null }[] };
+    return { cursor, resume, rows: rows.map(({ id, body }) => ({ id, body: body ?? undefined })) };
   },
   select: 'SELECT id, body FROM messages WHERE inbox = ? AND body IS NOT NULL',
 };
@@ -88,9 +89,9 @@ export const INBOX_SYNC_ROUTES: Routes = {
   poll: (user, cursor) => `/inboxes/${user}/messages?after=${cursor}`,
   stream: (user, cursor) => `/inboxes/${user}/events?after=${cursor}`,
   parse(text) {
-    const page = JSON.parse(text) as { cursor: string; messages: { id: string; text: string; type: string }[] };
+    const page = JSON.parse(text) as { cursor: string; resume: string; messages: { id: string; text: string; type: string }[] };
     const rows = page.messages.map((it) => ({ id: it.id, body: it.type === 'tombstone' ? undefined : it.text }));
-    return { cursor: page.cursor, rows };
+    return { cursor: page.cursor, resume: page.resume, rows };
   },
   select: "SELECT id, COALESCE(edited_text, text) AS body FROM inbox_entries WHERE uid = ? AND type = 'text'",
   block: 'UPDATE inbox_users SET is_active = false WHERE uid = ?',
@@ -112,9 +113,9 @@ export const CHAT_ROUTES: Routes = {
   poll: (user, cursor) => `/users/${user}/sync?cursor=${cursor}`,
   stream: (user, cursor) => `/users/${user}/messages?cursor=${cursor}`,
   parse(text) {
-    const page = JSON.parse(text) as { cursor: string; messages: { id: string; text: string; deleted?: boolean }[] };
+    const page = JSON.parse(text) as { cursor: string; resume: string; messages: { id: string; text: string; deleted?: boolean }[] };
     return {
-      cursor: page.cursor,
+      cursor: page.cursor, resume: page.resume,
       rows: page.messages.map((it) => ({ id: it.id, body: it.deleted ? undefined : it.text })),
     };
   },

@@ -62,7 +62,7 @@ const READING: Scenarios = {
       await running.succeed(routes.send(user, `m${count}`, 'draft'));
       const edit = routes.edit(user, `m${count}`, 'final');
       if (service.editAnswersWithPage)
-        device.receive(routes.parse(await running.succeed({ ...edit, path: `${edit.path}?after=${device.cursor}` })));
+        device.receive(routes.parse(await running.succeed({ ...edit, path: `${edit.path}?after=${device.resume}` })));
       else await running.succeed(edit).then(() => device.poll());
       expect(device.messages.get(`m${count}`), violation('a device keeps an old text')).to.equal('final');
     }
@@ -115,7 +115,7 @@ const READING: Scenarios = {
     const { routes } = running;
     await running.succeed(routes.send(user, 'first', 'hello'));
     const statusOf = async (cursor: string) => (await running.get(routes.poll(user, cursor))).status;
-    for (const cursor of ['abc', '-1', '1.5', String(2n ** 63n)])
+    for (const cursor of ['abc', 'r1.', '-1', '1.5', String(2n ** 63n)])
       expect(await statusOf(cursor), cursor).to.be.oneOf([400, 422]);
     expect(await statusOf(String(2n ** 62n))).to.equal(routes.aheadStatus);
     for (const name of ['9'.repeat(600), '%00'])
@@ -190,7 +190,7 @@ const STREAMING: Scenarios = {
       await pause(100);
       stream.close();
       if (running.service.stream !== 'websocket') expect(stream.cacheControl).to.include('no-store');
-      if (running.service.stream === 'events') expect(stream.lastEventId).to.equal(device.cursor);
+      if (running.service.stream === 'events') expect(stream.lastEventId).to.equal(device.resume);
       if (id === 'second') lastEventId = stream.lastEventId;
     }
     expect(device.arrivals).to.deep.equal(['first', 'second', 'third']);
@@ -200,7 +200,7 @@ const STREAMING: Scenarios = {
     const { running, user, crashSeqsvr } = stage;
     await running.succeed(running.routes.send(user, 'first', 'hello'));
     const device = new Device(running, user);
-    device.cursor = String(2n ** 62n);
+    device.resume = String(2n ** 62n);
     // During an outage, a service sends its headers before it knows of the mistake.
     for (const outage of [undefined, crashSeqsvr]) {
       const restart = outage?.();
@@ -290,7 +290,7 @@ const ENDING: Scenarios = {
         const answer = await running.get(routes.poll(name, cursor), signal).catch((error: Error) => error);
         if (answer instanceof Error) return answer.message;
         if (answer.status !== 200) return `${answer.status} ${Number(answer.headers['retry-after']) > 0}`;
-        cursor = routes.parse(answer.text).cursor;
+        cursor = routes.parse(answer.text).resume;
       }
     };
     const [streams, polls] = [[], []] as [ReturnType<Device['connect']>[], Promise<string>[]];

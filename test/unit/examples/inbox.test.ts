@@ -14,7 +14,7 @@ describe('a device of examples/inbox-sync', () => {
   const receipt: Message = { ...message('r', 2_001n), type: 'receipt', text: 'a' };
   const holding = (...messages: Message[]): Device => {
     const device = new Device('phone');
-    device.receive({ messages, cursor: 9n });
+    device.receive({ messages, cursor: 9n, resume: 'r9.1-1' });
     return device;
   };
 
@@ -40,6 +40,7 @@ describe('a device of examples/inbox-sync', () => {
     const device = new Device('tab');
     device.receive(parsePage(toJson(holding(a, large, receipt).state)));
     expect([device.messages, device.unread, device.cursor]).to.deep.equal([[a, large], [large], 9n]);
+    expect(device.resume).to.equal('r9.1-1');
   });
 
   it('counts the messages without a receipt as unread, whichever arrives first', () => {
@@ -68,14 +69,17 @@ describe('a long poll of examples/inbox-sync', () => {
   const rows = Array.from({ length: 20_000 }, (_, at) => message(`m${at}`, BigInt(at + 1)));
 
   for (const [title, rowCount, start, expected] of [
-    ['stops the cursor at the end of a full page', 350, 0n, [100, 100n]],
-    ['fills a page with rows above the stable number, but no cursor above it', 350, 100n, [100, 150n]],
-    ['returns at most one page above the stable number', 20_000, 149n, [100, 150n]],
+    ['stops the cursor at the end of a full page', 350, '0', [100, 100n]],
+    ['fills a page with rows above the stable number, but no cursor above it', 350, '100', [100, 150n]],
+    ['returns at most one page above the stable number', 20_000, '149', [100, 150n]],
   ] as const) {
     it(title, async () => {
       await using server = await MemorySeqServer.start();
       await using client = await SeqClient.connect({ endpoints: [server.address] });
       await Promise.all(rows.slice(0, 150).map(() => client.uid(1).write(() => undefined)));
+      // The other rows are below the counter, but above the stable number.
+      await client.uid(1).reserve();
+      await client.uid(1).nextRange(rows.length);
       const read: Store['read'] = async (_uid, { after, limit }) => rows.slice(Number(after), rowCount).slice(0, limit);
       const page = await inboxesOf(client, { read } as Store).sync(1n, start, new AbortController().signal);
       expect([page.messages.length, page.cursor], violation('paging skips rows')).to.deep.equal(expected);
