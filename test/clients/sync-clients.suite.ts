@@ -62,7 +62,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
   afterEach(() => Promise.all(devices.splice(0).map((device) => device.close())));
 
   after(async () => {
-    await Promise.all([recipes?.db.client.close(), recipes?.db.primary.end(), recipes?.db.checks.end()]);
+    await Promise.all([recipes?.db.client.close(), recipes?.db.primary.end()]);
     await Promise.all([node?.stop(), postgres?.stop()]);
     if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
   });
@@ -133,7 +133,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
     const plain: Backend = {
       push: recipes.rxdb.push,
       async pull(_space, checkpoint) {
-        const { rows, cursor } = await recipes.rxdb.feed.sync(space, (checkpoint as { cursor?: string })?.cursor);
+        const { rows, cursor } = await recipes.notes.feed.sync(space, (checkpoint as { cursor?: string })?.cursor);
         const documents = rows.map(({ id, body }: Record<string, string>) => ({ id, body, _deleted: false }));
         return { documents, checkpoint: { cursor } };
       },
@@ -179,7 +179,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
 
   async function table(): Promise<Record<string, string>> {
     const sql = 'SELECT id, body FROM notes WHERE space = $1 AND body IS NOT NULL';
-    return bodiesOf((await recipes.db.checks.query(sql, [space])).rows);
+    return bodiesOf((await recipes.db.primary.query(sql, [space])).rows);
   }
 
   /** Makes one write for each size, with that many new notes. */

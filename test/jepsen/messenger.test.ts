@@ -28,6 +28,7 @@ interface Device {
   readonly user: string;
   readonly rows: Map<string, { readonly id: string; readonly body: string | null }>;
   readonly cursors: Record<string, string>;
+  readonly resumes: Record<string, string>;
   apply(update: object): void;
   badge(conversation: string): number;
   position(conversation: string): Position | undefined;
@@ -95,7 +96,7 @@ describe('the recipes of docs/messenger.md', function () {
   });
 
   function connect(device: Device): Device {
-    served.push(recipes.serve(device.cursors, (update) => device.apply(update), offline.signal));
+    served.push(recipes.serve(device.resumes, (update) => device.apply(update), offline.signal));
     return device;
   }
 
@@ -211,7 +212,7 @@ describe('the recipes of docs/messenger.md', function () {
     await until('the device has caught up', PATIENT_MS, () => expect(device.rows.size).to.equal(150));
     await recipes.send([channels[499]!], { id: 'a', conversation: channels[499]!, sender: 'bob', body: 'hello' });
     await until('the device has caught up', PATIENT_MS, () => expect(device.badge(channels[499]!)).to.equal(1));
-    const wrong = recipes.serve({ ...device.cursors, [channels[0]!]: '999999999' }, () => undefined, offline.signal);
+    const wrong = recipes.serve({ ...device.resumes, [channels[0]!]: '999999999' }, () => undefined, offline.signal);
     expect(await wrong.catch((error: unknown) => error)).to.include({ code: 'OUT_OF_RANGE', argument: 'cursor' });
   });
 

@@ -19,7 +19,7 @@ import { eventually, untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { compileRecipes } from './compile-recipes.js';
 
-const BLOCKS = ['readers.md', 'reader-protocol.md', 'client-reference.md', 'endpoints.md'].flatMap((page) =>
+const BLOCKS = ['readers.md', 'client-reference.md', 'endpoints.md'].flatMap((page) =>
   blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),
 );
 const OWN_BLOCKS = BLOCKS.filter(({ reason }) => reason?.includes('reader-recipes.test.ts'));
@@ -33,9 +33,6 @@ type Write = (db: Database, inbox: string, id: string, body: string | null) => P
 interface Recipes {
   readonly client: SeqClient;
   readonly primary: Pool;
-  readonly checks: Pool;
-  readonly replica: Pool;
-  readonly caughtUpReplica: Database;
   readonly insert: Write;
   readonly edit: Write;
   transaction<Result>(work: (db: PoolClient) => Promise<Result>): Promise<Result>;
@@ -48,12 +45,6 @@ interface Recipes {
   readonly tenantInboxes: Feed<{ id: string }>;
   changeAccess(db: PoolClient, inbox: string): Promise<unknown>;
   syncWithAccess(inbox: string, device: object): Promise<Page<object> & { reset: boolean }>;
-  readRanges(
-    inbox: string,
-    cursor: bigint,
-    deliver: (after: bigint, upTo: bigint) => unknown,
-    signal: AbortSignal,
-  ): Promise<void>;
 }
 
 describe('the recipes of docs/readers.md on PostgreSQL', function () {
@@ -86,19 +77,18 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     replica = await startDatabase(primary);
     server = await MemorySeqServer.start({ writeTimeoutMs: WRITE_TIMEOUT_MS });
     cleanUps.push(() => server.close());
-    recipes = await connect({ primary, replica });
+    recipes = await connect(primary);
     await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
     await recipes.primary.query(readFileSync(join(projectRoot, 'examples/fence/mark-postgresql.sql'), 'utf8'));
     await recipes.primary.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
   });
 
-  async function connect(to: Record<'primary' | 'replica', PostgresServer>): Promise<Recipes> {
+  async function connect(to: PostgresServer): Promise<Recipes> {
     const own = await compileRecipes<Recipes>(OWN_BLOCKS, {
       '127.0.0.1:7070': server.address,
-      'process.env.DATABASE_URL': `'postgresql://app@127.0.0.1:${to.primary.port}/postgres'`,
-      'process.env.REPLICA_URL': `'postgresql://app@127.0.0.1:${to.replica.port}/postgres'`,
+      'process.env.DATABASE_URL': `'postgresql://app@127.0.0.1:${to.port}/postgres'`,
     });
-    cleanUps.push(() => Promise.all([own.client.close(), own.primary.end(), own.checks.end(), own.replica.end()]));
+    cleanUps.push(() => Promise.all([own.client.close(), own.primary.end()]));
     return own;
   }
 
@@ -120,15 +110,17 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     cursors.push(BigInt(cursor));
   }
 
-  /** Syncs the device until it has caught up. If `db` is given, it reads from that database and raises no mark. */
-  async function read(db?: Database): Promise<void> {
-    const select = async (...values: unknown[]) => (await db!.query<object>(recipes.SELECT, values)).rows;
-    const feed = db === undefined ? recipes.inboxes : recipes.client.feed({ read: select });
+  /** Syncs the device until it has caught up. */
+  async function read(feed = recipes.inboxes): Promise<void> {
     for (let more = true; more; ) {
       const page = await feed.sync(inbox, cursors.at(-1));
       receive(page);
       more = page.more;
     }
+  }
+
+  function feedWithoutMark(db: Database): Feed<object> {
+    return recipes.client.feed({ read: async (...values) => (await db.query<object>(recipes.SELECT, values)).rows });
   }
 
   function expectMessages(expected: Record<string, string>): void {
@@ -175,7 +167,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   });
 
   it('rolls back and releases readers if the client closes between two writes', async () => {
-    const own = await connect({ primary, replica });
+    const own = await connect(primary);
     const failed = own.transaction(async (db) => {
       await own.insert(db, inbox, 'a', 'first');
       void own.client.close();
@@ -186,12 +178,20 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     expect([messages.size, cursors]).to.deep.equal([0, [1n]]);
   });
 
-  it('rejects a write in a transaction that the client does not run', async () => {
-    const db = await recipes.primary.connect();
-    await db.query('BEGIN');
-    const error = await errorOf(recipes.insert(db, inbox, 'a', 'first'));
-    db.release(true);
-    expect(String(error)).to.include('is not visible');
+  it('delivers a write in a transaction that the client does not run, also without the mark', async () => {
+    const [db, feed] = [await recipes.primary.connect(), feedWithoutMark(recipes.primary)];
+    try {
+      await db.query('BEGIN');
+      await recipes.insert(db, inbox, 'a', 'first');
+      await insert('b');
+      await read(feed);
+      await db.query('COMMIT');
+    } finally {
+      db.release(true);
+    }
+    await read(feed);
+    expectMessages({ a: 'first', b: 'first' });
+    expect(cursors).to.deep.equal([0n, 2n]);
   });
 
   it('delivers an edit that commits after one with a higher number, and keeps the higher number', async () => {
@@ -237,7 +237,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     expect([messages.size, messages.get('a509'), cursors], violation('paging skips rows')).to.deep.equal([
       1_020,
       'moved',
-      [500n, 510n, 510n],
+      [500n, 509n, 509n],
     ]);
   });
 
@@ -250,7 +250,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     expect(recipes.primary.idleCount, 'no transaction is open').to.equal(recipes.primary.totalCount);
     await insert('a');
     const rows = [{ id: 'a', seq: '1', body: 'first' }];
-    expect(await (await synced).json()).to.deep.equal({ rows, cursor: '1', more: false });
+    expect(await (await synced).json()).to.deep.equal({ rows, cursor: '1', resume: 'r1', more: false });
     const unnumbered = recipes.primary.query("UPDATE messages SET body = '' WHERE inbox = $1", [inbox]);
     expect(await errorOf(unnumbered)).to.include({ code: '40001' });
     expect([(await get('x')).status, (await get('99')).status]).to.deep.equal([400, 410]);
@@ -318,51 +318,25 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     expect(answers.map(({ length }) => length)).to.deep.equal([2, 0, 2]);
   });
 
-  it('keeps the loop without a feed running beside a writer of 600 ms', async () => {
-    const stop = new AbortController();
-    let reading: Promise<void> | undefined;
-    await insert('a');
-    await recipes.transaction(async (db) => {
-      await recipes.insert(db, inbox, 'b', 'first');
-      reading = recipes.readRanges(inbox, 0n, (_after, upTo) => cursors.push(upTo) === 2 && stop.abort(), stop.signal);
-      await db.query('SELECT pg_sleep(0.6)');
-    });
-    await reading;
-    expect(cursors).to.deep.equal([1n, 2n]);
-  });
-
-  describe('with a replica that is behind', () => {
-    const resume = () => asAdmin(replica, 'SELECT pg_wal_replay_resume()');
-
-    beforeEach(async () => {
-      await eventually('the replica has the table', () => recipes.replica.query('SELECT FROM messages'));
-      await asAdmin(replica, 'SELECT pg_wal_replay_pause()');
+  it('holds the cursor while a replica is behind, and then delivers its row', async () => {
+    const db = new pg.Pool({ host: '127.0.0.1', port: replica.port, user: 'app', database: 'postgres' });
+    cleanUps.push(() => db.end());
+    const feed = feedWithoutMark(db);
+    await eventually('the replica has the table', () => db.query('SELECT FROM messages'));
+    await asAdmin(replica, 'SELECT pg_wal_replay_pause()');
+    try {
       await eventually('the replica has paused', async () => {
-        const { rows } = await recipes.replica.query('SELECT pg_get_wal_replay_pause_state() AS state');
+        const { rows } = await db.query('SELECT pg_get_wal_replay_pause_state() AS state');
         expect(rows).to.deep.equal([{ state: 'paused' }]);
       });
       await insert('a');
-    });
-
-    afterEach(resume);
-
-    it('passes a record without the recipe', async () => {
-      await read(recipes.replica);
-      expect([messages.size, cursors]).to.deep.equal([0, [1n]]);
-    });
-
-    it('reads from the primary if the replica stays behind', async () => {
-      await read(recipes.caughtUpReplica);
-      expectMessages({ a: 'first' });
-    });
-
-    it('reads from the replica once it has caught up', async () => {
-      const sql = 'SELECT id, pg_is_in_recovery() AS on_replica FROM messages WHERE inbox = $1';
-      const reading = recipes.caughtUpReplica.query(sql, [inbox]);
-      await untilTrue(() => recipes.replica.idleCount < recipes.replica.totalCount);
-      await resume();
-      expect((await reading).rows).to.deep.equal([{ id: 'a', on_replica: true }]);
-    });
+      await read(feed);
+      expect([messages.size, cursors], violation('a cursor passed an unseen row')).to.deep.equal([0, [0n]]);
+    } finally {
+      await asAdmin(replica, 'SELECT pg_wal_replay_resume()');
+    }
+    receive(await feed.sync(inbox, 0, { waitMs: 60_000 }));
+    expectMessages({ a: 'first' });
   });
 
   describe('after a promotion that loses commits', () => {
@@ -372,6 +346,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     beforeEach(async () => {
       former = recipes;
       await insert('kept');
+      await read();
       promoted = await startDatabase(primary);
       await asAdmin(promoted, 'SELECT pg_promote()');
       await Promise.all([insert('lost'), edit('kept', 'lost')]);
@@ -380,34 +355,8 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
 
     afterEach(() => (recipes = former));
 
-    it('does not trust a replica that is further along on the former timeline', async () => {
-      await asAdmin(primary, 'SELECT pg_switch_wal(); CREATE TABLE filler ()');
-      await eventually('the replica is ahead', () => asAdmin(replica, 'SELECT FROM filler'));
-      recipes = await connect({ primary: promoted, replica });
-      await insert('new');
-      await read(recipes.caughtUpReplica);
-      expect(messages.has('new'), violation('the device missed a change')).to.equal(true);
-    });
-
-    it('does not wait for the promoted replica to replay', async () => {
-      recipes = await connect({ primary: promoted, replica: promoted });
-      let checkCount = 0;
-      recipes.replica.on('connect', (db) => db.on('drain', () => (checkCount += 1)));
-      await insert('new');
-      await read(recipes.caughtUpReplica);
-      expect([messages.has('new'), checkCount]).to.deep.equal([true, 1]);
-    });
-
-    it('reads from a replica of the new primary', async () => {
-      recipes = await connect({ primary: promoted, replica: await startDatabase(promoted) });
-      await eventually('the replica answers', async () => {
-        const { rows } = await recipes.caughtUpReplica.query('SELECT pg_is_in_recovery() AS on_replica', []);
-        expect(rows).to.deep.equal([{ on_replica: true }]);
-      });
-    });
-
     it('delivers new records to an old cursor, but removes lost ones only after a reset', async () => {
-      recipes = await connect({ primary: promoted, replica });
+      recipes = await connect(promoted);
       await insert('new');
       await read();
       expectMessages({ kept: 'lost', lost: 'first', new: 'first' });

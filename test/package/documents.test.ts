@@ -78,7 +78,7 @@ describe('the code blocks in the documentation', function () {
     const text = block.text.replace('const feed =', `${edit}\n$&`);
     const { code, out, talk } = await runTypeScript({ ...block, text });
     expect(code, talk).to.equal(0);
-    expect(out).to.match(/'again'.*'edited'/s);
+    expect(out).to.include("'edited'").and.not.include("'hello'");
   });
 
   function runBlock(block: Block & { readonly page: string }): Promise<Outcome> {

@@ -30,10 +30,7 @@ export async function importRecipes({ endpoint, databaseUrl }: Record<'endpoint'
   for (const { language, text } of BLOCKS)
     if (language === 'ts') writeFileSync(join(RECIPES, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
   const database = blocksIn('readers.md').find(({ text }) => text.includes('async function begin('))!.text;
-  writeFileSync(
-    join(RECIPES, 'db.ts'),
-    database.replace('127.0.0.1:7070', endpoint).replace('FROM messages WHERE inbox', 'FROM notes WHERE space'),
-  );
+  writeFileSync(join(RECIPES, 'db.ts'), database.replace('127.0.0.1:7070', endpoint));
   linkClient(RECIPES);
   writeFileSync(join(RECIPES, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
   await run([join(projectRoot, 'node_modules/.bin/tsc'), '--project', RECIPES]);
