@@ -14,6 +14,7 @@ from ._errors import (
 )
 from ._feed.blocking import Feed, Follow
 from ._feed.paging import Page
+from ._feed.position import position_of
 from ._feed.results import IdFailure, IdPage, SyncManyResult
 from ._follower import Follower, Reader
 from ._subscriptions import Range
@@ -42,4 +43,5 @@ __all__ = [
     "SyncManyResult",
     "Transaction",
     "UsageError",
+    "position_of",
 ]

@@ -178,6 +178,7 @@ class Client:
         page_size: int = DEFAULT_PAGE_SIZE,
         early: bool = True,
         shared: bool = False,
+        trust_settles: bool = False,
         concurrency: int = DEFAULT_CONCURRENCY,
         timeout_s: float = DEFAULT_CALLBACK_TIMEOUT_S,
         on_error: Callable[[Exception, Any], object] | None = None,
@@ -185,13 +186,18 @@ class Client:
         """Returns the feed of one table, to share. Raises INVALID_ARGUMENT for an invalid option.
 
         `read(id, after, limit)` returns the first `limit` rows of `id` above `after`, ordered by
-        number, from the primary. It may return fewer, but must not split the rows of one number.
+        number. It may return fewer, but must not split the rows of one number.
         An empty result MUST mean that no rows remain.
         `seq(row)` replaces a row's attribute or key `seq`.
 
         `read` runs in the caller's context, unless `shared` declares that it does not depend on who
         asks: NEVER set that under row-level security. Devices that wait for the same rows then
         share one read and its row objects, on a new thread and in an empty context.
+
+        A cursor passes a recent number only with its row, and otherwise waits for about 12 s.
+        `trust_settles` spares that wait to a feed that filters most rows, or has edits without
+        `early`. Rows are then LOST unless `read` sees every write as soon as it is settled, which
+        rules out replicas and transactions that seqsvr does not know.
 
         An id is a value of the counter column: a str, an int, bytes or a UUID. It is also the
         counter, unless `counter(id)` returns one. For a table with the mark, `raise_marks(batch)`
@@ -215,6 +221,7 @@ class Client:
             page_size=page_size,
             early=early,
             shared=shared,
+            trust_settles=trust_settles,
             concurrency=concurrency,
             timeout_s=timeout_s,
             on_error=on_error,

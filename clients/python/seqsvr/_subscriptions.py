@@ -2,6 +2,7 @@
 
 import math
 import numbers
+import re
 import threading
 import time
 from collections import OrderedDict
@@ -12,6 +13,7 @@ from typing import NamedTuple
 
 import redis
 
+from ._answer import Answer, no_recent_error, parse_answer
 from ._errors import (
     RETRYABLE_CODES,
     ArgumentError,
@@ -36,6 +38,8 @@ RETRIES_PER_ADMISSION = 2
 WARN_OF_ROOM_EVERY_S = 60
 KEY_MAX_BYTES = 512
 SEQ_MAX = 2**63 - 1
+_UNKNOWN_CHANNEL = re.compile(r"a channel must be .* got .early\+recent:")
+"""The reply of a node before 0.12.0."""
 
 
 class Range(NamedTuple):
@@ -54,6 +58,7 @@ class Subscriber:
     counter: Counter
     wake: Callable[[], object]
     """Announces a new state or the end. It runs under the lock, so it must not block."""
+    wants_recent: bool = False
     has_ended: bool = False
     error: SeqError | None = None
     is_checked: bool = False
@@ -61,13 +66,14 @@ class Subscriber:
     @property
     def channel(self) -> str:
         """An early channel also tells the stable number, and bounds a cursor at once."""
-        return f"early:{kind_of(self.counter)}:{name_of(self.counter)}"
+        form = "early+recent" if self.wants_recent else "early"
+        return f"{form}:{kind_of(self.counter)}:{name_of(self.counter)}"
 
 
 @dataclass
 class _Channel:
     subscribers: set[Subscriber] = field(default_factory=set)
-    state: tuple[int, int] | None = None
+    state: Answer | None = None
     is_retried: bool = False
     """Holds from a retry until the next state."""
 
@@ -136,13 +142,16 @@ class Subscriptions:
         with self.lock:
             self._failed.add(subscriber)
 
+    def answer_of(self, subscriber: Subscriber) -> Answer | None:
+        """Returns the last message of its channel, which names recent numbers only if wanted."""
+        with self.lock:
+            return None if subscriber.has_ended else self._channels[subscriber.channel].state
+
     async def range_of(self, subscriber: Subscriber, cursor: int, *, early: bool) -> Range | None:
         """Returns what the subscriber may read now. After None, it must wait for `wake`."""
-        with self.lock:
-            state = None if subscriber.has_ended else self._channels[subscriber.channel].state
-        if state is None:
+        if (state := self.answer_of(subscriber)) is None:
             return None
-        up_to, show_up_to = state
+        up_to, show_up_to = state.up_to, max(state.up_to, state.latest)
         if not subscriber.is_checked and cursor > show_up_to:
             # The node may lag, so only the owner can reject the cursor.
             try:
@@ -173,6 +182,9 @@ class Subscriptions:
                     continue
                 except Exception as cause:
                     error = with_code(cause)
+                    if _UNKNOWN_CHANNEL.search(str(error)):
+                        self._end_feeds()
+                        continue
                     if error.code not in RETRYABLE_CODES or self._refusal_timer.is_final(error):
                         self.end_all(error)
                         continue
@@ -184,6 +196,13 @@ class Subscriptions:
                 self._is_running = False
                 self.end_all(ClosedError(f"the follower was stopped by {cause!r}"))
             raise
+
+    def _end_feeds(self) -> None:
+        """Other readers need no recent numbers, so they go on with an older node."""
+        with self.lock:
+            for channel in list(self._channels.values()):
+                for subscriber in [it for it in channel.subscribers if it.wants_recent]:
+                    self.end(subscriber, no_recent_error())
 
     def _keeps_running(self) -> bool:
         with self.lock:
@@ -260,13 +279,14 @@ class Subscriptions:
             self._changed.add(name)
 
     def _receive(self, name: str, text: str) -> None:
-        first, second, *_ = text.split(" ")
+        first, second, *rest = text.split(" ")
         with self.lock:
             channel = self._channels.get(name)
             if channel is None:
                 return
             if first != "error":
-                channel.state = (int(first), int(second))
+                ranges = (rest[at : at + 3] for at in range(0, len(rest), 3))
+                channel.state = parse_answer(int(first), int(second), ranges)
                 self._refused.pop(name, None)
                 if channel.is_retried:
                     channel.is_retried = False

@@ -16,6 +16,7 @@ from ._errors import SeqError, UsageError, or_valkey
 from ._feed.batch_poll import BatchPoll, Cursors
 from ._feed.paging import Page
 from ._feed.poll import Poll
+from ._feed.position import Cursor
 from ._feed.push import Push
 from ._feed.results import SyncManyResult
 from ._feed.runtime import LoopRuntime
@@ -23,7 +24,6 @@ from ._feed.table import (
     DEFAULT_CALLBACK_TIMEOUT_S,
     DEFAULT_CONCURRENCY,
     DEFAULT_PAGE_SIZE,
-    Cursor,
     Id,
     Table,
 )
@@ -156,6 +156,7 @@ class Client:
         page_size: int = DEFAULT_PAGE_SIZE,
         early: bool = True,
         shared: bool = False,
+        trust_settles: bool = False,
         concurrency: int = DEFAULT_CONCURRENCY,
         timeout_s: float = DEFAULT_CALLBACK_TIMEOUT_S,
         on_error: Callable[[Exception, Any], object] | None = None,
@@ -177,6 +178,7 @@ class Client:
             page_size=page_size,
             early=early,
             shared=shared,
+            trust_settles=trust_settles,
             concurrency=concurrency,
             timeout_s=timeout_s,
             on_error=on_error,

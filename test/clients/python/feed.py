@@ -27,7 +27,7 @@ def say(*words: object) -> None:
 
 
 def say_page(call_id: str, page: seqsvr.Page) -> None:
-    say(call_id, "page", page.cursor, str(page.more).lower(), *page.rows)
+    say(call_id, "page", page.cursor, page.resume, str(page.more).lower(), *page.rows)
     page.rows[:] = ["0:overwritten:"]
 
 
@@ -62,6 +62,7 @@ def options_of(call_id: str, args: list[str], ask: Callable[[int, str], object])
         "timeout_s": timeout_ms / 1000,
         "early": args[4] == "true",
         "shared": args[6] == "true",
+        "trust_settles": args[8] == "true",
         "on_error": lambda error, id: say(call_id, id),
         "counter": counter_of if args[7] == "true" else None,
     }

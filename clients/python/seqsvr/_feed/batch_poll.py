@@ -6,6 +6,7 @@ import random
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import Context
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -15,18 +16,32 @@ from .._subscriptions import input_error
 from .._transport.commands import Counter
 from .device_reader import DeviceReader, check_caller
 from .owners import QUESTIONS_MAX
+from .position import Cursor
 from .results import IdFailure, IdPage, SyncManyResult
 from .runtime import Outcome
-from .table import Cursor, Id, Table
+from .table import Id, Table
 
 SYNC_IDS_MAX = 10_000
 READ_IDS_MAX = 100
-"""One call reads this many ids, raises as many at a time, and ends after as many failed raises."""
+"""One call reads this many ids, apart from those that it finds behind a gap.
+
+It also raises this many marks at a time, and ends after as many failed raises.
+"""
 READ_TIMEOUTS_MAX = 3
 """No read starts once the reads have taken this many of the feed's timeouts, as in an outage."""
 UID_MAX = 2**64 - 1
 
 Cursors = Mapping[Any, Cursor] | Iterable[tuple[Id, Cursor]]
+
+
+@dataclass
+class _Allowance:
+    reads_left: int
+    rows_left: int
+
+    @property
+    def is_used_up(self) -> bool:
+        return self.reads_left <= 0 or self.rows_left <= 0
 
 
 class BatchPoll:
@@ -35,6 +50,7 @@ class BatchPoll:
         self._context = context
         self._runtime = table.get_runtime()
         self._movable: list[DeviceReader] = []  # Their cursors can move after their raises.
+        self._uncertain: list[DeviceReader] = []  # They need the row of a recent number.
         self._unmoved: list[DeviceReader] = []
         self._errors: list[IdFailure] = []
         self._failed_raise_count = 0
@@ -48,10 +64,10 @@ class BatchPoll:
         start = random.randrange(len(pairs) or 1)
         has_unasked = await self._ask_and_raise(pairs[start:] + pairs[:start], is_test=is_test)
         selected = self._select()
-        pages, has_unread = await self._read(selected)
-        is_any_left = has_unasked or has_unread or any(it.more for it in pages)
-        more = is_any_left and any(it.has_moved for it in selected)
-        return SyncManyResult(pages=pages, errors=self._errors, more=more)
+        pages, has_rest = await self._read(selected)
+        is_partial = has_unasked or has_rest
+        more = is_partial and any(it.has_moved for it in selected)
+        return SyncManyResult(pages=pages, errors=self._errors, more=more, partial=is_partial)
 
     async def _ask_and_raise(self, pairs: list[tuple[Id, Cursor]], *, is_test: bool) -> bool:
         """Asks for stable numbers and raises marks, until the call has enough ids to read.
@@ -105,7 +121,7 @@ class BatchPoll:
         outages = [it for it in answers.values() if isinstance(it, SeqError) and not it.argument]
         if not outages or len(outages) < len(answers):
             return with_news
-        if not self._movable:
+        if not self._movable and not self._uncertain:
             raise outages[0]
         return None
 
@@ -129,35 +145,49 @@ class BatchPoll:
                     outcome.result()
                 else:
                     await reader.advance()
-                (self._movable if reader.can_move else self._unmoved).append(reader)
+                self._list_of(reader).append(reader)
         self._failed_raise_count += len(self._errors) - error_count
+
+    def _list_of(self, reader: DeviceReader) -> list[DeviceReader]:
+        lists = {"old": self._movable, "recent": self._uncertain, "missing": self._unmoved}
+        return lists[reader.next_number] if reader.can_move else self._unmoved
 
     def _select(self) -> list[DeviceReader]:
         """Returns the readers that are worth a query, beginning with those that can move."""
-        early = [it for it in self._unmoved if self._table.early and not it.is_idle]
-        if selected := self._movable + early:
+        early = self._table.early
+        others = [it for it in self._unmoved if it.can_move or (early and not it.is_idle)]
+        if selected := self._movable + self._uncertain + others:
             return selected
         sample = next((it for it in self._unmoved if it.is_idle), None)
         return [sample] if sample and self._table.check.take_sample() else []
 
     async def _read(self, selected: list[DeviceReader]) -> tuple[list[IdPage], bool]:
-        """Returns the pages, and whether an id was not read.
+        """Returns the pages, and whether rows or ids were left out.
 
         It reads one id at a time, because a caller's session serves only one query at a time.
         """
         end = time.monotonic() + READ_TIMEOUTS_MAX * self._table.timeout_s
         pages: list[IdPage] = []
-        row_count = 0
-        for read_count, reader in enumerate(selected):
-            is_full = read_count == READ_IDS_MAX or row_count >= self._table.page_size
-            if is_full or time.monotonic() >= end:
+        hopeful_count = len(self._movable) + len(self._uncertain)
+        # Ids that turn out to be behind a gap have their own allowance, and take none of others.
+        usual, stopped = (_Allowance(READ_IDS_MAX, self._table.page_size) for _ in range(2))
+        has_rest = False
+        for at, reader in enumerate(selected):
+            if usual.is_used_up or time.monotonic() >= end:
                 return pages, True
+            page = None
             with self._recording_failure(reader.id):
                 page = await reader.read()
-                if page.rows or reader.has_moved:
-                    pages.append(IdPage(id=reader.id, **page))
-                row_count += len(page.rows)
-        return pages, False
+            allowance = stopped if page and at < hopeful_count and not reader.has_moved else usual
+            if page:
+                is_left_out = bool(page.rows) and allowance.is_used_up
+                has_rest = has_rest or page.more or is_left_out
+                if not is_left_out and (page.rows or reader.has_moved):
+                    more = page.more and reader.has_moved
+                    pages.append(IdPage({"id": reader.id, **page, "more": more}))
+                allowance.rows_left -= len(page.rows)
+            allowance.reads_left -= 1
+        return pages, has_rest
 
     @contextlib.contextmanager
     def _recording_failure(self, id: Id) -> Iterator[None]:

@@ -14,19 +14,22 @@ from .._transport.blocking_io import run
 from .batch_poll import BatchPoll, Cursors
 from .paging import Page
 from .poll import Poll
+from .position import Cursor
 from .push import Push
 from .results import SyncManyResult
 from .runtime import result_of
-from .table import WAIT_MAX_S, Cursor, Id, Table
+from .table import WAIT_MAX_S, Id, Table
 
 
 class Feed:
     """Answers "what is new since my cursor?". `Client.feed` makes it.
 
-    A cursor is that of the device's last page, and 0 or None for a new device. A sync or follow
-    fails with CursorAheadError if it is above the counter. It fails with INVALID_ARGUMENT for an
-    invalid id or cursor, inside a transaction or scope, if a callback's result breaks its rules,
-    and if over 10,000 rows share a number. Only the errors of an id or a cursor have `argument`.
+    A cursor is the `resume` or the `cursor` of the device's last page, and 0 or None for a new
+    device. A sync or follow fails with CursorAheadError if it is above the counter. It fails with
+    INVALID_ARGUMENT for an invalid id or cursor, inside a transaction or scope, if a callback's
+    result breaks its rules, and if over 10,000 rows share a number. Only the errors of an id or a
+    cursor have `argument`. It fails with PROTOCOL on a node older than 0.12.0. A row above its
+    counter fails the read with UNAVAILABLE, which a follow retries.
     """
 
     def __init__(self, table: Table) -> None:
@@ -35,7 +38,8 @@ class Feed:
     def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Returns the next page for a device that polls, without a query if nothing is new.
 
-        It waits up to `wait_s` (0 to 600) for news. Early rows end the wait only after a second.
+        It waits up to `wait_s` (0 to 600) for news. Rows behind a slow writer end the wait only
+        after a second. A page that says `more` but brings the device no further takes a second too.
         Unless the feed is `shared`, `read` runs on this thread, to its end.
 
         Raises the errors of `Client.stable` and of the callbacks, RESOURCE_EXHAUSTED if a callback

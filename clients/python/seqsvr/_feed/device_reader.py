@@ -1,18 +1,21 @@
-"""The steps of a sync or follow: learn the stable number, THEN raise the mark, and THEN read."""
+"""The steps of a sync or follow.
 
-import contextlib
+It learns the stable number and the recent numbers, THEN raises the mark, and THEN reads.
+"""
+
 import math
+import time
 from collections.abc import Awaitable
 from contextvars import Context
 from enum import Enum, auto
 from functools import partial
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 from .. import _django
+from .._answer import Answer, RecentRange
 from .._errors import (
-    ArgumentError,
     ClosedError,
-    DeadlineError,
+    CursorAheadError,
     SeqError,
     UsageError,
     checking,
@@ -22,13 +25,18 @@ from .._scope import current_scope
 from .._subscriptions import Subscriber
 from .._transport.io import T
 from .._waiting import Latch
-from .counter_check import CONFIRM_EVERY_S
+from .counter_check import row_above_error
 from .marks import Marks
-from .owners import Answer, Question
-from .paging import Groups, Page, Paging, parse_seq
+from .owners import Question
+from .paging import Page, Paging
+from .position import Cursor, parse_position
 from .reads import Read
 from .runtime import Job, Outcome, Runtime, Wait
-from .table import Cursor, Id, Table, copy_id, encode_id
+from .scan import Groups, Scan
+from .table import Id, Table, copy_id, encode_id
+
+FULL_SCAN_EVERY_S = 1
+"""How often a device that waits behind a gap in vain checks that a short result is the end."""
 
 
 class RunsOn(Enum):
@@ -49,16 +57,6 @@ class ReadMode(Enum):
     """A read runs in the context that began a follow, and must release its connection itself."""
 
 
-class Heard(Enum):
-    """What a reader has heard about its counter since its last read."""
-
-    NOTHING = auto()
-    IDLE = auto()
-    """The counter stands at the cursor, so no row is above it."""
-    HINT = auto()
-    """A row may have been committed."""
-
-
 class DeviceReader:
     """Reads one id for one device. `Poll`, `Push` or `BatchPoll` decides when it takes a step."""
 
@@ -75,28 +73,38 @@ class DeviceReader:
         self._runs_on = RunsOn.CALLER if may_block else RunsOn.RUNTIME
         self._read_mode = ReadMode.SHARED if table.shared else self._unshared_mode
         self._marks = table.marks_on(self.runtime)
-        self._subscriber = Subscriber(table.counter_of(id), self._wake)
-        table.check_spelling(id, self._subscriber.counter)
+        self._gaps = None if table.trust_settles else table.gaps.get()
+        self._counter = table.counter_of(id)
+        self._subscriber = Subscriber(self._counter, self._wake, wants_recent=True)
+        table.check_spelling(id, self._counter)
         with checking("cursor"):
-            self._start = parse_seq("a cursor", 0 if cursor is None else cursor)
-        self._paging = Paging(self._start, page_size=table.page_size, early=table.early)
+            self._position = parse_position(cursor)
+        self._start = self._position.cursor
+        self._paging = self._new_paging()
+        self._answer: Answer | None = None  # The one with the highest number.
         self._latest = self._start  # The counter's highest number, as far as this device has heard.
         self._up_to = self._start  # The stable number, or the first cursor while that is higher.
         self._safe = self._start  # How far the cursor may go: `up_to`, or a lower mark.
-        self._heard = Heard.NOTHING
+        self._has_hint = False  # A row may have been committed since the last read.
+        self._gap_due_at = math.inf  # When to read again, if a gap has stopped the last read.
+        self._scanned_at = -math.inf
         self._is_listening = False
         self._news: Latch[None] = Latch()
         self._mark_changed: Latch[None] = Latch()
         self._ended: Latch[SeqError | None] = Latch()
         self._own_error: SeqError | None = None  # It did not come from the subscription.
 
+    def _new_paging(self) -> Paging:
+        return Paging(self._position, page_size=self._table.page_size, early=self._table.early)
+
     @property
     def question(self) -> Question:
-        return self._subscriber.counter, self._start
+        return self._counter, self._start
 
     @property
     def is_idle(self) -> bool:
-        return self._heard is Heard.IDLE
+        """No row is above a cursor at which the counter stands."""
+        return self._latest == self._start
 
     @property
     def has_stable_news(self) -> bool:
@@ -113,6 +121,14 @@ class DeviceReader:
         return self._safe > self._start
 
     @property
+    def next_number(self) -> Literal["old", "recent", "missing"]:
+        """Whether the number after the first cursor is recent, and a read has missed its row."""
+        seq = self._start + 1
+        if not self._gaps or not any(it.first <= seq <= it.last for it in self._recent()):
+            return "old"
+        return "missing" if self._gaps.has_stopped(self._counter, self._start) else "recent"
+
+    @property
     def has_moved(self) -> bool:
         return self._paging.cursor > self._start
 
@@ -126,9 +142,20 @@ class DeviceReader:
         self._read_mode = self._unshared_mode  # Only the test's own connection sees its rows.
 
     def note_answer(self, answer: Answer) -> None:
-        self._up_to, self._latest = answer.up_to, answer.latest
-        self._heard = Heard.IDLE if answer.latest == self._start else Heard.NOTHING
+        self._hear(answer)
+        self._up_to, self._has_hint = answer.up_to, answer.latest > self._start
         self._subscriber.is_checked = True
+
+    def _hear(self, answer: Answer) -> None:
+        known = self._answer
+        if not known or (answer.latest, answer.arrived_at) >= (known.latest, known.arrived_at):
+            self._answer = answer
+        self._latest = max(self._latest, answer.latest, answer.up_to)
+
+    def _recent(self) -> list[RecentRange]:
+        if not self._gaps or not self._answer:
+            return []
+        return self._gaps.recent_of(self._counter, self._answer)
 
     def listen(self) -> None:
         if self.runtime.is_closed:
@@ -149,6 +176,11 @@ class DeviceReader:
     def _wait_any(self, limit_s: float, *latches: Latch[Any]) -> Awaitable[None]:
         wait = self.runtime.io.wait if self._runs_on is RunsOn.CALLER else self.runtime.wait
         return wait(self._ended, limit_s, self._table.closed, *latches)
+
+    def _wait_until_due(self, until: float) -> Awaitable[None]:
+        """Waits for news, for the next read at a gap, or until this monotonic time."""
+        left_s = min(until, self._gap_due_at) - time.monotonic()
+        return self._wait_any(left_s, self._news, self._mark_changed)
 
     def _check_running(self) -> None:
         if not self._is_running():
@@ -172,7 +204,12 @@ class DeviceReader:
 
     @property
     def _expects_early_rows(self) -> bool:
-        return self._heard is Heard.HINT and self._paging.accepts_early_rows
+        return self._has_hint and self._paging.accepts_early_rows
+
+    @property
+    def _may_move_now(self) -> bool:
+        is_pausing = time.monotonic() < self._gap_due_at < math.inf
+        return self._safe > self._paging.cursor and not is_pausing
 
     async def advance(self) -> None:
         """Learns how far the cursor may go."""
@@ -187,7 +224,8 @@ class DeviceReader:
         """It must run on the runtime's thread or loop, and only if `needs_raise`."""
         marks = cast(Marks, self._marks)
         mark, self._mark_changed = await marks.raise_to(self.id, self._key, self._up_to, wait)
-        self._safe = max(self._safe, mark)
+        if mark > self._safe:
+            self._safe, self._gap_due_at = mark, math.inf
 
     async def _take_news(self) -> None:
         self._news = Latch()
@@ -198,9 +236,12 @@ class DeviceReader:
         except BaseException:
             self._news.set(None)
             raise
-        if new:
-            self._up_to, self._heard = new.up_to, Heard.HINT
-            self._latest = max(self._latest, new.show_up_to)
+        # The answer is taken AFTER the range, so it is at least as new.
+        if not (answer := subscriptions.answer_of(subscriber)):
+            return
+        self._hear(answer)
+        if new and (new.up_to > self._up_to or self._table.early):
+            self._up_to, self._has_hint, self._gap_due_at = new.up_to, True, math.inf
 
     async def _on_runtime(self, job: Job[T]) -> T:
         """Runs a job that uses what devices share, which belongs to one thread or loop."""
@@ -214,42 +255,37 @@ class DeviceReader:
         self._runs_on = RunsOn.CALLER
         return outcome.result()
 
-    async def read(self) -> Page:
+    async def read(self, *, is_waiting: bool = False) -> Page:
+        """`is_waiting` says that the caller will read again if the page has nothing new."""
         while True:
-            groups, left_out = await self._scan()
-            if (last := next(reversed(groups), 0)) > self._latest:
-                await self._confirm(last)
+            scan = await self._scan(is_waiting=is_waiting)
+            if scan.after > self._latest:
+                await self._require_allocated(scan.after)
             self._table.check_open()
-            if page := self._paging.cut(groups, left_out, self._safe):
-                self._heard = Heard.NOTHING
-                return page
-
-    async def _scan(self) -> tuple[Groups, int]:
-        """Returns the rows for a page, and the first number whose rows may be missing, or 0.
-
-        A store may cut its answers by size, so a short one ends the page only at `safe`. A further
-        read adds no row above `safe`, which may be an edit of a collected one.
-        """
-        groups: Groups = {}
-        after, row_count, last_sizes = self._paging.cursor, 0, None
-        while result := await self._query(after):
-            sizes = {seq: len(rows) for seq, rows in result.items()}
-            if sizes == last_sizes:
-                text = f"a read of {self.id!r} above {after} repeated its rows"
-                self._table.warn(f"{text}: it must use `after`")
+            if page := self._paging.cut(scan):
                 break
-            if (first := next(iter(result))) <= after:
-                raise ArgumentError(f"read must return only rows above {after}, got {first}")
-            if groups and (unsafe := next((seq for seq in result if seq > self._safe), 0)):
-                return groups | {seq: rows for seq, rows in result.items() if seq < unsafe}, unsafe
-            groups |= result
-            after, last_sizes = next(reversed(result)), sizes
-            row_count += sum(sizes.values())
-            if row_count >= self._paging.limit:
-                return groups, after  # The limit may have split the last number.
-            if after >= self._safe:
-                break
-        return groups, 0
+        self._has_hint, self._gap_due_at = False, math.inf
+        # The numbers beyond a full page are missing only because they were not read.
+        gap = scan.gap
+        if gap and gap.first == self._paging.cursor + 1 and self._gaps and self._answer:
+            self._gap_due_at = self._gaps.note(self._counter, gap, self._answer)
+        return page
+
+    async def _scan(self, *, is_waiting: bool) -> Scan:
+        paging = self._paging
+        scan = Scan(
+            cursor=paging.cursor,
+            limit=paging.limit,
+            safe=self._safe,
+            recent=self._recent(),
+            latest=self._latest,
+        )
+        while not scan.add(await self._query(scan.after)):
+            may_skip = is_waiting and time.monotonic() - self._scanned_at < FULL_SCAN_EVERY_S
+            if may_skip and scan.gap and paging.finds_nothing_new(scan):
+                return scan
+        self._scanned_at = time.monotonic()
+        return scan
 
     async def _query(self, after: int) -> Groups:
         self._check_running()
@@ -262,12 +298,14 @@ class DeviceReader:
         start = partial(self.runtime.start, read.query, owns_connection=owns_connection)
         return await read.run(partial(self._context.run, start), self.wait)
 
-    async def _confirm(self, seq: int) -> None:
-        if self._table.check.take_confirmation():
-            job = partial(self._table.check.confirm, self.id, self._subscriber.counter, seq)
-            with contextlib.suppress(DeadlineError):  # The job still warns when it gets a thread.
-                may_block = self._runs_on is RunsOn.CALLER
-                await (job() if may_block else self.runtime.send(job, CONFIRM_EVERY_S))
+    async def _require_allocated(self, seq: int) -> None:
+        """A row may be newer than the last answer, so the owner judges it as it does a cursor."""
+        job = partial(self._table.owners.ask, self._counter, seq)
+        try:
+            answer = await (job() if self._runs_on is RunsOn.CALLER else self.runtime.send(job))
+        except CursorAheadError:
+            raise row_above_error(self.id, self._counter, seq=seq, latest=self._latest) from None
+        self._latest = max(seq, answer.latest)
 
 
 async def check_caller(runtime: Runtime, context: Context) -> bool:

@@ -1,24 +1,21 @@
 """Asks the owners of a feed's counters for their numbers."""
 
+import re
+import time
 from collections.abc import Callable, Collection
-from typing import NamedTuple
 
-from .._errors import InvalidResponse, SeqError
+from .._answer import Answer, no_recent_error, parse_answer
+from .._errors import InvalidResponse, SeqError, with_code
 from .._transport.commands import Commands, Counter, kind_of, name_of, stable_of
 from .._transport.io import Reply, text_of
 
 QUESTIONS_MAX = 1_000
 """How many counters one SEQ.STABLE may name."""
+_UNKNOWN_WORD = re.compile(r"KEY or UID must be followed by .* after .WITHRECENT.$")
+"""The reply of a node before 0.12.0."""
 
 Question = tuple[Counter, int]
 """A counter and a cursor."""
-
-
-class Answer(NamedTuple):
-    up_to: int
-    """The stable number, or the cursor if that is higher."""
-    latest: int
-    """The counter's highest number."""
 
 
 class Owners:
@@ -27,13 +24,8 @@ class Owners:
         self._check_open = check_open
 
     async def ask(self, counter: Counter, cursor: int) -> Answer:
-        """Raises the errors of `Commands.stable`."""
-        return _checked((await self._send({counter: cursor}, self._commands))[counter])
-
-    async def ask_latest(self, counter: Counter, limit_s: float) -> int:
-        """Returns the counter's highest number. Raises like `ask`."""
-        answers = await self._send({counter: 0}, self._commands.within(limit_s))
-        return _checked(answers[counter]).latest
+        """Raises the errors of `Commands.stable`, and PROTOCOL if the node is too old."""
+        return _checked((await self._send({counter: cursor}))[counter])
 
     async def ask_all(self, questions: Collection[Question]) -> dict[Question, Answer | SeqError]:
         """Asks about up to QUESTIONS_MAX valid counters, usually with one command for each kind.
@@ -50,21 +42,20 @@ class Owners:
             for counter, cursor in rest:
                 lowest[counter] = min(cursor, lowest.get(counter, cursor))
             try:
-                replies = await self._send(lowest, self._commands)
+                replies = await self._send(lowest)
             except SeqError as error:
                 replies = dict.fromkeys(lowest, error)
             for counter, cursor in rest:
                 if isinstance(reply := replies[counter], SeqError):
                     answers[counter, cursor] = reply
                 elif cursor <= max(reply.up_to, reply.latest):
-                    answers[counter, cursor] = Answer(max(cursor, reply.up_to), reply.latest)
+                    answers[counter, cursor] = reply._replace(up_to=max(cursor, reply.up_to))
         return answers
 
-    async def _send(
-        self, cursors: dict[Counter, int], commands: Commands
-    ) -> dict[Counter, Answer | SeqError]:
+    async def _send(self, cursors: dict[Counter, int]) -> dict[Counter, Answer | SeqError]:
         """Asks about counters of one kind in one command. Raises the error of the whole command."""
-        words: list[str | int] = ["SEQ.STABLE", "EARLY", kind_of(next(iter(cursors)))]
+        commands, kind = self._commands, kind_of(next(iter(cursors)))
+        words: list[str | int] = ["SEQ.STABLE", "EARLY", "WITHRECENT", kind]
         for counter, cursor in cursors.items():
             words += [name_of(counter), cursor, 0]
 
@@ -72,7 +63,13 @@ class Owners:
             self._check_open()
             return await commands.request(tuple(words), limit_s=left_s, is_resend=is_resend)
 
-        return _parse_answers(await commands.retry(attempt), cursors)
+        try:
+            rows = await commands.retry(attempt)
+        except SeqError as error:
+            if _UNKNOWN_WORD.search(str(error)):
+                raise no_recent_error() from error
+            raise
+        return _parse_answers(rows, cursors)
 
 
 def _checked(answer: Answer | SeqError) -> Answer:
@@ -86,8 +83,9 @@ def _parse_answers(rows: Reply, cursors: dict[Counter, int]) -> dict[Counter, An
 
     The exception is a counter whose owner is down. It is safe to treat it in the same way.
     """
+    now = time.monotonic()
     answers: dict[Counter, Answer | SeqError] = {
-        counter: Answer(cursor, cursor) for counter, cursor in cursors.items()
+        counter: Answer(cursor, cursor, None, now) for counter, cursor in cursors.items()
     }
     by_name = {name_of(counter): counter for counter in cursors}
     for row in rows or ():
@@ -96,7 +94,9 @@ def _parse_answers(rows: Reply, cursors: dict[Counter, int]) -> dict[Counter, An
             raise InvalidResponse(f"unexpected row in the reply to SEQ.STABLE: {row!r:.200}")
         try:
             up_to = stable_of([row], cursors[counter])
-            answers[counter] = Answer(up_to, int(row[2]))
+            if isinstance(ranges := row[4], Exception):
+                raise with_code(ranges)
+            answers[counter] = parse_answer(up_to, int(row[2]), ranges)
         except SeqError as error:
             answers[counter] = error
     return answers

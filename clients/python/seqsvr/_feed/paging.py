@@ -1,28 +1,20 @@
 """Turns the results of one device's reads into pages."""
 
-import numbers
-import re
-from collections.abc import Callable
-from decimal import Decimal
 from typing import Any, cast
 
 from .._errors import ArgumentError
-from .._subscriptions import SEQ_MAX
+from .position import SENT_ROWS_MAX, Position, resume_of
+from .scan import Row, Scan
 
 ROWS_PER_NUMBER_MAX = 10_000
 """A page cannot end between the rows of one number, so a read fails above this limit."""
 EARLY_ROWS_MAX = 2_000
-"""How many rows above its cursor a device receives. Further rows wait for the cursor."""
+"""How many rows above the stable number a device receives. Further rows wait for it."""
 LIMIT_GROWTH = 4
-_DIGITS = re.compile("[0-9]{1,19}")
-
-Row = Any
-Groups = dict[int, list[Row]]
-"""Rows by number, in order. Devices may share the lists, so none is ever changed."""
 
 
 class Page(dict[str, Any]):
-    """What a device receives. It is also a dict of its three fields, ready for a JSON encoder."""
+    """What a device receives. It is also a dict of its four fields, ready for a JSON encoder."""
 
     @property
     def rows(self) -> list[Row]:
@@ -31,100 +23,111 @@ class Page(dict[str, Any]):
 
     @property
     def cursor(self) -> str:
-        """A decimal string, to save together with the rows and pass to the next call."""
+        """The device has all rows up to this number. A decimal string, which calls accept too."""
         return cast(str, self["cursor"])
 
     @property
+    def resume(self) -> str:
+        """What to save together with the rows, and pass to the next call.
+
+        It holds the cursor and the device's early rows, so that a poll does not repeat them. It is
+        opaque, and safe in a URL. For a test double that lacks it, it is the cursor.
+        """
+        return cast(str, self.get("resume") or self.cursor)
+
+    @property
     def more(self) -> bool:
-        """Whether the device should ask again immediately."""
+        """Whether rows were left out, so the device should ask again immediately."""
         return cast(bool, self["more"])
 
 
 class Paging:
-    def __init__(self, cursor: int, *, page_size: int, early: bool) -> None:
-        self.cursor = cursor
-        self.limit = page_size + 1  # The extra row shows whether the last number is complete.
+    def __init__(self, position: Position, *, page_size: int, early: bool) -> None:
+        self.cursor = position.cursor
         self.has_rest = False  # The last page has left out rows that the device may receive now.
         self._page_size = page_size
         self._early = early
-        self._sent: list[int] = []  # The number of each early row that the device has received.
+        # The numbers above the cursor that the device has received, with the count of their rows.
+        self._sent = dict.fromkeys(position.early, 1)
+        self._sent_count = len(self._sent)
+        self._unstable_count = 0  # Those rows that were above the stable number at the last read.
+        # The extra row shows whether the last number of a full page is complete.
+        self._room = page_size + 1
+
+    @property
+    def limit(self) -> int:
+        return self._sent_count + self._room
 
     @property
     def accepts_early_rows(self) -> bool:
-        return self._early and len(self._sent) < EARLY_ROWS_MAX
+        """Whether the device may receive a further row above the stable number."""
+        return self._accepts(is_stable=False)
 
-    def cut(self, groups: Groups, left_out: int, safe: int) -> Page | None:
-        """Moves the cursor up to `safe`, which must have been known BEFORE the read began.
+    def finds_nothing_new(self, scan: Scan) -> bool:
+        """Tells whether a scan has only rows that the device has, and cannot move its cursor."""
+        return scan.passed == self.cursor and scan.groups.keys() <= self._sent.keys()
 
-        `left_out` is the first number whose rows may be missing, or 0 at the end of the table.
-        Returns None if the read must be repeated with the new limit.
-        """
-        groups.pop(left_out, None)
-        rows: list[Row] = []
-        sent = set(self._sent)
-        for seq, added in groups.items():
-            is_early = seq > safe
-            if is_early and seq in sent:
-                continue
-            is_full = rows and len(rows) + len(added) > self._page_size
-            if is_full or (is_early and not self.accepts_early_rows):
-                left_out = seq
-                break
-            rows += added
-            if is_early:
-                self._sent += [seq] * len(added)
-        if not rows and left_out and self._grow(left_out, safe):
+    def page_of(self, rows: list[Row], *, more: bool) -> Page:
+        resume = resume_of(self.cursor, sorted(self._sent))
+        return Page(rows=rows, cursor=str(self.cursor), resume=resume, more=more)
+
+    def cut(self, scan: Scan) -> Page | None:
+        """Makes a page from a complete scan. Returns None if that needs a higher limit."""
+        passed, safe = scan.passed, scan.safe
+        # A resume says which numbers the device has, but not how many rows share them.
+        for seq in self._sent.keys() & scan.groups.keys():
+            self._sent[seq] = max(self._sent[seq], len(scan.groups[seq]))
+        self._recount(safe)
+        rows, left_out = self._take_rows(scan, passed)
+        is_cut_short = 0 < left_out <= passed
+        accepts_rest = is_cut_short or (left_out > 0 and self._accepts(is_stable=left_out <= safe))
+        if not rows and accepts_rest and (self.limit > scan.limit or self._grow(left_out, passed)):
             return None
         after = self.cursor
-        self.cursor = min(left_out - 1, safe) if left_out else safe
-        self._sent = [seq for seq in self._sent if seq > self.cursor]
-        self.limit = len(self._sent) + self._page_size + 1
-        has_moved = self.cursor > after
-        is_rest_due = left_out > 0 and (left_out <= safe or self.accepts_early_rows)
-        self.has_rest = is_rest_due and (has_moved or bool(rows))
-        return Page(rows=rows, cursor=str(self.cursor), more=is_rest_due and has_moved)
+        self.cursor = left_out - 1 if is_cut_short else passed
+        self._sent = {seq: count for seq, count in self._sent.items() if seq > self.cursor}
+        self._recount(safe)
+        self._room = self._page_size + 1
+        more = is_cut_short or (left_out > 0 and self._early)
+        self.has_rest = more and (self.cursor > after or (accepts_rest and bool(rows)))
+        return self.page_of(rows, more=more)
 
-    def _grow(self, seq: int, safe: int) -> bool:
+    def _take_rows(self, scan: Scan, passed: int) -> tuple[list[Row], int]:
+        """Returns the rows of the page, and the first number that it leaves out, or 0."""
+        rows: list[Row] = []
+        for seq, added in scan.groups.items():
+            if seq == scan.left_out:
+                break
+            is_early = seq > passed
+            if is_early and seq in self._sent:
+                continue
+            is_full = rows and len(rows) + len(added) > self._page_size
+            if is_full or (is_early and not self._accepts(is_stable=seq <= scan.safe)):
+                return rows, seq
+            rows += added
+            if is_early:
+                self._sent[seq] = len(added)
+                self._sent_count += len(added)
+                self._unstable_count += len(added) if seq > scan.safe else 0
+        return rows, scan.left_out
+
+    def _accepts(self, *, is_stable: bool) -> bool:
+        """Rows that wait only for a recent gap do not count towards EARLY_ROWS_MAX."""
+        has_room = is_stable or self._unstable_count < EARLY_ROWS_MAX
+        return self._early and self._sent_count < SENT_ROWS_MAX and has_room
+
+    def _recount(self, safe: int) -> None:
+        self._sent_count = sum(self._sent.values())
+        self._unstable_count = sum(count for seq, count in self._sent.items() if seq > safe)
+
+    def _grow(self, seq: int, passed: int) -> bool:
         """Makes room for all rows of `seq`. Returns False if they must wait for the cursor."""
-        if seq > safe and (not self.accepts_early_rows or self.limit > EARLY_ROWS_MAX):
+        if seq > passed and self._room > EARLY_ROWS_MAX:
             return False
-        if self.limit > ROWS_PER_NUMBER_MAX:
+        if self._room > ROWS_PER_NUMBER_MAX:
             raise ArgumentError(
                 f"at most {ROWS_PER_NUMBER_MAX} rows may share a number, but more have the number "
                 f"{seq}: give them new numbers, 500 rows at a time"
             )
-        self.limit = min(self.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1)
+        self._room = min(self._room * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1)
         return True
-
-
-def group(rows: list[Row], get_seq: Callable[[Row], object]) -> Groups:
-    """Checks the numbers and the order of a read's rows."""
-    groups: Groups = {}
-    last = 0
-    for row in rows:
-        seq = parse_seq("a row's seq", get_seq(row), ": convert it with the feed's option seq")
-        if seq < last:
-            raise ArgumentError(f"read must order its rows by number, got {seq} after {last}")
-        groups.setdefault(seq, []).append(row)
-        last = seq
-    return groups
-
-
-def seq_of(row: Row) -> object:
-    try:
-        return row.seq if hasattr(row, "seq") else row["seq"]
-    except (LookupError, TypeError) as error:
-        rule = "a row must have a field seq unless the feed has a seq function"
-        raise ArgumentError(f"{rule}, got {type(row)}") from error
-
-
-def parse_seq(name: str, value: object, advice: str = "") -> int:
-    text = str(value) if isinstance(value, str) else ""
-    if isinstance(value, Decimal) and value.is_finite() and 0 <= value <= SEQ_MAX:
-        text = str(int(value)) if value == int(value) else ""
-    elif isinstance(value, numbers.Integral) and not isinstance(value, bool):
-        text = str(int(value))
-    if not _DIGITS.fullmatch(text) or int(text) > SEQ_MAX:
-        got = f"{value!r:.80}" + (advice and f" of type {type(value).__name__}{advice}")
-        raise ArgumentError(f"{name} must be a whole number in [0, {SEQ_MAX}], got {got}")
-    return int(text)

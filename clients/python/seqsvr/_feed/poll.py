@@ -9,7 +9,7 @@ from .paging import Page
 from .table import check_seconds
 
 HOLD_BACK_S = 1
-"""A waiting sync holds an unmoved cursor back, because the device would ask again immediately."""
+"""A sync holds an unmoved cursor back, because the device would ask again immediately."""
 
 
 class Poll(DeviceReader):
@@ -21,7 +21,11 @@ class Poll(DeviceReader):
         with checking("id"):
             self.note_answer(await self._table.owners.ask(*self.question))
         try:
-            return await self._read_or_wait(started_at, wait_s)
+            page = await self._read_or_wait(started_at, wait_s)
+            if page.more and not self._is_progress(page):
+                await self._wait_any(max(0, started_at + HOLD_BACK_S - time.monotonic()))
+                self._check_running()
+            return page
         finally:
             if self._is_listening:
                 self.end()
@@ -31,19 +35,26 @@ class Poll(DeviceReader):
             self._check_running()
             await self.advance()
             waited_s = time.monotonic() - started_at
-            if self.can_move or waited_s >= wait_s:
+            if waited_s >= wait_s:
                 # A new device reads anyway, in case its rows are above the counter.
                 if self._start > 0 and self.is_idle and not self._table.check.take_sample():
-                    return Page(rows=[], cursor=str(self._start), more=False)
+                    return self._paging.page_of([], more=False)
                 return await self.read()
+            is_held_back = waited_s < HOLD_BACK_S
+            if self._may_move_now or (not is_held_back and self._expects_early_rows):
+                page = await self.read(is_waiting=True)
+                if self._is_progress(page) or (page.rows and not is_held_back):
+                    return page
+                if page.rows:  # The device does not get this page.
+                    self._paging, self._has_hint = self._new_paging(), True
             self.listen()
             if self._read_mode is ReadMode.SHARED and self._runs_on is RunsOn.CALLER:
                 # A message would wake the callers' threads one by one, each for a read of its own.
                 return await self._on_runtime(partial(self._read_or_wait, started_at, wait_s))
-            if waited_s >= HOLD_BACK_S and self._expects_early_rows:
-                page = await self.read()
-                if page.rows:
-                    return page
             until_s = min(HOLD_BACK_S, wait_s) if self._expects_early_rows else wait_s
-            left_s = started_at + until_s - time.monotonic()
-            await self._wait_any(left_s, self._news, self._mark_changed)
+            await self._wait_until_due(started_at + until_s)
+
+    def _is_progress(self, page: Page) -> bool:
+        """Tells whether the device would then ask for something else. It may ignore `resume`."""
+        resume = self._position.resume
+        return self.has_moved or (resume is not None and bool(page.rows) and page.resume != resume)

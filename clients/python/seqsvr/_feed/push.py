@@ -6,7 +6,7 @@ import time
 
 from .._errors import SeqError
 from .counter_check import FOLLOW_IDLE_AFTER_S, SAMPLE_EVERY_S
-from .device_reader import DeviceReader, Heard, ReadMode
+from .device_reader import DeviceReader, ReadMode
 from .paging import Page
 
 BACKOFF_MIN_S = 0.2
@@ -18,6 +18,7 @@ class Push(DeviceReader):
     _backoff_s: float = BACKOFF_MIN_S
     _retry_at = 0.0
     _sample_at: float | None = None
+    _owes_sample = False
 
     async def next(self) -> Page | None:
         """Returns the next page, or None once the follow has ended. It may be cancelled."""
@@ -26,35 +27,35 @@ class Push(DeviceReader):
             try:
                 await self.advance()
                 after = paging.cursor
-                is_sample, sample_in_s = self._offer_sample()
-                if self._safe > after or self._expects_early_rows or paging.has_rest or is_sample:
-                    page = await self.read()
-                    self._backoff_s = BACKOFF_MIN_S
+                sample_at = self._offer_sample()
+                has_news = self._may_move_now or self._expects_early_rows
+                if has_news or paging.has_rest or self._owes_sample:
+                    page = await self.read(is_waiting=True)
+                    self._backoff_s, self._owes_sample = BACKOFF_MIN_S, False
                     if page.rows or paging.cursor > after:
                         return page
                 else:
-                    await self._wait_any(sample_in_s, self._news, self._mark_changed)
+                    await self._wait_until_due(sample_at)
             except Exception as error:
                 await self.fail(error)
         if self._ended.value:
             raise self._ended.value
         return None
 
-    def _offer_sample(self) -> tuple[bool, float]:
-        """Returns whether to read now as the feed's sample, and the time until the next offer.
+    def _offer_sample(self) -> float:
+        """Offers to read as the feed's sample. Returns the monotonic time of the next offer.
 
         A follow competes for the samples until it gets one, or has news and so reads anyway.
         """
         now = time.monotonic()
         if self._sample_at is None:
             self._sample_at = now + FOLLOW_IDLE_AFTER_S
-        is_sample = False
-        if self._heard is Heard.HINT:
+        if self._has_hint:
             self._sample_at = math.inf
         elif now >= self._sample_at:
-            is_sample = self._table.check.take_sample()
-            self._sample_at = math.inf if is_sample else now + SAMPLE_EVERY_S
-        return is_sample, self._sample_at - now
+            self._owes_sample = self._table.check.take_sample()
+            self._sample_at = math.inf if self._owes_sample else now + SAMPLE_EVERY_S
+        return self._sample_at
 
     async def is_ready(self) -> bool:
         """Waits for the end of a backoff. Returns False once the follow has ended."""
@@ -64,7 +65,7 @@ class Push(DeviceReader):
 
     async def fail(self, error: Exception) -> None:
         """Begins a backoff, or ends the follow if a retry cannot help."""
-        if isinstance(error, SeqError) and error.code == "INVALID_ARGUMENT":
+        if isinstance(error, SeqError) and error.code in ("INVALID_ARGUMENT", "PROTOCOL"):
             self.end(error)
         if self._is_running():
             self._retry_at = time.monotonic() + self._backoff_s * random.uniform(0.5, 1)

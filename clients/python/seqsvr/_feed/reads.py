@@ -13,8 +13,8 @@ from .. import _flask, _sqlalchemy
 from .._callbacks import is_cassandra_future
 from .._errors import AbortedError, ArgumentError
 from .._waiting import Latch
-from .paging import Groups, group, seq_of
 from .runtime import Future, Outcome, Runtime, Wait, result_of, timeout_text
+from .scan import Groups, group, seq_of
 from .table import Id, Table
 
 OPEN_SESSION = (

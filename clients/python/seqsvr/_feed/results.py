@@ -10,7 +10,7 @@ GivenId = Any
 
 
 class IdPage(Page):
-    """The page of one id."""
+    """The page of one id. Its `more` is true only if its cursor has moved."""
 
     @property
     def id(self) -> GivenId:
@@ -65,3 +65,8 @@ class SyncManyResult(dict[str, Any]):
     def more(self) -> bool:
         """Whether the device should save the pages, and ask again immediately with all its ids."""
         return cast(bool, self["more"])
+
+    @property
+    def partial(self) -> bool:
+        """Whether rows or ids were left out, even if asking again now would bring nothing new."""
+        return cast(bool, self.get("partial", self.more))

@@ -58,8 +58,8 @@ class Runtime(ABC):
         """Starts a shared read from spawned work, in a task or thread that runs nothing else."""
         return self.start(job, owns_connection=True)
 
-    async def send(self, job: Job[T], limit_s: float = math.inf) -> T:
-        """Runs a job that sends commands, from spawned work. `limit_s` covers a busy pool."""
+    async def send(self, job: Job[T]) -> T:
+        """Runs a job that sends commands, from spawned work."""
         return await job()
 
     def close(self) -> None:
@@ -123,9 +123,9 @@ class ThreadRuntime(Runtime):
     def start_shared(self, job: Job[object]) -> Future:
         return self._queries.submit(lambda: call_on_new_thread(lambda: run(job())))
 
-    async def send(self, job: Job[T], limit_s: float = math.inf) -> T:
+    async def send(self, job: Job[T]) -> T:
         future = self._commands.submit(lambda: run(job()))
-        return cast(T, await result_of("a command", future, self.wait, limit_s))
+        return cast(T, await result_of("a command", future, self.wait))
 
 
 class Outcome(Latch[T]):

@@ -18,11 +18,13 @@ from .._transport.io import PerProcess
 from .._waiting import Latch
 from .callback_queue import CallbackQueue
 from .counter_check import CounterCheck
+from .gaps import Gaps
 from .marks import Marks
 from .owners import Owners
-from .paging import ROWS_PER_NUMBER_MAX, Groups, Row
+from .paging import ROWS_PER_NUMBER_MAX
 from .raises import Raises
 from .runtime import Outcome, Runtime, result_of
+from .scan import Groups, Row
 
 DEFAULT_PAGE_SIZE = 500
 DEFAULT_CONCURRENCY = 8
@@ -34,7 +36,6 @@ WARN_EVERY_S = 1
 _UUID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.I)
 
 Id = str | int | bytes | UUID
-Cursor = str | int | None
 
 
 @dataclass(eq=False, kw_only=True)
@@ -49,6 +50,7 @@ class Table:
     page_size: int
     early: bool
     shared: bool
+    trust_settles: bool
     concurrency: int
     timeout_s: float
     on_error: Callable[[Exception, Any], object] | None
@@ -63,14 +65,15 @@ class Table:
             if type(value := getattr(self, name)) is not int or not 1 <= value <= most:
                 raise ArgumentError(f"{name} must be an integer in [1, {most}], got {value!r}")
         check_seconds("timeout_s", self.timeout_s, least=0.001)
-        for name in "early", "shared":
+        for name in "early", "shared", "trust_settles":
             if not isinstance(value := getattr(self, name), bool):
                 raise ArgumentError(f"{name} must be True or False, got {value!r}")
         if self.shared:
             _sqlalchemy.listen()
         self.closed: Latch[None] = Latch()
         self.owners = Owners(self.commands, self.check_open)
-        self.check = CounterCheck(self.owners)
+        self.check = CounterCheck()
+        self.gaps = PerProcess(Gaps)
         self.reads = PerProcess(lambda: CallbackQueue(self.concurrency, self.timeout_s))
         self.waiting_reads: dict[object, Outcome[Groups]] = {}  # Only shared ones.
         self._marks: dict[Runtime, Marks] = {}
