@@ -11,7 +11,7 @@ import redis.asyncio
 from redis import Redis
 
 from ._callbacks import check_callback
-from ._errors import UsageError, or_valkey
+from ._errors import LateCommitError, UsageError, or_valkey
 from ._feed.blocking import Feed
 from ._feed.runtime import ThreadRuntime
 from ._feed.table import DEFAULT_CALLBACK_TIMEOUT_S, DEFAULT_CONCURRENCY, DEFAULT_PAGE_SIZE, Table
@@ -24,7 +24,7 @@ from ._transport.failover import Failover
 from ._transport.guard import Guard
 from ._transport.io import PerProcess, T
 from ._visibility import IsVisible, VisibilityCheck
-from ._writer import BaseReservation, Write, reserve
+from ._writer import BaseReservation, Write, reserve, unwrap_result
 
 
 class Client:
@@ -46,6 +46,9 @@ class Client:
     `is_visible(counter, seq)` tests your code in development. It runs in another thread before each
     settle, and tells within 2 s whether ANOTHER connection sees that number or a higher one.
     Otherwise the write, its scope or its Django transaction raises NotVisibleError.
+
+    Writes, reserves and feeds raise INVALID_ARGUMENT for a key that contains a UUID with capitals,
+    because each spelling is another counter. Set `allow_capital_uuids` if all use one spelling.
     """
 
     def __init__(
@@ -56,6 +59,7 @@ class Client:
         cluster: str | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         is_visible: IsVisible | None = None,
+        allow_capital_uuids: bool = False,
     ) -> None:
         if issubclass(type(connection), or_valkey(redis.asyncio.Redis)):
             raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
@@ -72,7 +76,9 @@ class Client:
         self._failover = None
         if nodes is not None:
             self._failover = Failover(nodes, guard, lambda node: BlockingIo(get_redis, guard, node))
-        self._commands = commands = Commands(self._io, guard, timeout_s, self._failover)
+        self._commands = commands = Commands(
+            self._io, guard, timeout_s, self._failover, allow_capital_uuids=allow_capital_uuids
+        )
         self._limiter = PerProcess(Limiter)
         self._runtime = PerProcess(lambda: ThreadRuntime(commands))
         self._check = None
@@ -109,6 +115,7 @@ class Client:
         *,
         scope: BaseScope | None = None,
         independent: bool = False,
+        repeatable: bool = False,
         timeout_s: float | None = None,
     ) -> int:
         """Does `write_many` for one counter."""
@@ -117,7 +124,13 @@ class Client:
         options: dict[str, Any] = {} if scope is None else {"scope": scope}
         if independent or timeout_s is not None:
             options |= {"independent": independent, "timeout_s": timeout_s}
-        return self.write_many([counter], lambda seqs: store(seqs[0]), **options)[0]
+        if repeatable is not False:
+            options["repeatable"] = repeatable
+        try:
+            return self.write_many([counter], lambda seqs: store(seqs[0]), **options)[0]
+        except LateCommitError as error:
+            unwrap_result(error, counter)
+            raise
 
     def write_many(
         self,
@@ -126,14 +139,16 @@ class Client:
         *,
         scope: BaseScope | None = None,
         independent: bool = False,
+        repeatable: bool = False,
         timeout_s: float | None = None,
     ) -> list[int]:
         """Numbers a record for 1 to 1,000 keys, or as many uids, so that no reader misses it.
 
-        `store` gets a number for each counter, and must return only after its commit. If it was
-        late, it runs again with higher numbers, so it must upsert by the record's id and KEEP THE
-        HIGHER NUMBER. `RolledBack` frees the numbers. After any other error of this call, the
-        record may exist without reaching readers: write it again.
+        `store` runs once with a number for each counter, and should return after its commit. If
+        that was late, the call raises LateCommitError. With `repeatable`, `store` runs again with
+        higher numbers instead, so it must upsert by the record's id and KEEP THE HIGHER NUMBER.
+        `RolledBack` frees the numbers. After any other error of this call, the record may exist
+        without reaching readers: write it again.
 
         In `transaction` or a scope, `store` runs once and does not commit, and a late one raises
         LateError. `scope` overrides the inherited one. Inside a Django transaction, the numbers are
@@ -146,7 +161,14 @@ class Client:
         check_callback("store", store)
         commands, limiter = self._commands.within(timeout_s), self._limiter.get()
         write = Write(
-            commands, limiter, self._check, counters, store, scope=scope, independent=independent
+            commands,
+            limiter,
+            self._check,
+            counters,
+            store,
+            scope=scope,
+            independent=independent,
+            repeatable=repeatable,
         )
         return run(write.run())
 

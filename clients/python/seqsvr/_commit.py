@@ -40,10 +40,14 @@ async def end_all(
             log.warning("the settle of %s failed: %s", ticket.names, failure)
         is_overdue = ticket.was_refused or time.monotonic() >= end
     if late:
-        text = f"the transaction committed, but the record of {late} was late"
-        error = LateCommitError(f"{text}: renumber it, and do not repeat the transaction")
-        error.late, error.result = late, result
-        raise error
+        raise late_commit_error("transaction", late, result)
+
+
+def late_commit_error(what: str, late: Sequence[Number], result: object) -> LateCommitError:
+    text = f"the {what} committed, but the record of {late} was late"
+    error = LateCommitError(f"{text}: renumber it, and do not repeat the {what}")
+    error.late, error.result = late, result
+    return error
 
 
 def end_after_django(tickets: Sequence[Ticket], result: object = None) -> None:

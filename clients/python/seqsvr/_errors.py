@@ -57,12 +57,12 @@ class ExpiredError(LateError):
 
 
 class LateCommitError(LateError):
-    """The transaction has committed, so do NOT repeat it. Give its late records new numbers."""
+    """The write or transaction has committed, so do NOT repeat it. Renumber its late records."""
 
     late: Sequence[tuple[str | int, int]] = ()
     """The counter and the number of each late record."""
     result: Any = None
-    """What the function given to `scope` returned."""
+    """The number or numbers of the write, or what the function given to `scope` returned."""
 
 
 class NotVisibleError(SeqError):

@@ -25,11 +25,13 @@ UNORDERED_PREFIX = "unordered-"
 _LASTS_MS = re.compile(r"[\w-]+\.(\d+):")
 
 
-def names_of(counters: Sequence[Counter]) -> tuple[str, list[str]]:
+def names_of(commands: Commands, counters: Sequence[Counter]) -> tuple[str, list[str]]:
     """Returns the kind and the names of a record's counters."""
     kinds = {kind_of(counter) for counter in counters}
     if len(kinds) != 1 or isinstance(counters, str):
         raise ArgumentError(f"a write must have a list of only keys or only uids, got {counters!r}")
+    for counter in counters:
+        commands.check_spelling(counter)
     return kinds.pop(), [name_of(counter) for counter in counters]
 
 
@@ -49,7 +51,8 @@ class Ticket:
         self._begin()
 
     def _begin(self) -> None:
-        # The id gives a resend the same numbers.
+        # The id gives a resend the same numbers. It comes from the system, so that copies of a
+        # process never share one.
         own_id = UNORDERED_PREFIX + secrets.token_urlsafe(16)
         self._words: Words = ("ID", own_id, self._kind, *self.names)
         self._steady, self._wall = time.monotonic(), time.time()
@@ -77,7 +80,7 @@ class Ticket:
             may_wait = isinstance(error, SeqError) and not isinstance(error, WrongClusterError)
             if may_wait and end - time.monotonic() > ABANDON_MAX_S:
                 await io.shield(self._abandon())
-            elif not isinstance(error, GeneratorExit | UnicodeError):
+            elif not isinstance(error, GeneratorExit):
                 try:
                     io.spawn(self._abandon())
                 except RuntimeError as refusal:

@@ -1,4 +1,4 @@
-"""Writes a record: reserves its numbers, stores it, settles, and repeats that if it was late."""
+"""Writes a record: reserves its numbers, stores it, and settles."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -8,12 +8,20 @@ from dataclasses import dataclass
 from . import _django
 from ._attempt import WatchedWrite
 from ._callbacks import finish
-from ._commit import end_after_django
-from ._errors import AbortedError, ArgumentError, ExpiredError, LateError, RolledBack
+from ._commit import end_after_django, late_commit_error
+from ._errors import (
+    AbortedError,
+    ArgumentError,
+    ExpiredError,
+    LateCommitError,
+    LateError,
+    RolledBack,
+    SeqError,
+)
 from ._limiter import NEW_WAIT_MAX_S, REPEAT_WAIT_MAX_S, Limiter, Round
 from ._scope import BaseScope, current_scope, scope_of
 from ._ticket import Ticket, names_of
-from ._transport.commands import Commands, Counter
+from ._transport.commands import Commands, Counter, plain
 from ._visibility import VisibilityCheck
 
 ROUNDS_MAX = 5
@@ -42,16 +50,20 @@ class Write:
         *,
         scope: BaseScope | None,
         independent: bool,
+        repeatable: bool,
     ) -> None:
+        if not isinstance(repeatable, bool):
+            raise ArgumentError(f"repeatable must be True or False, got {repeatable!r}")
         self._commands = commands
         self._io = commands.io
         self._limiter = limiter
-        self._kind, self._names = names_of(counters)
+        self._kind, self._names = names_of(commands, counters)
         self._counters = counters
         self._check = check
         self._scope = scope_of(scope, independent=independent)
         self._store = store
         self._independent = independent
+        self._repeatable = repeatable
         self._seqs: dict[str, int] = {}
 
     async def run(self) -> list[int]:
@@ -62,13 +74,33 @@ class Write:
                 finally:
                     watched.ticket = None  # A signal in __exit__ must not delay the rollback.
         await self._commands.migrate(self._counters)
-        late = await self._round(self._names, is_repeat=False)
+        ticket = await self._round(self._names, is_repeat=False)
+        return await (self._settle_or_repeat if self._repeatable else self._settle_once)(ticket)
+
+    async def _settle_once(self, ticket: Ticket) -> list[int]:
+        seqs = list(ticket.seqs)
+        try:
+            late = await _settle(ticket, independent=self._independent)
+        except SeqError as error:
+            if not error.retryable:
+                raise
+            # No owner has answered, and the writer's own clocks say that the record was late.
+            raise late_commit_error("write", ticket.numbers(), seqs) from error
+        if not late:
+            return seqs
+        if not self._independent and await self._io.in_django_thread(_django.is_in_transaction):
+            raise LateError(f"the store of {late} was late: roll the transaction back")
+        raise late_commit_error("write", ticket.numbers(late), seqs)
+
+    async def _settle_or_repeat(self, ticket: Ticket) -> list[int]:
+        late = await _settle(ticket, independent=self._independent)
         for _ in range(ROUNDS_MAX - 1):
             if not late:
                 break
             self._commands.delays.note_late_record(late[0])
             try:
-                late = await self._round(late, is_repeat=True)
+                ticket = await self._round(late, is_repeat=True)
+                late = await _settle(ticket, independent=self._independent)
             except Exception as error:
                 # RolledBack would deny the commit of the first round.
                 raise LateError(f"the record of {late} was late, and then failed") from error
@@ -102,8 +134,8 @@ class Write:
         scope._hold(ticket)
         return list(ticket.seqs)
 
-    async def _round(self, names: list[str], *, is_repeat: bool) -> list[str]:
-        """Returns the names that were late."""
+    async def _round(self, names: list[str], *, is_repeat: bool) -> Ticket:
+        """Reserves and stores. The caller must settle the ticket."""
         commands, permit, outcome = self._commands, None, Round()
         if self._limiter.is_limiting and not await self._is_nested():
             end = time.monotonic() + commands.timeout_s
@@ -125,7 +157,7 @@ class Write:
             # After any other error the record may still be committed, so the ticket must expire.
             await self._io.shield(ticket.cancel())
             raise
-        return await _settle(ticket, independent=self._independent)
+        return ticket
 
     async def _is_nested(self) -> bool:
         """A nested write must never wait, because it may hold locks that the others need."""
@@ -189,10 +221,18 @@ class BaseReservation:
             await self._ticket.commands.io.shield(self._ticket.cancel())
 
 
+def unwrap_result(error: LateCommitError, counter: Counter) -> None:
+    """Gives the error of a `write` its one number, unless the error came from its `store`."""
+    if len(error.late) == 1:
+        late_counter, seq = error.late[0]
+        if late_counter == plain(counter) and error.result == [seq]:
+            error.result = seq
+
+
 async def reserve(
     commands: Commands, counters: Sequence[Counter], check: VisibilityCheck | None
 ) -> Ticket:
-    ticket = Ticket(commands, *names_of(counters), check)
+    ticket = Ticket(commands, *names_of(commands, counters), check)
     await commands.migrate(counters)
     await ticket.reserve()
     return ticket

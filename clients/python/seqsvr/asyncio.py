@@ -12,7 +12,7 @@ from typing import Any, Generic, cast, overload
 import redis.asyncio
 
 from ._callbacks import check_callback
-from ._errors import SeqError, UsageError, or_valkey
+from ._errors import LateCommitError, SeqError, UsageError, or_valkey
 from ._feed.batch_poll import BatchPoll, Cursors
 from ._feed.paging import Page
 from ._feed.poll import Poll
@@ -37,7 +37,7 @@ from ._transport.failover import Failover
 from ._transport.guard import Guard
 from ._transport.io import PerProcess, T, Work
 from ._visibility import IsVisible, VisibilityCheck
-from ._writer import BaseReservation, Write, reserve
+from ._writer import BaseReservation, Write, reserve, unwrap_result
 
 __all__ = ["Client", "Feed", "Follow", "Reader", "Reservation", "Scope", "Transaction"]
 
@@ -57,6 +57,7 @@ class Client:
         cluster: str | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         is_visible: IsVisible | None = None,
+        allow_capital_uuids: bool = False,
     ) -> None:
         pool = getattr(connection, "connection_pool", None)
         if not isinstance(pool, or_valkey(redis.asyncio.ConnectionPool)):
@@ -66,7 +67,9 @@ class Client:
         self._failover = None
         if nodes is not None:
             self._failover = Failover(nodes, guard, lambda target: AsyncIo(pool, guard, target))
-        self._commands = Commands(self._io, guard, timeout_s, self._failover)
+        self._commands = Commands(
+            self._io, guard, timeout_s, self._failover, allow_capital_uuids=allow_capital_uuids
+        )
         self._limiter = PerProcess(Limiter)
         self._check = None
         if is_visible is not None:
@@ -101,6 +104,7 @@ class Client:
         *,
         scope: BaseScope | None = None,
         independent: bool = False,
+        repeatable: bool = False,
         timeout_s: float | None = None,
     ) -> int:
         """Does `write_many` for one counter."""
@@ -108,7 +112,13 @@ class Client:
         options: dict[str, Any] = {"independent": independent, "timeout_s": timeout_s}
         if scope is not None:  # A subclass may override write_many without this option.
             options["scope"] = scope
-        (seq,) = await self.write_many([counter], lambda seqs: store(seqs[0]), **options)
+        if repeatable is not False:
+            options["repeatable"] = repeatable
+        try:
+            (seq,) = await self.write_many([counter], lambda seqs: store(seqs[0]), **options)
+        except LateCommitError as error:
+            unwrap_result(error, counter)
+            raise
         return seq
 
     async def write_many(
@@ -118,6 +128,7 @@ class Client:
         *,
         scope: BaseScope | None = None,
         independent: bool = False,
+        repeatable: bool = False,
         timeout_s: float | None = None,
     ) -> list[int]:
         """Does `seqsvr.Client.write_many`, and awaits `store` in the caller's task.
@@ -129,7 +140,14 @@ class Client:
         check_callback("store", store, can_await=True)
         commands, limiter = self._commands.within(timeout_s), self._limiter.get()
         write = Write(
-            commands, limiter, self._check, counters, store, scope=scope, independent=independent
+            commands,
+            limiter,
+            self._check,
+            counters,
+            store,
+            scope=scope,
+            independent=independent,
+            repeatable=repeatable,
         )
         return await write.run()
 

@@ -76,7 +76,8 @@ class DeviceReader:
         self._gaps = None if table.trust_settles else table.gaps.get()
         self._counter = table.counter_of(id)
         self._subscriber = Subscriber(self._counter, self._wake, wants_recent=True)
-        table.check_spelling(id, self._counter)
+        with checking("id"):
+            table.commands.check_spelling(self._counter)
         with checking("cursor"):
             self._position = parse_position(cursor)
         self._start = self._position.cursor

@@ -2,7 +2,6 @@
 
 import json
 import math
-import re
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -33,7 +32,6 @@ CONCURRENCY_MAX = 1_000
 WAIT_MAX_S = 600
 WARN_EVERY_S = 1
 """One outage can fail thousands of devices, so a feed warns at most this often."""
-_UUID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.I)
 
 Id = str | int | bytes | UUID
 
@@ -91,18 +89,6 @@ class Table:
             rule = "a counter must be a str or an int, so the feed needs a counter function"
             raise ArgumentError(f"{rule} that returns one, got {given!r:.80}")
         return counter
-
-    def check_spelling(self, id: Id, counter: Counter) -> None:
-        """A database gives both spellings of a UUID one mark, but as keys they are two counters."""
-        if not self.raise_marks or not isinstance(id, str) or id == id.lower():
-            return
-        if _UUID.fullmatch(id) and id.lower() not in str(counter):
-            self.warn_once(
-                "spelling",
-                f"the id {id!r} is a UUID in upper case. If its writers use lower case, the feed "
-                "raises their mark to the number of another counter, and their writes fail: "
-                "pass the id as the database stores it",
-            )
 
     def marks_on(self, runtime: Runtime) -> Marks | None:
         marks = self._marks.get(runtime)

@@ -33,18 +33,31 @@ STABLE_WAIT_MAX_S = 60
 MIGRATED_MAX = 10_000
 """Further migrated keys are not remembered, so each of their writes checks again."""
 _RETRY_AFTER = re.compile(r"\(retry in (\d+) ms\)$")
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_UUID = re.compile("(?=([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}))", re.I)
+"""The lookahead also finds a UUID that overlaps another."""
 
 
 class Commands:
     """Every command of seqsvr is safe to repeat."""
 
     def __init__(
-        self, io: Io, guard: Guard, timeout_s: float, transport: Transport | None = None
+        self,
+        io: Io,
+        guard: Guard,
+        timeout_s: float,
+        transport: Transport | None = None,
+        *,
+        allow_capital_uuids: bool = False,
     ) -> None:
         if not isinstance(timeout_s, int | float) or not 0 < timeout_s <= TIMEOUT_MAX_S:
             raise ArgumentError(
                 f"timeout_s must be above 0 and at most {TIMEOUT_MAX_S}, got {timeout_s!r}"
             )
+        if not isinstance(allow_capital_uuids, bool):
+            rule = "allow_capital_uuids must be True or False"
+            raise ArgumentError(f"{rule}, got {allow_capital_uuids!r}")
+        self._allows_capital_uuids = allow_capital_uuids
         self.io = io
         self.guard = guard
         self.transport = transport or io
@@ -57,7 +70,22 @@ class Commands:
             return self
         commands = Commands(self.io, self.guard, timeout_s, self.transport)
         commands.delays, commands._migrated = self.delays, self._migrated
+        commands._allows_capital_uuids = self._allows_capital_uuids
         return commands
+
+    def check_spelling(self, counter: Counter) -> None:
+        """Raises INVALID_ARGUMENT for a key that writes and feeds must not use.
+
+        A database takes both spellings of a UUID for one, but as keys they are two counters.
+        """
+        key = _encodable(counter)
+        if not isinstance(key, str) or self._allows_capital_uuids or key.islower():
+            return
+        if any(uuid != uuid.lower() for uuid in _UUID.findall(key)):
+            raise ArgumentError(
+                f"a key must not contain a UUID with capitals, got {key!r:.200}: "
+                "pass it in lower case, or set the client's option allow_capital_uuids"
+            )
 
     async def migrate(self, counters: Sequence[Counter]) -> None:
         """Advances a key above the counter `str(key)`, which stored records may have used."""
@@ -72,23 +100,25 @@ class Commands:
                 self._migrated.add(names)
 
     async def next(self, counter: Counter) -> int:
-        return int(await self.send("SEQ.NEXT", kind_of(counter), plain(counter)))
+        return int(await self.send("SEQ.NEXT", kind_of(counter), _encodable(counter)))
 
     async def next_range(self, counter: Counter, count: int) -> range:
-        last = int(await self.send("SEQ.NEXT", kind_of(counter), plain(counter), "COUNT", count))
+        name = _encodable(counter)
+        last = int(await self.send("SEQ.NEXT", kind_of(counter), name, "COUNT", count))
         return range(last - int(count) + 1, last + 1)
 
     async def advance(self, counter: Counter, to: int) -> int:
-        return int(await self.send("SEQ.ADVANCE", kind_of(counter), plain(counter), to))
+        return int(await self.send("SEQ.ADVANCE", kind_of(counter), _encodable(counter), to))
 
     async def stable(self, counter: Counter, after: int, wait_s: float = 0) -> int:
         if not isinstance(wait_s, int | float) or not 0 <= wait_s <= STABLE_WAIT_MAX_S:
             raise ArgumentError(f"wait_s must be 0 to {STABLE_WAIT_MAX_S}, got {wait_s!r}")
+        name = str(_encodable(counter))
 
         async def attempt(left_s: float, is_resend: bool) -> Reply:
             block_s = min(wait_s, max(0, left_s - self.timeout_s))
             block_ms = math.ceil(block_s * 1000)
-            words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), name_of(counter), after)
+            words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), name, after)
             return await self.request(words, limit_s=left_s, block_s=block_s, is_resend=is_resend)
 
         await self.migrate([counter])
@@ -147,6 +177,14 @@ def stable_of(rows: Reply, after: int) -> int:
         error = with_code(answer)
         raise CursorAheadError(str(error)) if error.code == "OUT_OF_RANGE" else error
     return max(int(after), int(answer))
+
+
+def _encodable(counter: Counter) -> Counter:
+    """Does `plain`, and raises INVALID_ARGUMENT for a key that has no form in UTF-8."""
+    value = plain(counter)
+    if isinstance(value, str) and not value.isascii() and _SURROGATE.search(value):
+        raise ArgumentError(f"a key must not contain a lone surrogate, got {value!r:.80}")
+    return value
 
 
 def _pause_s(error: SeqError, *, is_first: bool) -> float:
