@@ -20,7 +20,7 @@ from itertools import chain, islice
 from multiprocessing.pool import AsyncResult
 from typing import Any, TypeGuard
 
-from ._errors import DeadlineError, RolledBack, UsageError, log
+from ._errors import DeadlineError, RolledBack, UsageError
 
 NESTING_MAX = 3
 """How many levels of returned lists, tuples, sets and dicts are searched for unfinished work."""
@@ -53,6 +53,8 @@ async def finish(resolve: Resolve, result: object, limit_s: float) -> None:
             try:
                 if (value := await value_of(resolve, part, limit_s)) is not part:
                     await finish(resolve, value, limit_s)
+                elif _is_lazy(part):
+                    raise UsageError(f"a callback must do its work before it returns, got {part!r}")
             except (DeadlineError, multiprocessing.TimeoutError):
                 raise  # Each further future could take as long again.
             except Exception as error:
@@ -70,8 +72,6 @@ async def value_of(resolve: Resolve, part: object, limit_s: float) -> object:
     is_new = inspect.isgenerator(part) and inspect.getgeneratorstate(part) == inspect.GEN_CREATED
     if (is_new and not inspect.isawaitable(part)) or inspect.isasyncgen(part):
         raise UsageError(f"a callback must do its work before it returns, got {part!r}")
-    if inspect.isroutine(part) or isinstance(part, functools.partial | map | filter | Generator):
-        _warn_once(type(part).__name__)
     return await resolve(part, limit_s)
 
 
@@ -87,10 +87,9 @@ async def resolve_blocking(part: object, limit_s: float) -> object:
         part.result()
     if asyncio.isfuture(part) and part.done():
         return part.result()
-    if asyncio.isfuture(part) or (inspect.iscoroutine(part) and part.cr_frame):
+    has_ended = inspect.iscoroutine(part) and not part.cr_frame
+    if inspect.isawaitable(part) and not has_ended:
         raise UsageError(f"a callback must not return {part!r}: use seqsvr.asyncio")
-    if inspect.isawaitable(part):
-        _warn_once(type(part).__name__)
     return part
 
 
@@ -182,9 +181,11 @@ def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
         yield result
 
 
-@functools.lru_cache
-def _warn_once(kind: str) -> None:
-    log.warning("a callback returned a %s, which is not run: finish the work first", kind)
+def _is_lazy(part: object) -> bool:
+    """Whether it may hold work that runs only if it is called or iterated."""
+    if inspect.isgenerator(part):
+        return inspect.getgeneratorstate(part) != inspect.GEN_CLOSED
+    return inspect.isroutine(part) or isinstance(part, functools.partial | map | filter | Generator)
 
 
 def _abandon(result: object) -> None:

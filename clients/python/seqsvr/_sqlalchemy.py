@@ -2,6 +2,7 @@
 
 import functools
 import sys
+import weakref
 from contextvars import ContextVar
 from typing import Any
 
@@ -17,7 +18,28 @@ def record_transactions() -> None:
 
 
 def open_transactions() -> list[Transaction]:
-    return [it for it in _begun.get() if it.session.get_transaction() is it]
+    return [it for it in _begun.get() if _is_open(it)]
+
+
+class LeftOpen:
+    """Remembers open transactions, because a later read that uses one of them begins none."""
+
+    def __init__(self) -> None:
+        self._references: set[weakref.ref[Transaction]] = set()
+
+    def add_from_context(self) -> None:
+        self._references.update([weakref.ref(it) for it in open_transactions()])
+
+    def has_any(self) -> bool:
+        for reference in self._references.copy():
+            if (transaction := reference()) is not None and _is_open(transaction):
+                return True
+            self._references.discard(reference)
+        return False
+
+
+def _is_open(transaction: Transaction) -> bool:
+    return transaction.session.get_transaction() is transaction
 
 
 def listen() -> None:

@@ -11,15 +11,16 @@ from typing import cast
 
 from .. import _flask, _sqlalchemy
 from .._callbacks import is_cassandra_future
-from .._errors import AbortedError, ArgumentError
+from .._errors import AbortedError, ArgumentError, UsageError
 from .._waiting import Latch
 from .runtime import Future, Outcome, Runtime, Wait, result_of, timeout_text
 from .scan import Groups, group, seq_of
 from .table import Id, Table
 
 OPEN_SESSION = (
-    "a feed reads while Flask-SQLAlchemy's db.session has a transaction open, whose snapshot can "
-    "hide rows: give read a session of its own, and call db.session.close() before sync or follow"
+    "a feed must not read while Flask-SQLAlchemy's db.session has a transaction open, whose "
+    "snapshot can hide rows: give read a session of its own, and call db.session.close() before "
+    "sync or follow"
 )
 LEFT_OPEN = (
     "a shared read has left a transaction of SQLAlchemy open, which keeps its connection, and "
@@ -77,7 +78,7 @@ class Read:
         """A lazy result or row runs its query only when it is used, so that happens here too."""
         table = self.table
         if _flask.is_in_transaction():  # A shared read has no application context.
-            table.warn_once("session", OPEN_SESSION)
+            raise UsageError(OPEN_SESSION)
         result = table.read(self.id, self.after, self.limit)
         rows = await self.runtime.io.resolve(result, table.timeout_s)
         if is_cassandra_future(rows):  # Iterating blocks while it fetches further pages.
@@ -95,9 +96,14 @@ class Read:
         """No request ends a scoped session here, and a dropped one keeps its connection."""
         _sqlalchemy.record_transactions()
         if self.table.can_await:  # The session may belong to a thread of the application.
-            groups = await self.query()
-            if _sqlalchemy.open_transactions():
-                self.table.warn_once("left open", LEFT_OPEN)
+            left_open = self.table.left_open
+            was_open = left_open.has_any()
+            try:
+                groups = await self.query()
+            finally:
+                left_open.add_from_context()
+            if was_open or left_open.has_any():
+                raise UsageError(LEFT_OPEN)
             return groups
         try:
             return await self.query()

@@ -74,9 +74,9 @@ class Table:
         self.gaps = PerProcess(Gaps)
         self.reads = PerProcess(lambda: CallbackQueue(self.concurrency, self.timeout_s))
         self.waiting_reads: dict[object, Outcome[Groups]] = {}  # Only shared ones.
+        self.left_open = _sqlalchemy.LeftOpen()
         self._marks: dict[Runtime, Marks] = {}
         self._warned_at = -math.inf
-        self._warned_topics: set[str] = set()
 
     def check_open(self) -> None:
         if self.closed.is_set:
@@ -120,11 +120,6 @@ class Table:
     def warn(self, text: str) -> None:
         if time.monotonic() - self._warned_at >= WARN_EVERY_S:
             self._warned_at = time.monotonic()
-            log.warning("%s", text)
-
-    def warn_once(self, topic: str, text: str) -> None:
-        if topic not in self._warned_topics:
-            self._warned_topics.add(topic)
             log.warning("%s", text)
 
 
