@@ -116,7 +116,7 @@ WaitSeconds = Annotated[float, Query(ge=0, le=WAIT_MAX_S)]
 
 @app.get("/inboxes/{user}/messages")
 async def sync(
-    request: Request, inbox: Inbox, after: int = 0, wait: WaitSeconds = 0
+    request: Request, inbox: Inbox, after: str = "0", wait: WaitSeconds = 0
 ) -> dict[str, object]:
     poll = asyncio.create_task(feed.sync(inbox, after, wait))
     listener = asyncio.create_task(wait_for_disconnect(request))
@@ -131,7 +131,7 @@ async def sync(
 
 
 @app.websocket("/inboxes/{user}/stream")
-async def stream(websocket: WebSocket, inbox: Inbox, after: int = 0) -> None:
+async def stream(websocket: WebSocket, inbox: Inbox, after: str = "0") -> None:
     await websocket.accept()  # uvicorn sends the heartbeat, a ping every 20 s.
     pages = feed.follow(inbox, after)
 
@@ -160,7 +160,7 @@ def to_json(page: seqsvr.Page) -> dict[str, object]:
         {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
         for row in page.rows
     ]
-    return {"upTo": page.cursor, "more": page.more, "messages": messages}
+    return {"upTo": page.cursor, "resume": page.resume, "more": page.more, "messages": messages}
 
 
 async def transaction() -> AsyncIterator[AsyncSession]:

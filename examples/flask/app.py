@@ -76,7 +76,7 @@ def sync(user: str) -> ResponseReturnValue:
         {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
         for row in page.rows
     ]
-    return {"upTo": page.cursor, "more": page.more, "messages": messages}
+    return {"upTo": page.cursor, "resume": page.resume, "more": page.more, "messages": messages}
 
 
 def parse_wait_s() -> float:

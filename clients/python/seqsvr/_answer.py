@@ -30,7 +30,9 @@ class Answer(NamedTuple):
 def parse_answer(up_to: int, latest: int, ranges: Iterable[Iterable[str | bytes]]) -> Answer:
     """Call it AFTER the arrival, from which the milliseconds of each range count."""
     now = time.monotonic()
-    recent = [RecentRange(int(first), int(last), now + int(ms) / 1000) for first, last, ms in ranges]
+    recent = [
+        RecentRange(int(first), int(last), now + int(ms) / 1000) for first, last, ms in ranges
+    ]
     return Answer(up_to, latest, recent, now)
 
 

@@ -9,7 +9,6 @@ import redis
 from support import LIMIT_S, SILENCE, fail, until
 
 import seqsvr
-from seqsvr._callbacks import _warn_once
 
 INVALID = Exception("REFUSED INVALID_ARGUMENT: no such uid")
 LOADING = Exception("LOADING UNAVAILABLE: no owner")
@@ -116,9 +115,20 @@ def test_stable_never_goes_back_and_rejects_a_cursor_ahead(gateway, client):
         client.stable("a", 5)
 
 
-def test_write_renumbers_only_late_counters(gateway, client):
+def test_write_stores_once_and_reports_a_late_commit_with_its_numbers(gateway, client):
+    gateway.script["SEQ.SETTLE"], rounds = [["b"], ["7"]], []
+    with pytest.raises(seqsvr.LateCommitError, match="do not repeat the write") as many:
+        client.write_many(["a", "b"], rounds.append)
+    with pytest.raises(seqsvr.LateCommitError) as one:
+        client.write(7, rounds.append)
+    assert rounds == [[1, 1], 2]
+    assert (many.value.late, many.value.result) == ([("b", 1)], [1, 1])
+    assert (one.value.late, one.value.result, one.value.retryable) == ([(7, 2)], 2, False)
+
+
+def test_repeatable_write_renumbers_only_late_counters(gateway, client):
     gateway.script["SEQ.SETTLE"], rounds = [["b"]], []
-    assert client.write_many(["a", "b"], rounds.append) == [1, 2]
+    assert client.write_many(["a", "b"], rounds.append, repeatable=True) == [1, 2]
     assert rounds == [[1, 1], [1, 2]]
 
 
@@ -127,7 +137,7 @@ def test_write_logs_a_late_record_at_most_once_a_minute(gateway, client, caplog)
     assert caplog.messages == []
     for timeout_s in None, 5:
         gateway.script["SEQ.SETTLE"] = [["b"]]
-        client.write_many(["a", "b"], str, timeout_s=timeout_s)
+        client.write_many(["a", "b"], str, repeatable=True, timeout_s=timeout_s)
     (message,) = caplog.messages
     assert message.startswith("a record of 'b' was late, so it is stored again")
 
@@ -169,12 +179,10 @@ def started_generator():
 
 
 @pytest.mark.parametrize("result", [print, map(str, [1]), AwaitableModel(), started_generator()])
-def test_write_warns_once_of_a_result_whose_work_may_have_run(gateway, client, caplog, result):
-    _warn_once.cache_clear()
-    for _ in range(2):
+def test_write_rejects_a_result_whose_work_may_not_have_run(gateway, client, result):
+    with pytest.raises(TypeError, match="a callback must"):
         client.write("a", lambda seq: result)
-    assert gateway.ended() == {1: "settled", 2: "settled"}
-    assert caplog.text.count("which is not run") == 1
+    assert gateway.ended() == {}
 
 
 def test_reservation_without_time_is_replaced(gateway, client):

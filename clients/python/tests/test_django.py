@@ -106,9 +106,16 @@ def test_rollback_neither_settles_nor_cancels(gateway, client, settles):
     assert settles == gateway.got["SEQ.CANCEL"] == []
 
 
-def test_write_that_is_already_late_stores_again_before_it_returns(client, expire):
+def test_write_that_is_already_late_asks_for_a_rollback(gateway, client, expire):
+    with pytest.raises(seqsvr.LateError, match="roll the transaction back") as caught, atomic():
+        client.write("a", expire)
+    assert not isinstance(caught.value, seqsvr.LateCommitError)
+    assert (gateway.last, gateway.ended()) == (1, {})
+
+
+def test_repeatable_write_that_is_already_late_stores_again_before_it_returns(client, expire):
     with atomic():
-        assert client.write("a", lambda seq: seq == 1 and expire()) == 2
+        assert client.write("a", lambda seq: seq == 1 and expire(), repeatable=True) == 2
 
 
 def test_late_commit_raises_after_all_settles_and_hooks(client, settles, expire):

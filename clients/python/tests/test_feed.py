@@ -17,13 +17,13 @@ from uuid import UUID
 
 import pytest
 import redis.asyncio
-from support import LIMIT_S, SILENCE, eventually, fail, until
+from support import LIMIT_S, eventually, fail, until
 
 import seqsvr
 from seqsvr._feed.threads import Scheduler
 from seqsvr._waiting import Latch
 
-PAGE = {"rows": [{"seq": 1}], "cursor": "1", "more": False}
+PAGE = {"rows": [{"seq": 1}], "cursor": "1", "resume": "r1", "more": False}
 tenant = ContextVar("tenant", default=None)
 
 
@@ -37,7 +37,7 @@ def feed_threads():
 
 @pytest.fixture(autouse=True)
 def _stable_at_one(gateway):
-    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7]]] * 10
+    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7, []]]] * 10
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def test_invalid_result(client, result):
 def test_kinds_of_ids(gateway, client, id, counter, words, encoded):
     batches = []
     client.feed(read, lambda batch: batches.append(json.loads(batch)) or "1", counter).sync(id)
-    assert (gateway.got["SEQ.STABLE"][0][1:3], batches) == (words, [[[encoded, "1"]]])
+    assert (gateway.got["SEQ.STABLE"][0][2:4], batches) == (words, [[[encoded, "1"]]])
 
 
 @pytest.mark.parametrize(
@@ -102,19 +102,14 @@ def test_follow_names_no_argument_for_a_wrong_query(client):
     assert (error.code, error.argument) == ("INVALID_ARGUMENT", None)
 
 
-@pytest.mark.parametrize(("counter", "warning_count"), [(None, 1), (str.lower, 0)])
-def test_uuid_in_upper_case_warns_unless_its_counter_has_lower_case(
-    client, caplog, counter, warning_count
-):
-    feed = client.feed(read, lambda _: "1", counter)
-    for number in 0xA, 0xB:
-        assert feed.sync(str(UUID(int=number)).upper()) == PAGE
-    assert caplog.text.count("is a UUID in upper case") == warning_count
-
-
 def test_invalid_options(client):
     numbers = {"page_size": 0, "concurrency": 1001, "timeout_s": 0, "early": 1, "shared": 1}
-    for name, value in {**numbers, "seq": "seq", "raise_marks": asyncio.sleep}.items():
+    for name, value in {
+        **numbers,
+        "trust_settles": 1,
+        "seq": "seq",
+        "raise_marks": asyncio.sleep,
+    }.items():
         with pytest.raises(seqsvr.SeqError, match=f"{name} must"):
             client.feed(read, **{name: value})
 
@@ -182,12 +177,17 @@ def test_message_to_the_long_polls_of_many_threads_makes_one_raise_and_one_read(
 
 
 def test_sync_many_is_json_without_the_message_of_a_failure(gateway, client):
-    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7], ["b", 1, 1, 7]]]
+    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7, []], ["b", 1, 1, 7, []]]]
     error = OSError("secret")
     feed = client.feed(lambda id, *rest: read(id, *rest) if id == "a" else fail(error)())
     result = feed.sync_many([("a", None), ("b", 0)])
     failure = {"id": "b", "code": "UNAVAILABLE", "argument": None}
-    expected = {"pages": [{"id": "a", **PAGE}], "errors": [failure], "more": False}
+    expected = {
+        "pages": [{"id": "a", **PAGE}],
+        "errors": [failure],
+        "more": False,
+        "partial": False,
+    }
     assert (json.loads(json.dumps(result)), result.errors[0].error) == (expected, error)
 
 
@@ -202,14 +202,14 @@ def test_sync_many_keeps_malformed_counters_out_of_its_command(gateway, client):
     wrong = ["", "\ud800", -1, 2**64, None]
     result = client.feed(read).sync_many(dict.fromkeys(["a", *wrong]))
     assert {it.id: it.argument for it in result.errors} == dict.fromkeys(wrong, "id")
-    assert gateway.got["SEQ.STABLE"] == [["EARLY", "key", "a", "0", "0"]]
+    assert gateway.got["SEQ.STABLE"] == [["EARLY", "WITHRECENT", "key", "a", "0", "0"]]
 
 
 def test_sync_many_fails_as_a_whole_only_if_seqsvr_answers_for_no_id(gateway, client):
     denied, feed = Exception("NOPERM PERMISSION_DENIED: no"), client.feed(read)
 
     def reply():
-        return [["7", 1, 1, 7]] if "uid" in gateway.got["SEQ.STABLE"][-1] else denied
+        return [["7", 1, 1, 7, []]] if "uid" in gateway.got["SEQ.STABLE"][-1] else denied
 
     gateway.script["SEQ.STABLE"] = [reply] * 10
     result = feed.sync_many({"a": 0, 7: 0})
@@ -218,19 +218,64 @@ def test_sync_many_fails_as_a_whole_only_if_seqsvr_answers_for_no_id(gateway, cl
         feed.sync_many({"a": 0, "b": 0})
 
 
-def test_sync_has_warned_of_a_row_above_its_counter_when_it_returns(gateway, client, caplog):
+def test_row_above_its_counter_fails_the_read_and_blames_no_argument(gateway, client):
+    gateway.script["SEQ.STABLE"] = [[], [["42", Exception("REFUSED OUT_OF_RANGE: ahead")]]]
+    with pytest.raises(seqsvr.SeqError, match=r"uid 42 stands at 0.* advance") as caught:
+        client.feed(read).sync(42)
+    assert (caught.value.code, caught.value.argument) == ("UNAVAILABLE", None)
+    assert [words[-2] for words in gateway.got["SEQ.STABLE"]] == ["0", "1"]
+
+
+def test_row_that_is_newer_than_the_answer_is_early(gateway, client):
     gateway.script["SEQ.STABLE"] = []
-    assert client.feed(read).sync(42).rows == PAGE["rows"]
-    assert (
-        "of 42 read a row with the number 1, but the counter of uid 42 stands at 0" in caplog.text
+    assert client.feed(read).sync("a") == {**PAGE, "cursor": "0", "resume": "r0.0-1"}
+
+
+@pytest.mark.parametrize(("trust_settles", "resume"), [(False, "r1.1-2"), (True, "r4")])
+def test_cursor_passes_a_recent_number_only_with_its_row(gateway, client, trust_settles, resume):
+    gateway.script["SEQ.STABLE"] = [[["a", 4, 4, 7, [[1, 4, 1_000_000]]]]] * 2
+    rows = [{"seq": seq} for seq in (1, 3, 4)]
+    feed = client.feed(
+        lambda _, after, limit: [it for it in rows if it["seq"] > after],
+        trust_settles=trust_settles,
     )
+    page = feed.sync("a")
+    assert (page.rows, page.resume, seqsvr.position_of(resume)) == (rows, resume, page.cursor)
+    assert feed.sync("a", resume).rows == []
 
 
-@pytest.mark.parametrize("answer", [SILENCE, Exception("REFUSED PERMISSION_DENIED: no")])
-def test_row_is_delivered_if_the_owner_does_not_confirm_it(gateway, client, caplog, answer):
-    gateway.script["SEQ.STABLE"] = [[], answer]
-    assert client.feed(read).sync("a").rows == PAGE["rows"]
-    assert (len(gateway.got["SEQ.STABLE"]), caplog.messages) == (2, [])
+@pytest.mark.parametrize(
+    "resume", ["r", "r1.", "r1.0-0", "r1\n", "r0.0-10001", f"r{2**63}", f"r{2**63 - 1}.0-1"]
+)
+def test_changed_resume_is_the_mistake_of_the_device(client, resume):
+    with pytest.raises(ValueError, match="a resume must") as caught:
+        client.feed(read).sync("a", resume)
+    assert caught.value.argument == "cursor"
+
+
+OLD_NODE = Exception(
+    "REFUSED INVALID_ARGUMENT: KEY or UID must be followed by 1 to 1000 times "
+    "'name cursor token', got 4 words after \"WITHRECENT\""
+)
+OLD_OWNER = [["a", 1, 1, 7, Exception("REFUSED PROTOCOL: upgrade all servers to 0.12.0")]]
+
+
+@pytest.mark.parametrize("reply", [OLD_NODE, OLD_OWNER])
+def test_sync_on_an_older_node_says_to_upgrade(gateway, client, reply):
+    gateway.script["SEQ.STABLE"] = [reply]
+    with pytest.raises(seqsvr.SeqError, match=r"upgrade .* 0\.12\.0") as caught:
+        client.feed(read).sync("a")
+    assert (caught.value.code, caught.value.argument) == ("PROTOCOL", None)
+
+
+async def test_older_node_ends_a_follow_but_no_reader_of_ranges(gateway, async_client):
+    refusal = 'a channel must be stable:key:NAME or early:key:NAME, got "early+recent:key:a"'
+    gateway.script["SUBSCRIBE"] = [Exception(f"REFUSED INVALID_ARGUMENT: {refusal}")]
+    reader = async_client.follow("a", 0)
+    with pytest.raises(seqsvr.SeqError, match=r"upgrade .* 0\.12\.0") as caught:
+        await anext(async_client.feed(read).follow("a"))
+    assert (caught.value.code, caught.value.argument) == ("PROTOCOL", None)
+    assert await anext(reader) == (0, 1, 1)
 
 
 async def test_batch_that_has_timed_out_is_not_split(async_client):

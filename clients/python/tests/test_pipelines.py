@@ -128,17 +128,17 @@ async def test_pipeline_gives_each_caller_its_reply_or_error_as_it_is_read(
 ):
     client, released = connect(1), owner.hold(6)
     owner.fates |= {"2": refusal_of(2), "3": LOADING}
-    tasks = await started(*map(client.next, [1, 2, 3, "\ud800", 5, 6]))
+    tasks = await started(*map(client.next, [1, 2, 3, None, 5, 6]))
     with pytest.raises(redis.ResponseError, match="not 2"):
         await tasks[1]
-    with pytest.raises(UnicodeError):
+    with pytest.raises(redis.DataError):
         await tasks[3]
     assert await tasks[4] == 5
     assert not tasks[5].done()
     released.set()
     assert [await tasks[2], await tasks[5]] == [3, 6]
     assert owner.seen == [1, 2, 3, 5, 6, 3]
-    assert pipelines[0] == [2, 3, "\ud800", 5, 6]
+    assert pipelines[0] == [2, 3, None, 5, 6]
 
 
 async def test_broken_pipeline_keeps_its_replies_and_resends_the_other_commands_alone(

@@ -75,7 +75,7 @@ def stream(request: HttpRequest, user: str) -> StreamingHttpResponse:
     return StreamingHttpResponse(lines, content_type="text/event-stream")
 
 
-def events(inbox: str, after: int) -> Iterator[str]:
+def events(inbox: str, after: str) -> Iterator[str]:
     # It holds at most one page, and the error that ends the follow.
     news: queue.Queue[tuple[seqsvr.Page, Future[None]] | Exception] = queue.Queue(2)
 
@@ -96,16 +96,18 @@ def events(inbox: str, after: int) -> Iterator[str]:
                 yield f"event: error\ndata: {json.dumps(str(item))}\n\n"
                 return
             page, sent = item
-            yield f"id: {page.cursor}\ndata: {json.dumps(to_json(page))}\n\n"
+            yield f"id: {page.resume}\ndata: {json.dumps(to_json(page))}\n\n"
             sent.set_result(None)
 
 
-def cursor_of(request: HttpRequest) -> int:
+def cursor_of(request: HttpRequest) -> str:
     """A browser reconnects to its first URL, and sends its cursor in a header."""
+    after = request.headers.get("Last-Event-ID") or request.GET.get("after", "0")
     try:
-        return int(request.headers.get("Last-Event-ID") or request.GET.get("after", "0"))
+        seqsvr.position_of(after)  # A stream cannot change its status once it has begun.
     except ValueError as error:
-        raise BadRequest("after must be an integer") from error
+        raise BadRequest("after must be the resume of a page, or 0") from error
+    return after
 
 
 def wait_s_of(request: HttpRequest) -> float:
@@ -130,4 +132,4 @@ def to_json(page: seqsvr.Page) -> dict[str, object]:
         {"id": row.message_id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
         for row in page.rows
     ]
-    return {"upTo": page.cursor, "more": page.more, "messages": messages}
+    return {"upTo": page.cursor, "resume": page.resume, "more": page.more, "messages": messages}

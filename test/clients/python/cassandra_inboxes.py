@@ -69,7 +69,7 @@ def run_blocking(client: seqsvr.Client) -> None:
 
     def send(ids: list[str]) -> None:
         for id in ids:
-            client.write_many(INBOXES, partial(store, id))
+            client.write_many(INBOXES, partial(store, id), repeatable=True)
 
     threads = ThreadPoolExecutor(len(INBOXES) + len(WRITERS))
     devices = threads.map(sync, map(Device, INBOXES))
@@ -92,7 +92,7 @@ async def run_async(client: seqsvr.asyncio.Client) -> None:
 
     async def send(ids: list[str]) -> None:
         for id in ids:
-            await client.write_many(INBOXES, partial(store, id))
+            await client.write_many(INBOXES, partial(store, id), repeatable=True)
 
     async with client:
         devices = asyncio.gather(*map(sync, map(Device, INBOXES)))

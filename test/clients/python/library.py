@@ -4,6 +4,7 @@ import os
 import sys
 import threading
 from collections.abc import Iterable
+from functools import partial
 from queue import Queue
 from urllib.parse import urlparse
 
@@ -52,7 +53,8 @@ class Call:
             if verb == "next":
                 self.say("ok", [client.next(counters[0])])
             else:
-                self.say("ok", client.write_many(counters, lambda seqs: self.ask("store", seqs)))
+                store = partial(self.ask, "store")
+                self.say("ok", client.write_many(counters, store, repeatable=True))
         except Exception as error:
             self.fail(error)
 

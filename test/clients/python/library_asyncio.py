@@ -26,7 +26,7 @@ async def run(call_id: str, verb: str, args: list[str]) -> None:
         if verb == "next":
             print(call_id, "ok", await client.next(args[0]), flush=True)
         elif verb == "write":
-            seqs = await client.write_many(args, lambda seqs: ask("store", seqs))
+            seqs = await client.write_many(args, lambda seqs: ask("store", seqs), repeatable=True)
             print(call_id, "ok", *seqs, flush=True)
         else:
             async for new in client.follow(args[0], int(args[1]), early=verb == "followEarly"):

@@ -53,7 +53,7 @@ class Inbox:
         async def store(seq: int) -> None:
             bisect.insort(self.numbers["Stored"], seq)
 
-        return await client.write(self.uid, store)
+        return await client.write(self.uid, store, repeatable=True)
 
 
 async def read(uid: int, after: int, limit: int) -> list[dict[str, int]]:

@@ -12,5 +12,6 @@ class SyncViewTest(TestCase):
         request_count = connection.pool.get_stats()["requests_num"]
         self.client.post(path, message, content_type="application/json")
         messages = [{**message, "seq": "1", "deleted": False}]
-        assert self.client.get(path).json() == {"upTo": "1", "more": False, "messages": messages}
+        page = {"upTo": "1", "resume": "r1", "more": False, "messages": messages}
+        assert self.client.get(path).json() == page
         assert connection.pool.get_stats()["requests_num"] == request_count

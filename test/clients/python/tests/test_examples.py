@@ -93,7 +93,7 @@ def start(stack, example, env):
 def test_existing_inbox_comes_in_pages_under_any_spelling_and_raises_the_mark(service):
     path = f"/inboxes/{service.inbox.lower()}/messages"
     first = service.web.get(path).json()
-    second = service.web.get(path, params={"after": first["upTo"]}).json()
+    second = service.web.get(path, params={"after": first["resume"]}).json()
     assert [(it["upTo"], it["more"]) for it in (first, second)] == [("500", True), ("501", False)]
     received = [(row["id"], row["deleted"]) for row in first["messages"] + second["messages"]]
     assert received == [(f"m{seq}", False) for seq in range(1, 502)], MISSED

@@ -376,7 +376,7 @@ def test_follow_replaces_a_broken_connection_and_closes_an_idle_one(site, monkey
             assert connection.closed
 
 
-def test_feed_warns_once_of_a_read_beside_an_open_session_of_flask_sqlalchemy(page, caplog):
+def test_feed_refuses_to_read_beside_an_open_session_of_flask_sqlalchemy(page):
     recipe, inbox = run_sections("SQLAlchemy", "Flask-SQLAlchemy"), new_id()
     session, feed = recipe.db.session, page.client.feed(page.read)
     page.send(inbox, inbox, "hello")
@@ -387,12 +387,10 @@ def test_feed_warns_once_of_a_read_beside_an_open_session_of_flask_sqlalchemy(pa
         session.get(recipe.Message, "-")
         page.client.feed(page.read, shared=True).sync(inbox)
         session.close()
-        feed.sync(inbox)
-        assert caplog.messages == []
+        assert len(feed.sync(inbox).rows) == 1
         session.get(recipe.Message, "-")
-        assert [len(feed.sync(inbox).rows) for _ in range(2)] == [1, 1]
-    (warning,) = caplog.messages
-    assert "call db.session.close()" in warning
+        with pytest.raises(TypeError, match=r"call db.session.close\(\)"):
+            feed.sync(inbox)
 
 
 def test_shared_read_cannot_use_the_session_of_a_flask_request(page):

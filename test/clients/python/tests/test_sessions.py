@@ -5,6 +5,7 @@ import gc
 import os
 import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis.asyncio
@@ -64,18 +65,24 @@ def test_shared_read_keeps_no_snapshot_or_connection_of_a_scoped_session(engine,
         assert engine.pool.checkedout() == 0
 
 
-def test_asyncio_warns_once_of_a_session_that_a_shared_read_leaves_open(engine, caplog):
+def test_asyncio_fails_shared_reads_while_one_has_left_its_session_open(engine):
     db = scoped_session(sessionmaker(engine))
 
     def read_and_close(*request):
         with db() as session:
             return read_with(session)(*request)
 
-    async def count_warnings(read):
+    async def sync_in_turn():
+        # With one thread, the second read uses the transaction that the first has begun.
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
         async with seqsvr.asyncio.Client(redis.asyncio.Redis(**ADDRESS)) as client:
             feed = client.feed(lambda *request: asyncio.to_thread(read, *request), shared=True)
+            read = read_with(db)
             for _ in range(2):
-                await feed.sync(uuid.uuid4().hex)
-        return caplog.text.count("has left a transaction")
+                with pytest.raises(TypeError, match="has left a transaction"):
+                    await feed.sync(uuid.uuid4().hex)
+            await asyncio.to_thread(db.close)
+            read = read_and_close
+            assert (await feed.sync(uuid.uuid4().hex)).rows == []
 
-    assert [asyncio.run(count_warnings(it)) for it in (read_and_close, read_with(db))] == [0, 1]
+    asyncio.run(sync_in_turn())
