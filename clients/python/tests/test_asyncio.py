@@ -134,7 +134,7 @@ async def test_writes_are_limited_after_a_stall_until_the_database_recovers(
             running.pop().set_result(result)
 
     async def start_unlimited():
-        writes = asyncio.gather(*(client.write("a", store) for _ in range(20)))
+        writes = asyncio.gather(*(client.write("a", store, repeatable=True) for _ in range(20)))
         await eventually(lambda: len(running) == 20)
         return writes
 

@@ -243,5 +243,6 @@ def test_cancelled_reservation_cannot_be_settled(client):
 def test_write_decides_lateness_by_its_own_clock_if_settle_fails(gateway, client, expire):
     gateway.script["SEQ.SETTLE"] = [LOADING] * 100
     assert client.write("a", str, timeout_s=2) == 1
-    with pytest.raises(redis.BusyLoadingError):
+    with pytest.raises(seqsvr.LateCommitError) as caught:
         client.write("a", expire, timeout_s=2)
+    assert isinstance(caught.value.__cause__, redis.BusyLoadingError)

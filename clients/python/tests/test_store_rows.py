@@ -21,7 +21,7 @@ class Int64(int):
 
 @pytest.fixture(autouse=True)
 def _stable_at_ten(gateway):
-    gateway.script["SEQ.STABLE"] = [[["a", 10, 10, 7]]] * 10
+    gateway.script["SEQ.STABLE"] = [[["a", 10, 10, 7, []]]] * 10
 
 
 def test_read_may_return_a_future_of_cassandra(client):

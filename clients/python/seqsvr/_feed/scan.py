@@ -19,7 +19,7 @@ class Scan:
     """A store may cut its answers by size, so one page can take several reads.
 
     A short result is the end only if it is empty, or ends at `safe` or at `latest`. A further read
-    adds no row above `safe`, which may be an edit of a collected one.
+    adds no row that is recent or above `safe`, because that may be an edit of a collected one.
     """
 
     cursor: int
@@ -42,7 +42,7 @@ class Scan:
 
     @property
     def gap(self) -> Gap | None:
-        return gap_in(self.groups, self.cursor, self.safe, self.recent)
+        return gap_in({*self.groups, self.left_out}, self.cursor, self.safe, self.recent)
 
     @property
     def passed(self) -> int:
@@ -56,7 +56,7 @@ class Scan:
         if (first := next(iter(result))) <= self.after:
             rule = f"read must return only rows above `after`, which is {self.after}"
             raise ArgumentError(f"{rule}, got {first}")
-        if self.groups and (unsafe := next((seq for seq in result if seq > self.safe), 0)):
+        if self.groups and (unsafe := next(filter(self._may_be_new, result), 0)):
             self.groups |= {seq: rows for seq, rows in result.items() if seq < unsafe}
             self.left_out = unsafe
             return True
@@ -65,6 +65,10 @@ class Scan:
         if self._row_count >= self.limit:
             self.left_out = self.after  # The limit may have split the last number.
         return self.left_out > 0 or self.after == self.safe or self.after >= self.latest
+
+    def _may_be_new(self, seq: int) -> bool:
+        """Tells whether the row of this number may have become visible since the first read."""
+        return seq > self.safe or any(it.first <= seq <= it.last for it in self.recent)
 
 
 def group(rows: list[Row], get_seq: Callable[[Row], object]) -> Groups:
