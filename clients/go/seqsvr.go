@@ -40,8 +40,8 @@ func (c Counter) check() error {
 	return nil
 }
 
-// checkSpelling is check for writes and feeds. A database takes both spellings of a UUID for one value, but as keys they
-// are two counters, and one would number its rows below the cursors of the other.
+// checkSpelling is check for writes and feeds. A database takes both spellings of a UUID for one value, but as keys
+// they are two counters, and one would number its rows below the cursors of the other.
 func (c *Client) checkSpelling(counter Counter) error {
 	if err := counter.check(); err != nil || c.config.AllowCapitalUUIDs {
 		return err

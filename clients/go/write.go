@@ -29,8 +29,8 @@ func (c *Client) WriteRepeatable(ctx context.Context, counter Counter, store fun
 // WriteMany numbers a record for 1 to 1,000 keys, or as many uids, so that no reader misses it.
 //
 // store runs at most once. It gets a number for each counter, and returns nil after its commit. If that was late,
-// WriteMany returns the numbers together with a [*LateCommitError]. An error that wraps ErrRolledBack frees the numbers.
-// After any other error of WriteMany the record may exist without reaching readers: write it again.
+// WriteMany returns the numbers together with a [*LateCommitError]. An error that wraps ErrRolledBack frees the
+// numbers. After any other error of WriteMany the record may exist without reaching readers: write it again.
 //
 // While store functions outlast the write timeout, the Client runs only a few at once. A new write then waits up to
 // 5 s for its turn, or fails with ErrSlowDatabase.
@@ -45,8 +45,8 @@ func (c *Client) WriteMany(ctx context.Context, counters []Counter, store func(s
 }
 
 // WriteManyRepeatable is WriteMany for a store function that is safe to repeat: it must upsert by the record's id and
-// KEEP THE HIGHER NUMBER. If it was late, it runs again with higher numbers, up to five times in all, and then the error
-// is ErrLate. In a [Transaction] or [Client.Scope], it runs once.
+// KEEP THE HIGHER NUMBER. If it was late, it runs again with higher numbers, up to five times in all, and then the
+// error is ErrLate. In a [Transaction] or [Client.Scope], it runs once.
 func (c *Client) WriteManyRepeatable(
 	ctx context.Context, counters []Counter, store func(seqs []int64) error,
 ) ([]int64, error) {
