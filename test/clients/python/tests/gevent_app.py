@@ -32,7 +32,7 @@ client.write(inbox, str)
 inherited = follower.add(inbox, 0, lambda new: report(new.up_to))
 while inherited.cursor == 0:
     time.sleep(0.01)
-feed = client.feed(lambda id, after, limit: [], lambda batch: json.loads(batch)[0][1])
+feed = client.feed(lambda *_: [], lambda batch: json.loads(batch)[0][1], trust_settles=True)
 feed.follow(inbox, None, lambda page: report(page.cursor))
 assert feed.sync(inbox).cursor == "1"
 
