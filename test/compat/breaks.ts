@@ -21,6 +21,17 @@ export interface Break {
   readonly step: string;
   /** The differences that it causes, exactly as each check reports them. */
   readonly findings: Readonly<Partial<Record<Check, readonly string[]>>>;
+  /** The step, as it is done in frozen programs. Each must then print what it printed with the previous release. */
+  readonly edits?: readonly ProgramEdit[];
+}
+
+interface ProgramEdit {
+  /** Names of files in `surface`, without their extension. */
+  readonly programs: readonly string[];
+  readonly from: string | RegExp;
+  readonly to: string;
+  /** The step gives up what this code did, so it is removed for the previous release too. */
+  readonly isRemoval?: boolean;
 }
 
 const FEED_TYPES = ['ClosableFeed is gone', 'SyncManyFeed is gone'];
@@ -69,7 +80,46 @@ export const BREAKS: readonly Break[] = [
       ],
     },
   },
+  {
+    step: 'run their callback once',
+    findings: {},
+    edits: [
+      {
+        programs: ['user-program-batches'],
+        from: 'server.skipWriteTimeout();\n  }',
+        to: '$&, { repeatable: true }',
+      },
+    ],
+  },
+  {
+    step: "return nothing from a write's callback",
+    findings: {},
+    edits: [{ programs: ['user-program-callbacks'], from: 'return result;', to: 'void result;' }],
+  },
+  {
+    step: 'set `trustSettles`',
+    findings: {},
+    edits: [
+      { programs: ['user-program-feeds', 'user-program-sharing'], from: /\.feed\(\{/g, to: '$& trustSettles: true,' },
+    ],
+  },
+  {
+    step: 'A row above its counter fails the read',
+    findings: {},
+    edits: [{ programs: ['user-program-feeds'], from: /^await readFixedRows.*$/m, to: '', isRemoval: true }],
+  },
 ];
+
+/** Returns the source of a frozen program after the upgrade steps. Fails if a step no longer finds its place. */
+export function withUpgradeSteps(program: string, source: string, { isUpgraded }: { isUpgraded: boolean }): string {
+  let edited = source;
+  for (const { programs, from, to, isRemoval = false } of BREAKS.flatMap(({ edits = [] }) => edits)) {
+    if (!programs.includes(program) || !(isUpgraded || isRemoval)) continue;
+    expect(edited.replace(from, to), `${program} has ${String(from)}`).not.to.equal(edited);
+    edited = edited.replace(from, to);
+  }
+  return edited;
+}
 
 /** Fails if a check has found a difference that no break lists, or has not found one that is listed. */
 export function expectOnlyIntended(check: Check, found: readonly string[], breaks = BREAKS): void {

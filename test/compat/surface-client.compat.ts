@@ -18,7 +18,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
-import { expectOnlyIntended } from './breaks.js';
+import { expectOnlyIntended, withUpgradeSteps } from './breaks.js';
 import { installClientPackage, manifestOf } from './surface/client-package.js';
 import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.js';
 
@@ -30,6 +30,8 @@ const PROGRAMS = ['', '-keys', '-callbacks', '-scopes', '-transactions', '-feeds
 );
 /** The last of them, with the client from the package `seqsvr-client`. */
 const LIGHT_PROGRAM = 'light';
+/** The fields that pages have gained, in JSON that may be quoted. A new field breaks no program. */
+const ADDED_FIELDS = /,\\?"(?:resume\\?":\\?"r[\d.-]+\\?"|partial\\?":(?:true|false))/g;
 /** Arguments for the exported types that cannot be named without any. */
 const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
   Awaitable: '<object>',
@@ -131,7 +133,7 @@ describePreviousRelease('a program for the released client', function (release) 
     mkdirSync(join(folder, project, 'node_modules'), { recursive: true });
     symlinkSync(root, join(folder, project, 'node_modules', 'seqsvr'));
     const sourceOf = (name: string) =>
-      readFileSync(join(projectRoot, 'test', 'compat', 'surface', `${name}.ts`), 'utf8');
+      withUpgradeSteps(name, readFileSync(join(projectRoot, 'test', 'compat', 'surface', `${name}.ts`), 'utf8'), { isUpgraded: root === projectRoot });
     const sources = new Map(PROGRAMS.map((name) => [name, sourceOf(name)]));
     await installClientPackage(root, packageIn(project));
     sources.set(LIGHT_PROGRAM, sourceOf(PROGRAMS.at(-1)!).replaceAll(/'seqsvr(?:\/client)?'/g, "'seqsvr-client'"));
@@ -207,7 +209,7 @@ describePreviousRelease('a program for the released client', function (release) 
       ),
     );
     expect(before, program).to.match(/^same class: true$/m);
-    expect(now, program).to.equal(before);
+    expect(now!.replaceAll(ADDED_FIELDS, ''), program).to.equal(before);
   }
 
   it('prints the same output with the current package as with the released one', async function () {
