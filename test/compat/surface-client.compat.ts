@@ -133,7 +133,9 @@ describePreviousRelease('a program for the released client', function (release) 
     mkdirSync(join(folder, project, 'node_modules'), { recursive: true });
     symlinkSync(root, join(folder, project, 'node_modules', 'seqsvr'));
     const sourceOf = (name: string) =>
-      withUpgradeSteps(name, readFileSync(join(projectRoot, 'test', 'compat', 'surface', `${name}.ts`), 'utf8'), { isUpgraded: root === projectRoot });
+      withUpgradeSteps(name, readFileSync(join(projectRoot, 'test', 'compat', 'surface', `${name}.ts`), 'utf8'), {
+        isUpgraded: root === projectRoot,
+      });
     const sources = new Map(PROGRAMS.map((name) => [name, sourceOf(name)]));
     await installClientPackage(root, packageIn(project));
     sources.set(LIGHT_PROGRAM, sourceOf(PROGRAMS.at(-1)!).replaceAll(/'seqsvr(?:\/client)?'/g, "'seqsvr-client'"));

@@ -52,7 +52,11 @@ export const INBOX_ROUTES: Routes = {
   poll: (user, cursor) => `/inboxes/${user}/messages?after=${cursor}&wait=20`,
   stream: (user, cursor) => `/inboxes/${user}/stream?after=${cursor}`,
   parse(text) {
-    const page = JSON.parse(text) as { upTo: string; resume: string; messages: { id: string; body: string; deleted: boolean }[] };
+    const page = JSON.parse(text) as {
+      upTo: string;
+      resume: string;
+      messages: { id: string; body: string; deleted: boolean }[];
+    };
     const rows = page.messages.map(({ id, body, deleted }) => ({ id, body: deleted ? undefined : body }));
     return { cursor: page.upTo, resume: page.resume, rows };
   },
@@ -72,7 +76,11 @@ export const MANUAL_ROUTES: Routes = {
   ...INBOX_ROUTES,
   aheadStatus: 410,
   parse(text) {
-    const { cursor, resume, rows } = JSON.parse(text) as { cursor: string; resume: string; rows: { id: string; body: string | null }[] };
+    const { cursor, resume, rows } = JSON.parse(text) as {
+      cursor: string;
+      resume: string;
+      rows: { id: string; body: string | null }[];
+    };
     return { cursor, resume, rows: rows.map(({ id, body }) => ({ id, body: body ?? undefined })) };
   },
   select: 'SELECT id, body FROM messages WHERE inbox = ? AND body IS NOT NULL',
@@ -89,7 +97,11 @@ export const INBOX_SYNC_ROUTES: Routes = {
   poll: (user, cursor) => `/inboxes/${user}/messages?after=${cursor}`,
   stream: (user, cursor) => `/inboxes/${user}/events?after=${cursor}`,
   parse(text) {
-    const page = JSON.parse(text) as { cursor: string; resume: string; messages: { id: string; text: string; type: string }[] };
+    const page = JSON.parse(text) as {
+      cursor: string;
+      resume: string;
+      messages: { id: string; text: string; type: string }[];
+    };
     const rows = page.messages.map((it) => ({ id: it.id, body: it.type === 'tombstone' ? undefined : it.text }));
     return { cursor: page.cursor, resume: page.resume, rows };
   },
@@ -113,9 +125,14 @@ export const CHAT_ROUTES: Routes = {
   poll: (user, cursor) => `/users/${user}/sync?cursor=${cursor}`,
   stream: (user, cursor) => `/users/${user}/messages?cursor=${cursor}`,
   parse(text) {
-    const page = JSON.parse(text) as { cursor: string; resume: string; messages: { id: string; text: string; deleted?: boolean }[] };
+    const page = JSON.parse(text) as {
+      cursor: string;
+      resume: string;
+      messages: { id: string; text: string; deleted?: boolean }[];
+    };
     return {
-      cursor: page.cursor, resume: page.resume,
+      cursor: page.cursor,
+      resume: page.resume,
       rows: page.messages.map((it) => ({ id: it.id, body: it.deleted ? undefined : it.text })),
     };
   },

@@ -11,7 +11,8 @@ describe('the list of intended breaks', () => {
   });
 
   it('has a finding or an edit for each break, and a suite that runs each check', () => {
-    for (const { step, findings, edits = [] } of BREAKS) expect([...Object.values(findings).flat(), ...edits], step).not.to.deep.equal([]);
+    for (const { step, findings, edits = [] } of BREAKS)
+      expect([...Object.values(findings).flat(), ...edits], step).not.to.deep.equal([]);
     const suites = readdirSync('test/compat')
       .filter((name) => name.endsWith('.compat.ts'))
       .map((name) => readFileSync(`test/compat/${name}`, 'utf8'))
