@@ -121,11 +121,8 @@ for (const store of ['PostgreSQL', 'a folder']) {
     for (const cursor of [10n ** 12n, 2n ** 63n]) {
       it(`discards its messages and starts over from the wrong cursor ${cursor}`, async () => {
         await change('PUT', 'a', 'real');
-        const state = toJson({
-          cursor,
-          resume: `r${cursor}`,
-          messages: [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }],
-        });
+        const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
+        const state = toJson({ cursor, resume: `r${cursor}`, messages });
         await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
         const tab = await openTab();
         await tab.getByText('real').waitFor();
