@@ -77,6 +77,7 @@ public final class FeedDriver {
             .timeout(Duration.ofMillis(Long.parseLong(words[5])))
             .early(words[6].equals("true"))
             .shared(words[8].equals("true"))
+            .trustSettles(words[10].equals("true"))
             .onError((key, error) -> say(key));
     if (words[8].equals("false")) feed.context(FeedDriver::withCaller);
     if (words[9].equals("true")) feed.counter(FeedDriver::counterOf);
@@ -132,18 +133,20 @@ public final class FeedDriver {
 
   /** No id or row of these scenarios needs an escape. */
   private static String toJson(SyncManyResult<String, String> result) {
-    String page = "{\"id\":%s,\"rows\":%s,\"cursor\":%s,\"more\":%s}";
+    String page = "{\"id\":%s,\"rows\":%s,\"cursor\":%s,\"resume\":%s,\"more\":%s}";
     String failure = "{\"id\":%s,\"code\":%s,\"argument\":%s}";
     var pages = new ArrayList<String>();
     for (var it : result.pages()) {
       var rows = it.rows().stream().map(FeedDriver::quote).toList();
-      pages.add(page.formatted(quote(it.id()), rows, quote(it.cursor()), it.more()));
+      pages.add(
+          page.formatted(quote(it.id()), rows, quote(it.cursor()), quote(it.resume()), it.more()));
     }
     var errors = new ArrayList<String>();
     for (var it : result.errors())
       errors.add(
           failure.formatted(quote(it.getId()), quote(it.getCode()), quote(it.getArgument())));
-    return "{\"pages\":%s,\"errors\":%s,\"more\":%s}".formatted(pages, errors, result.more());
+    return "{\"pages\":%s,\"errors\":%s,\"more\":%s,\"partial\":%s}"
+        .formatted(pages, errors, result.more(), result.partial());
   }
 
   private static String quote(String text) {
@@ -178,7 +181,8 @@ public final class FeedDriver {
   }
 
   private void print(Feed.Page<String> page) {
-    say("page " + page.cursor() + " " + page.more() + " " + String.join(" ", page.rows()));
+    String rows = String.join(" ", page.rows());
+    say("page %s %s %s %s".formatted(page.cursor(), page.resume(), page.more(), rows));
     page.rows().replaceAll(row -> "0:overwritten:");
   }
 

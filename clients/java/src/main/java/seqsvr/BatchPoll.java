@@ -25,7 +25,10 @@ import seqsvr.SyncManyResult.IdPage;
 final class BatchPoll<Id, Row> {
   private static final int SYNC_IDS_MAX = 10_000;
 
-  /** One call reads this many ids, raises as many at a time, and ends after as many failures. */
+  /**
+   * One call reads this many ids, apart from those that it finds behind a gap. It raises as many at
+   * a time, and ends after as many failures.
+   */
   private static final int READ_IDS_MAX = 100;
 
   /** No read starts once the reads have taken this many of the feed's timeouts. */
@@ -33,6 +36,16 @@ final class BatchPoll<Id, Row> {
 
   /** With hasRest, an id was not read, or its page has left out rows. */
   private record Reads<Id, Row>(List<IdPage<Id, Row>> pages, boolean hasMoved, boolean hasRest) {}
+
+  /** What a group of ids has used of the reads and rows of one call. */
+  private final class Allowance {
+    int readCount;
+    int rowCount;
+
+    boolean isUsedUp() {
+      return readCount >= READ_IDS_MAX || rowCount >= feed.pageSize;
+    }
+  }
 
   private final Feed<Id, Row> feed;
   private final FeedRuntime<Row> runtime;
@@ -42,6 +55,9 @@ final class BatchPoll<Id, Row> {
 
   /** Their cursors can move, now that their marks are raised. */
   private final List<Poll<Id, Row>> movable = new ArrayList<>();
+
+  /** Their cursors move only if a read finds the row of a recent number. */
+  private final List<Poll<Id, Row>> uncertain = new ArrayList<>();
 
   private final List<Poll<Id, Row>> unmoved = new ArrayList<>();
   private final List<IdFailure<Id>> errors = new ArrayList<>();
@@ -66,8 +82,8 @@ final class BatchPoll<Id, Row> {
       onLoop(() -> completedFuture(runtime.waiting.add(ended)));
       boolean hasRest = askAndRaise(all);
       Reads<Id, Row> reads = read(select());
-      boolean more = reads.hasMoved() && (hasRest || reads.hasRest());
-      return new SyncManyResult<>(reads.pages(), errors, more);
+      boolean isPartial = hasRest || reads.hasRest();
+      return new SyncManyResult<>(reads.pages(), errors, isPartial && reads.hasMoved(), isPartial);
     } finally {
       ended.cancel(false);
       runtime.loop.execute(() -> runtime.waiting.remove(ended));
@@ -126,29 +142,43 @@ final class BatchPoll<Id, Row> {
     }
     if (polls.isEmpty() || !answers.values().stream().allMatch(BatchPoll::isOutage))
       return withNews;
-    if (movable.isEmpty()) throw answers.get(questions.get(0)).error();
+    if (movable.isEmpty() && uncertain.isEmpty()) throw answers.get(questions.get(0)).error();
     return null;
   }
 
   /** The raises begin in one step of the event loop, so they share a call. */
   private void raise(List<Poll<Id, Row>> polls) throws InterruptedException {
     var raises = onLoop(() -> completedFuture(polls.stream().map(Poll::raiseOnce).toList()));
+    var raised = new ArrayList<Poll<Id, Row>>();
     for (int at = 0; at < polls.size(); at++) {
       var poll = polls.get(at);
       try {
         await(raises.get(at));
-        (poll.canMove() ? movable : unmoved).add(poll);
+        raised.add(poll);
       } catch (RuntimeException error) {
         fail(poll, error);
         failedRaiseCount += 1;
       }
     }
+    var lists = onLoop(() -> completedFuture(raised.stream().map(this::listOf).toList()));
+    for (int at = 0; at < raised.size(); at++) lists.get(at).add(raised.get(at));
+  }
+
+  /** Call it on the event loop. */
+  private List<Poll<Id, Row>> listOf(Poll<Id, Row> poll) {
+    if (!poll.canMove()) return unmoved;
+    long cursor = poll.paging.cursor;
+    if (poll.recent().stream().noneMatch(it -> it.first() <= cursor + 1 && it.last() > cursor))
+      return movable;
+    return runtime.gaps.hasStopped(poll.counter, cursor) ? unmoved : uncertain;
   }
 
   /** Returns the polls that are worth a query, beginning with those whose cursors can move. */
   private List<Poll<Id, Row>> select() throws InterruptedException {
     var selected = new ArrayList<>(movable);
-    for (var poll : unmoved) if (poll.paging.isEarly && !poll.isIdle()) selected.add(poll);
+    selected.addAll(uncertain);
+    for (var poll : unmoved)
+      if (poll.canMove() || (poll.paging.isEarly && !poll.isIdle())) selected.add(poll);
     if (!selected.isEmpty()) return selected;
     var sample = unmoved.stream().filter(Poll::isIdle).limit(1).toList();
     if (sample.isEmpty()) return sample;
@@ -159,25 +189,32 @@ final class BatchPoll<Id, Row> {
   private Reads<Id, Row> read(List<Poll<Id, Row>> selected) throws InterruptedException {
     Deadline end = Deadline.inMs(READ_TIMEOUTS_MAX * feed.timeoutMs);
     var pages = new ArrayList<IdPage<Id, Row>>();
-    int readCount = 0;
-    int rowCount = 0;
+    int hopefulCount = movable.size() + uncertain.size();
+    var usual = new Allowance();
+    // Ids that turn out to be behind a gap must take nothing from the others.
+    var stopped = new Allowance();
     boolean hasMoved = false;
     boolean hasRest = false;
-    for (var poll : selected) {
-      if (readCount++ == READ_IDS_MAX || rowCount >= feed.pageSize || end.hasPassed())
-        return new Reads<>(pages, hasMoved, true);
-      long before = poll.paging.cursor;
+    for (int at = 0; at < selected.size(); at++) {
+      if (usual.isUsedUp() || end.hasPassed()) return new Reads<>(pages, hasMoved, true);
+      var poll = selected.get(at);
+      Allowance used = usual;
       endWithCall(poll.ended);
       try {
         Feed.Page<Row> page = poll.readOnce();
-        if (page.rows().isEmpty() && poll.paging.cursor == before) continue;
-        pages.add(new IdPage<>(poll.id, page.rows(), page.cursor(), page.more()));
-        rowCount += page.rows().size();
-        hasMoved |= poll.paging.cursor > before;
-        hasRest |= page.more();
+        if (at < hopefulCount && !poll.hasMoved()) used = stopped;
+        boolean hasRows = !page.rows().isEmpty();
+        boolean isLeftOut = hasRows && used.isUsedUp();
+        boolean more = page.more() && poll.hasMoved();
+        if (!isLeftOut && (hasRows || poll.hasMoved()))
+          pages.add(new IdPage<>(poll.id, page.rows(), page.cursor(), page.resume(), more));
+        used.rowCount += page.rows().size();
+        hasMoved |= poll.hasMoved();
+        hasRest |= page.more() || isLeftOut;
       } catch (RuntimeException error) {
         fail(poll, error);
       }
+      used.readCount += 1;
     }
     return new Reads<>(pages, hasMoved, hasRest);
   }

@@ -1,11 +1,5 @@
 package seqsvr;
 
-import static java.lang.System.Logger.Level.DEBUG;
-import static java.lang.System.Logger.Level.WARNING;
-import static seqsvr.SeqClient.LOG;
-
-import java.util.concurrent.CompletableFuture;
-
 /** Notices a feed whose rows got their numbers from another counter than the one it follows. */
 final class CounterCheck {
   /** How often a feed reads for an idle poll, although the owner says that nothing is new. */
@@ -14,20 +8,11 @@ final class CounterCheck {
   /** How long a new follow must have had no news before it counts as an idle poll. */
   static final long FOLLOW_IDLE_AFTER_MS = 1_000;
 
-  /** How often a feed asks the owner about a row, and how long the row may wait for the answer. */
-  private static final long CONFIRM_EVERY_MS = 1_000;
+  private static final String ROW_ABOVE =
+      "the feed of %s read a row with the number %d, but the counter of %s %s stands at %d: give"
+          + " the feed the writers' counter, or advance this one to the highest number of its rows";
 
-  private static final String WARNING_TEXT =
-      "the feed of %s read a row with the number %d, but the counter of %s %s stands at %d, so"
-          + " devices will miss rows: give the feed the writers' counter, or advance this one";
-
-  private final Owners owners;
   private Deadline nextSample = Deadline.inMs(0);
-  private Deadline nextQuestion = Deadline.inMs(0);
-
-  CounterCheck(Owners owners) {
-    this.owners = owners;
-  }
 
   /** Returns true if this idle poll must read. Rows above their counter would never be seen. */
   boolean takeSample() {
@@ -36,21 +21,11 @@ final class CounterCheck {
     return true;
   }
 
-  /** Warns if a row is above its counter. Call it AFTER the read, because the row may be new. */
-  CompletableFuture<Void> confirm(DeviceReader<?, ?> device, long seq) {
-    if (!nextQuestion.hasPassed()) return CompletableFuture.completedFuture(null);
-    nextQuestion = Deadline.inMs(CONFIRM_EVERY_MS);
+  /** The error blames no argument, because the device has done nothing wrong. */
+  static RuntimeException rowAbove(DeviceReader<?, ?> device, long seq) {
     Counter counter = device.counter;
-    var asked = owners.ask(new Owners.Question(counter, 0), nextQuestion, device.ended);
-    return asked.handle(
-        (answer, error) -> {
-          if (error != null) LOG.log(DEBUG, "a row is delivered without its check", error);
-          else if (answer.latest() < seq)
-            LOG.log(
-                WARNING,
-                WARNING_TEXT.formatted(
-                    device.key, seq, counter.kind(), counter.name(), answer.latest()));
-          return null;
-        });
+    String text =
+        ROW_ABOVE.formatted(device.key, seq, counter.kind(), counter.name(), device.latest);
+    return new Errors.Failed("UNAVAILABLE", text, null);
   }
 }

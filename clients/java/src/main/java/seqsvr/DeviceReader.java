@@ -8,12 +8,19 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
+import seqsvr.Gaps.Gap;
+import seqsvr.Stability.Recent;
 
 /**
  * The steps of one sync, one follow or one id of syncMany, which run on the event loop. A device
- * learns the stable number, THEN raises the mark, and THEN reads.
+ * learns the stable number and the recent numbers, THEN raises the mark, and THEN reads.
  */
 abstract class DeviceReader<Id, Row> {
+  /**
+   * While a waiting device gets nothing new behind a gap, it checks this often for further rows.
+   */
+  private static final long FULL_SCAN_EVERY_MS = 1_000;
+
   final Feed<Id, Row> feed;
   final FeedRuntime<Row> runtime;
   final Id id;
@@ -22,8 +29,12 @@ abstract class DeviceReader<Id, Row> {
   final String key;
 
   final Counter counter;
-  final Paging<Row> paging;
   final boolean isShared;
+
+  /** The position with which the call began. */
+  final Position position;
+
+  Paging<Row> paging;
 
   /** A subscription keeps the process alive unless a daemon thread has begun it. */
   final boolean isCallerDaemon = Thread.currentThread().isDaemon();
@@ -35,7 +46,7 @@ abstract class DeviceReader<Id, Row> {
   CompletableFuture<Void> due = new CompletableFuture<>();
 
   /** The counter's highest number, as far as this device has heard. */
-  long latest = Owners.UNKNOWN;
+  long latest;
 
   /** How far the mark lets the cursor go. */
   long safe;
@@ -49,6 +60,13 @@ abstract class DeviceReader<Id, Row> {
   /** The stable number, or the device's first cursor while that is higher. */
   private long upTo;
 
+  /** The answer with the highest number. It is null only while upTo is the first cursor. */
+  private Stability heard;
+
+  /** When to read again for a row that is missing at a recent number, or null. */
+  private Deadline gapDue;
+
+  private Deadline nextFullScan = Deadline.inMs(0);
   private final Runnable wake = () -> due.complete(null);
   private CompletableFuture<?> awaited;
   private boolean isListening;
@@ -65,7 +83,8 @@ abstract class DeviceReader<Id, Row> {
   DeviceReader(Feed<Id, Row> feed, Id id, Object cursor) {
     this.feed = feed;
     this.id = feed.isShared ? copyOf(id) : id;
-    paging = feed.pagingFrom(cursor);
+    position = Position.parse(cursor);
+    paging = feed.pagingFrom(position);
     key = Feed.toJson(id);
     counter = feed.counterOf(id);
     runtime = feed.runtime();
@@ -116,7 +135,28 @@ abstract class DeviceReader<Id, Row> {
   final void noteAnswer(Owners.Answer answer) {
     upTo = Math.max(upTo, answer.upTo());
     latest = Math.max(latest, answer.latest());
+    if (answer.heard() != null) hear(answer.heard());
+    hasHint |= latest > paging.cursor;
     isChecked = true;
+  }
+
+  private void hear(Stability answer) {
+    if (heard == null || answer.latest() >= heard.latest()) heard = answer;
+    latest = Math.max(latest, answer.latest());
+  }
+
+  /** Returns the numbers that the cursor may now pass only with their rows. */
+  final List<Recent> recent() {
+    if (feed.trustsSettles || heard == null) return List.of();
+    return runtime.gaps.recentAt(counter, heard, nowMs());
+  }
+
+  private long nowMs() {
+    return feed.client.clock.now().monotonicMs();
+  }
+
+  final boolean hasMoved() {
+    return paging.cursor > position.cursor();
   }
 
   /** No row is above a cursor that equals latest. */
@@ -143,14 +183,21 @@ abstract class DeviceReader<Id, Row> {
   }
 
   /** Keeps only the newest numbers, so a slow device costs no memory. */
-  final void onNews(Follower.Range range) {
-    isChecked |= range.showUpTo() >= paging.cursor;
-    if (range.showUpTo() > paging.cursor) {
-      upTo = Math.max(upTo, range.upTo());
-      latest = Math.max(latest, range.showUpTo());
-      hasHint = true;
-    }
-    wake.run();
+  final void onNews(Stability answer) {
+    // The first message mostly repeats the answer with which the call began.
+    boolean isNews = answer.upTo() > upTo || (paging.isEarly && answer.latest() > upTo);
+    isChecked |= answer.latest() >= paging.cursor;
+    upTo = Math.max(upTo, answer.upTo());
+    hear(answer);
+    hasHint |= isNews;
+    if (isNews || !isChecked) wake.run();
+  }
+
+  /** Continues after news, when the next read at a gap is due, or at a time that may be null. */
+  final void awaitDue(Deadline until, Runnable next) {
+    if (until != null) runtime.loop.completeAt(until, due);
+    if (gapDue != null) runtime.loop.completeAt(gapDue, due);
+    await(due, none -> next.run());
   }
 
   final boolean expectsEarlyRows() {
@@ -174,27 +221,63 @@ abstract class DeviceReader<Id, Row> {
         });
   }
 
-  final void read(Consumer<Feed.Page<Row>> next) {
+  /** {@code isWaiting} says that the caller will read again if the page has nothing new. */
+  final void read(boolean isWaiting, Consumer<Feed.Page<Row>> next) {
     hasHint = false;
-    readOn(paging.newScan(safe), next);
+    var scan = new Scan<>(paging, safe, recent(), latest);
+    Runnable cut =
+        () -> {
+          Feed.Page<Row> page = paging.cut(scan);
+          if (page == null) {
+            read(isWaiting, next);
+          } else {
+            noteGap(scan.gap());
+            next.accept(page);
+          }
+        };
+    readOn(scan, isWaiting, () -> requireAllocated(scan, cut));
   }
 
-  private void readOn(Scan<Row> scan, Consumer<Feed.Page<Row>> next) {
+  private void readOn(Scan<Row> scan, boolean isWaiting, Runnable next) {
     await(
         queueRead(scan.after, scan.limit),
         result -> {
-          Scan.State state = scan.add(result);
-          if (state == Scan.State.REPEATED) feed.warnOfRepeat(key, scan.after);
-          if (state == Scan.State.INCOMPLETE) readOn(scan, next);
-          else if (latest == Owners.UNKNOWN || scan.after <= latest) cut(scan, next);
-          else await(runtime.check.confirm(this, scan.after), none -> cut(scan, next));
+          boolean isComplete = scan.add(result);
+          if (isComplete) nextFullScan = Deadline.inMs(FULL_SCAN_EVERY_MS);
+          if (isComplete || (isWaiting && maySkipRest(scan))) next.run();
+          else readOn(scan, isWaiting, next);
         });
   }
 
-  private void cut(Scan<Row> scan, Consumer<Feed.Page<Row>> next) {
-    Feed.Page<Row> page = paging.cut(scan);
-    if (page == null) read(next);
-    else next.accept(page);
+  private boolean maySkipRest(Scan<Row> scan) {
+    return !nextFullScan.hasPassed() && scan.gap() != null && paging.findsNothingNew(scan);
+  }
+
+  /** A row may be newer than the last answer. Only the owner denies it, as it does a cursor. */
+  private void requireAllocated(Scan<Row> scan, Runnable next) {
+    long seq = scan.after;
+    if (scan.groups.isEmpty() || seq <= latest) {
+      next.run();
+      return;
+    }
+    var asked =
+        runtime.owners.ask(new Owners.Question(counter, seq), feed.client.deadline(), ended);
+    await(
+        asked.exceptionally(
+            error -> {
+              boolean isDenied = "OUT_OF_RANGE".equals(SeqError.codeOf(error));
+              throw isDenied ? CounterCheck.rowAbove(this, seq) : FeedRuntime.errorOf(error);
+            }),
+        answer -> {
+          latest = Math.max(latest, answer.latest());
+          next.run();
+        });
+  }
+
+  private void noteGap(Gap gap) {
+    // The numbers beyond a full page are missing only because they were not read.
+    boolean isStopped = gap != null && gap.first() == paging.cursor + 1;
+    gapDue = isStopped ? Deadline.inMs(runtime.gaps.note(counter, gap, heard, nowMs())) : null;
   }
 
   private CompletableFuture<Scan.Result<Row>> queueRead(long after, int limit) {

@@ -16,39 +16,52 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.ToLongFunction;
 import java.util.function.UnaryOperator;
-import java.util.regex.Pattern;
 
 /**
  * Sends devices the rows of a table in pages, and misses none. Configure it before its first use,
  * and then share it, because it limits the queries of all its devices.
  *
  * <p>An id is a value of the counter column: a String, Integer, Long, BigInteger, UUID or byte[]. A
- * cursor is that of the device's last page, as a decimal String or an integer. A new device has 0
- * or null.
+ * cursor is the resume of the device's last page, or its cursor as a decimal String or an integer.
+ * A new device has 0 or null.
  *
  * <p>A cursor above its counter gives {@link Follower.CursorAheadException}.
  * IllegalArgumentException reports an invalid id, cursor or setting, a callback's result that
- * breaks its rules, or over 10,000 rows with one number. A row above its counter is delivered, and
- * logged as a warning. {@link SeqError#argumentOf} tells a device's mistakes from the others.
+ * breaks its rules, a read beside a session of Spring, or over 10,000 rows with one number. A row
+ * above its counter fails the read with UNAVAILABLE, which {@link #follow} retries. A node older
+ * than 0.12.0 gives PROTOCOL. {@link SeqError#argumentOf} tells a device's mistakes from the
+ * others.
  */
 public final class Feed<Id, Row> implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(10);
   private static final int CONCURRENCY_MAX = 1_000;
   private static final long WARN_EVERY_MS = 1_000;
-  private static final Pattern CURSOR = Pattern.compile("\\d{1,19}");
   private static final UnaryOperator<Runnable> NO_CONTEXT = UnaryOperator.identity();
+  private static final String SHARED_WITH_CONTEXT =
+      "a shared feed must not have a context, which its reads would never get: remove shared(true)"
+          + " under row-level security, and otherwise remove the context";
 
   /**
-   * A device replaces its rows by id, saves them together with the cursor, and asks again
-   * immediately if there is more. Rows above the cursor are early, and come again when it passes
-   * them.
+   * A device replaces its rows by id, and saves them together with the resume.
+   *
+   * @param rows ordered by number. Those above the cursor are early, and come again when it passes
+   *     them.
+   * @param cursor the device has all rows up to this decimal number
+   * @param resume what to pass to the next call: the cursor, and the early rows that the device
+   *     has, so that a poll does not repeat them. It is opaque, and safe in a URL.
+   * @param more whether rows were left out, so that the device should ask again immediately
    */
-  public record Page<Row>(List<Row> rows, String cursor, boolean more) {}
+  public record Page<Row>(List<Row> rows, String cursor, String resume, boolean more) {
+    /** Creates a page whose resume names no early rows. */
+    public Page(List<Row> rows, String cursor, boolean more) {
+      this(rows, cursor, "r" + cursor, more);
+    }
+  }
 
   /**
-   * Returns the first {@code limit} rows above {@code after}, ordered by number, from the primary
-   * database. It may return fewer, but must not split the rows of one number. An empty result MUST
-   * mean that no rows remain.
+   * Returns the first {@code limit} rows above {@code after}, ordered by number. It may return
+   * fewer, but must not split the rows of one number. An empty result MUST mean that no rows
+   * remain.
    */
   @FunctionalInterface
   public interface Read<Id, Row> {
@@ -79,11 +92,12 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   final SeqClient client;
   boolean isShared;
+  boolean trustsSettles;
   int pageSize = 500;
   long timeoutMs = 10_000;
   private final Read<Id, Row> read;
   private final ToLongFunction<Row> seqOf;
-  private final FeedWarnings warnings = new FeedWarnings();
+  private final FeedChecks checks = new FeedChecks();
   private RaiseMarks raiseMarks;
   private Function<Id, Counter> counter = Feed::keyOf;
   private boolean isEarly = true;
@@ -97,6 +111,16 @@ public final class Feed<Id, Row> implements AutoCloseable {
     this.client = client;
     this.read = Objects.requireNonNull(read, "read must not be null");
     this.seqOf = Objects.requireNonNull(seqOf, "seqOf must not be null");
+  }
+
+  /**
+   * Returns the decimal cursor in the resume of a page. It also accepts the other cursors that a
+   * feed does.
+   *
+   * @throws IllegalArgumentException for any other value
+   */
+  public static String positionOf(Object resume) {
+    return Long.toString(Position.parse(resume).cursor());
   }
 
   /** Adds the mark. Callers share the call, so it runs on a thread of the feed. */
@@ -120,12 +144,25 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
+   * With true, a cursor passes a settled number although its row is missing. That spares a feed
+   * that filters most rows, or that has edits and no early rows, a wait of about 12 s at each gap.
+   * Rows are then LOST unless every write is visible to the read when it is settled, which rules
+   * out replicas and transactions that seqsvr does not know. The default is false.
+   */
+  public Feed<Id, Row> trustSettles(boolean isOn) {
+    return configure(() -> trustsSettles = isOn);
+  }
+
+  /**
    * With true, declares that a read does not depend on who asks, so NEVER set it under row-level
    * security. Devices that wait for the same rows then share one read and its row objects. That
-   * read runs on a new thread without the {@link #context}, and fails with TIMEOUT after the {@link
-   * #timeout}. In a Spring test's transaction, reads stay unshared. The default is false.
+   * read runs on a new thread, and fails with TIMEOUT after the {@link #timeout}. In a Spring
+   * test's transaction, reads stay unshared. The default is false.
+   *
+   * @throws IllegalArgumentException if the feed would be shared and have a {@link #context}
    */
   public Feed<Id, Row> shared(boolean isOn) {
+    if (isOn && context != NO_CONTEXT) throw Errors.invalid(SHARED_WITH_CONTEXT);
     return configure(() -> isShared = isOn);
   }
 
@@ -148,9 +185,12 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * Carries thread-local values to the unshared reads of {@link #follow} and {@link #syncAsync},
    * which otherwise have none. The decorator, such as Spring's TaskDecorator, is applied once on
-   * the caller's thread. A {@link #shared} feed does not use it, and warns.
+   * the caller's thread.
+   *
+   * @throws IllegalArgumentException if the feed is {@link #shared}
    */
   public Feed<Id, Row> context(UnaryOperator<Runnable> decorator) {
+    if (isShared) throw Errors.invalid(SHARED_WITH_CONTEXT);
     return configure(() -> context = Objects.requireNonNull(decorator));
   }
 
@@ -167,16 +207,17 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * Returns the next page for a device that polls, and reads on this thread unless the feed is
    * shared. It makes no query if the counter has not moved, except for the cursor 0 and once a
-   * minute. It waits 0 to 10 minutes for news, but early rows alone end the wait only after a
-   * second. It throws a callback's unchecked exception, UNAVAILABLE around a checked one,
-   * RESOURCE_EXHAUSTED if a callback had no slot or a raise no answer within the timeout, or
-   * TIMEOUT if a shared read had none.
+   * minute. It waits 0 to 10 minutes for news, but rows behind a slow writer end the wait only
+   * after a second. A page that has more but brings the device no further takes a second too. It
+   * throws a callback's unchecked exception, UNAVAILABLE around a checked one, RESOURCE_EXHAUSTED
+   * if a callback had no slot or a raise no answer within the timeout, or TIMEOUT if a shared read
+   * had none.
    *
    * @throws IllegalArgumentException inside a transaction, except that of a Spring test
    */
   public Page<Row> sync(Id id, Object cursor, Duration wait) throws InterruptedException {
     var poll = pollOf(id, cursor, wait);
-    if (!wait.isZero()) warnings.checkWaitingThread();
+    if (!wait.isZero()) checks.checkWaitingThread();
     return poll.run();
   }
 
@@ -246,23 +287,21 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   synchronized FeedRuntime<Row> runtime() {
     if (runtime != null) return runtime;
-    if (isShared && context != NO_CONTEXT) warnings.warnOfUnusedContext();
     runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs);
     return runtime;
   }
 
-  Paging<Row> pagingFrom(Object cursor) {
-    return new Paging<>(parseCursor(cursor), pageSize, isEarly);
+  Paging<Row> pagingFrom(Position position) {
+    return new Paging<>(position, pageSize, isEarly);
   }
 
   Counter counterOf(Id id) {
     Counter mapped = Objects.requireNonNull(counter.apply(id), "counter must not return null");
-    if (raiseMarks != null && id instanceof String text) warnings.checkSpelling(text, mapped);
     return mapped;
   }
 
   Scan.Result<Row> query(Id id, long after, int limit) {
-    warnings.checkReadingThread();
+    checks.checkReadingThread();
     try {
       return Scan.Result.of(read.read(id, after, limit), limit, seqOf);
     } catch (Exception error) {
@@ -274,11 +313,6 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /** The result may be called on the event loop, and keeps no device in memory. */
   Consumer<Throwable> reporterOf(Id id) {
     return error -> runtime().call(() -> report(id, error));
-  }
-
-  void warnOfRepeat(String key, long after) {
-    String text = "a read of %s above %d repeated its rows: it must use `after`";
-    if (takeWarning()) LOG.log(WARNING, text.formatted(key, after));
   }
 
   void report(Id id, Throwable error) {
@@ -326,14 +360,6 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private static int atMost(String name, int value, int max) {
     if (value >= 1 && value <= max) return value;
     throw Errors.invalid("%s must be 1 to %d, got %d".formatted(name, max, value));
-  }
-
-  private static long parseCursor(Object cursor) {
-    String text = Objects.toString(cursor, "0");
-    if (CURSOR.matcher(text).matches() && Long.parseUnsignedLong(text) >= 0)
-      return Long.parseLong(text);
-    String message = "a cursor must be an integer from 0 to 2^63-1, got %.40s".formatted(text);
-    throw Errors.withArgument("cursor", Errors.invalid(message));
   }
 
   /** Returns an id as the mark's procedure reads it. */

@@ -53,7 +53,8 @@ final class FeedRuntime<Row> {
 
   final Watches watches;
   final Owners owners;
-  final CounterCheck check;
+  final CounterCheck check = new CounterCheck();
+  final Gaps gaps = new Gaps();
 
   /** The ends of the long polls, follows and calls of syncMany, which close() must fail. */
   final Set<CompletableFuture<?>> waiting = new HashSet<>();
@@ -84,7 +85,6 @@ final class FeedRuntime<Row> {
             : new Marks(loop, new Raises(this, raiseMarks, timeoutMs), client.delays);
     watches = new Watches(client, loop);
     owners = new Owners(client, loop);
-    check = new CounterCheck(owners);
   }
 
   void close() {

@@ -89,7 +89,7 @@ public final class Follower implements AutoCloseable {
 
   private static final class Channel {
     final Set<Reader> readers = new HashSet<>();
-    Range state;
+    Stability state;
 
     /** Holds from a retry until the next state. */
     boolean isRetried;
@@ -152,13 +152,18 @@ public final class Follower implements AutoCloseable {
    * shut down. The reader is then closed.
    */
   public Reader add(Counter counter, long cursor, Read read, Consumer<RuntimeException> onError) {
-    return new Reader(counter, cursor, false, read, onError).start();
+    return new Reader(counter, cursor, false, read, null, onError).start();
   }
 
   /** Does {@link #add}, and also reads when a record was committed behind an unfinished one. */
   public Reader addEarly(
       Counter counter, long cursor, Read read, Consumer<RuntimeException> onError) {
-    return new Reader(counter, cursor, true, read, onError).start();
+    return new Reader(counter, cursor, true, read, null, onError).start();
+  }
+
+  /** Passes on the newest state of a counter with its recent numbers, as often as it changes. */
+  Reader listen(Counter counter, Consumer<Stability> onState, Consumer<RuntimeException> onError) {
+    return new Reader(counter, 0, true, range -> {}, onState, onError).start();
   }
 
   /** Ends all readers, and leaves the client and the workers open. */
@@ -328,7 +333,9 @@ public final class Follower implements AutoCloseable {
   private void onCommandFailed(Connection<?> asked, Throwable error) {
     if (asked != connection) return;
     drop(error);
-    failAllIfDenied(error);
+    RedisException refusal = Errors.of(error);
+    if (Errors.isBeforeRecent(refusal)) failAll(Errors.noRecent(refusal));
+    else failAllIfDenied(error);
   }
 
   private void onClosed(Connection<?> closed) {
@@ -368,7 +375,7 @@ public final class Follower implements AutoCloseable {
     client.gateway.nodes.requireAccepted(node, source.report);
     hasDelivered = true;
     if (!words[0].equals("error")) {
-      channel.state = new Range(0, Long.parseLong(words[0]), Long.parseLong(words[1]));
+      channel.state = Stability.parse(List.of(words), client.clock.now().monotonicMs());
       channel.readers.forEach(Reader::wake); // An equal message is news to an early reader.
       refused.remove(name);
       if (channel.isRetried) retry(RETRIES_PER_ADMISSION);
@@ -395,6 +402,10 @@ public final class Follower implements AutoCloseable {
     private final String name;
     private final boolean isEarly;
     private final Read read;
+
+    /** A feed's reader has this in place of a cursor. It is null for all others. */
+    private final Consumer<Stability> onState;
+
     private final Consumer<RuntimeException> onError;
     private long cursor;
     private boolean isChecked;
@@ -408,13 +419,16 @@ public final class Follower implements AutoCloseable {
         long cursor,
         boolean isEarly,
         Read read,
+        Consumer<Stability> onState,
         Consumer<RuntimeException> onError) {
       this.counter = counter;
       // An early channel also tells the stable number, and bounds a cursor at once.
-      this.name = "early:" + counter.kind() + ":" + counter.name();
+      this.name =
+          (onState == null ? "early:" : "early+recent:") + counter.kind() + ":" + counter.name();
       this.cursor = cursor;
       this.isEarly = isEarly;
       this.read = Objects.requireNonNull(read, "the callback must not be null");
+      this.onState = onState;
       this.onError = onError;
     }
 
@@ -464,17 +478,18 @@ public final class Follower implements AutoCloseable {
     }
 
     private void wake() {
-      Range state = isClosed ? null : channels.get(name).state;
+      Stability state = isClosed ? null : channels.get(name).state;
       isDue = isRunning;
       if (isRunning || state == null) return;
       isRunning = true;
       dispatcher.run(() -> work(state));
     }
 
-    private void work(Range state) {
+    private void work(Stability state) {
       try {
         boolean isActive = !isClosed && !isFollowerClosed && !dispatcher.isShutDown();
-        if (isActive && (isChecked || isCursorValid(state))) readUpTo(state);
+        if (isActive && onState != null) onState.accept(state);
+        else if (isActive && (isChecked || isCursorValid(state))) readUpTo(state);
         post(() -> finish(isDue));
       } catch (Throwable error) {
         afterTick(() -> finish(true));
@@ -489,9 +504,9 @@ public final class Follower implements AutoCloseable {
     }
 
     /** The node may lag, so only the owner can reject the cursor. */
-    private boolean isCursorValid(Range state) {
+    private boolean isCursorValid(Stability state) {
       try {
-        if (cursor > state.showUpTo()) client.askStable(counter, cursor, client.deadline(), 0);
+        if (cursor > state.latest()) client.askStable(counter, cursor, client.deadline(), 0);
         isChecked = true;
       } catch (CursorAheadException | RedisException error) {
         if (error instanceof RedisException failed && Errors.isTransient(failed)) throw error;
@@ -500,9 +515,9 @@ public final class Follower implements AutoCloseable {
       return isChecked;
     }
 
-    private void readUpTo(Range state) throws Exception {
+    private void readUpTo(Stability state) throws Exception {
       long upTo = Math.max(cursor, state.upTo());
-      long showUpTo = isEarly ? Math.max(cursor, state.showUpTo()) : upTo;
+      long showUpTo = isEarly ? Math.max(cursor, state.latest()) : upTo;
       if (showUpTo > cursor) read.read(new Range(cursor, upTo, showUpTo));
       cursor = upTo;
     }

@@ -14,9 +14,6 @@ import seqsvr.Connection.Command;
 
 /** Asks the owners of a feed's counters for their numbers. It runs on the event loop. */
 final class Owners {
-  /** The value of {@code latest} until the server has told it. */
-  static final long UNKNOWN = -1;
-
   /** How many counters one SEQ.STABLE may name. */
   static final int QUESTIONS_MAX = 1_000;
 
@@ -24,12 +21,13 @@ final class Owners {
 
   /**
    * The stable number or the cursor, whichever is higher, and the counter's highest number. They
-   * are valid only if the error is null.
+   * are valid only if the error is null. {@code heard} is null if the node has sent no row.
    */
-  record Answer(long upTo, long latest, RuntimeException error) {
+  record Answer(long upTo, long latest, Stability heard, RuntimeException error) {
     static Answer failed(Throwable error) {
       var failure = Follower.CursorAheadException.ifOutOfRange(errorOf(error));
-      return new Answer(UNKNOWN, UNKNOWN, Errors.withArgument("id", failure));
+      if (Errors.isBeforeRecent(failure)) failure = Errors.noRecent(failure);
+      return new Answer(0, 0, null, Errors.withArgument("id", failure));
     }
   }
 
@@ -85,7 +83,7 @@ final class Owners {
                 if (reply.error == null && question.cursor > Math.max(reply.upTo, reply.latest))
                   continue;
                 long upTo = Math.max(question.cursor, reply.upTo);
-                answers.put(question, new Answer(upTo, reply.latest, reply.error));
+                answers.put(question, new Answer(upTo, reply.latest, reply.heard, reply.error));
               }
               return rest;
             })
@@ -95,8 +93,8 @@ final class Owners {
   private CompletableFuture<Map<Counter, Answer>> askTogether(Request request) {
     if (requestCount >= FeedRuntime.WAITING_MAX)
       return FeedRuntime.exhausted(requestCount + " requests already wait for seqsvr");
-    var words =
-        new ArrayList<>(List.of("EARLY", request.cursors.keySet().iterator().next().kind()));
+    String kind = request.cursors.keySet().iterator().next().kind();
+    var words = new ArrayList<>(List.of("EARLY", "WITHRECENT", kind));
     request.cursors.forEach(
         (counter, cursor) -> words.addAll(List.of(counter.name(), Long.toString(cursor), "0")));
     var call = new AsyncCall(client.gateway, loop, Command.STABLE, words, request.deadline);
@@ -112,7 +110,8 @@ final class Owners {
    */
   private Map<Counter, Answer> answersOf(List<?> rows, Map<Counter, Long> cursors) {
     var answers = new HashMap<Counter, Answer>();
-    cursors.forEach((counter, cursor) -> answers.put(counter, new Answer(cursor, cursor, null)));
+    cursors.forEach(
+        (counter, cursor) -> answers.put(counter, new Answer(cursor, cursor, null, null)));
     Counter first = cursors.keySet().iterator().next();
     for (Object item : rows) {
       List<?> row = (List<?>) item;
@@ -127,7 +126,12 @@ final class Owners {
   private Answer answerOf(List<?> row, long cursor) {
     try {
       long upTo = Math.max(cursor, StableRows.upToOf(row));
-      return new Answer(upTo, Long.parseLong((String) row.get(2)), null);
+      if (!(row.get(row.size() - 1) instanceof List<?> ranges))
+        return Answer.failed(Errors.noRecent(null));
+      var words = new ArrayList<Object>(row.subList(1, 3));
+      for (Object range : ranges) words.addAll((List<?>) range);
+      var heard = Stability.parse(words, client.clock.now().monotonicMs());
+      return new Answer(upTo, heard.latest(), heard, null);
     } catch (Errors.Refused error) {
       return Answer.failed(error);
     }

@@ -1,87 +1,145 @@
 package seqsvr;
 
 import java.util.ArrayList;
-import java.util.Collections;
-import java.util.HashSet;
 import java.util.List;
+import java.util.TreeMap;
 
 /** Turns the results of one device's reads into pages. */
 final class Paging<Row> {
   /** A page cannot end between the rows of one number, so a read fails above this limit. */
   static final int ROWS_PER_NUMBER_MAX = 10_000;
 
-  /** How many rows above its cursor a device receives. Further rows wait for the cursor. */
+  /** How many rows above the stable number a device receives. Further rows wait for it. */
   private static final int EARLY_ROWS_MAX = 2_000;
 
+  /** The factor by which a read grows if it held no complete number to send. */
   private static final int LIMIT_GROWTH = 4;
 
   final boolean isEarly;
   private final int size;
 
-  /** The number of each row above the cursor that the device has received. */
-  private final List<Long> sent = new ArrayList<>();
+  /** The numbers above the cursor that the device has received, with the count of their rows. */
+  private final TreeMap<Long, Integer> sent = new TreeMap<>();
 
-  /** The limit of the next scan if the last one held no complete number to send, and else 0. */
-  private int grownLimit;
+  private int sentCount;
+
+  /** How many of the sent rows were above the stable number at the last read. */
+  private int unstableCount;
+
+  /** How many rows a read takes beyond those that the device has. */
+  private int room;
 
   long cursor;
 
   /** Whether the last page has left out rows that the device may receive now. */
   boolean hasRest;
 
-  Paging(long cursor, int size, boolean isEarly) {
-    this.cursor = cursor;
+  Paging(Position position, int size, boolean isEarly) {
     this.size = size;
     this.isEarly = isEarly;
+    cursor = position.cursor();
+    for (long seq : position.early()) sent.put(seq, 1);
+    sentCount = sent.size();
+    room = usualRoom();
   }
 
+  int limit() {
+    return sentCount + room;
+  }
+
+  /** Returns whether the device may receive a further row above the stable number. */
   boolean acceptsEarlyRows() {
-    return isEarly && sent.size() < EARLY_ROWS_MAX;
+    return acceptsStableRows() && unstableCount < EARLY_ROWS_MAX;
   }
 
-  /** Begins to collect the rows for the next page, whose cursor goes no further than safe. */
-  Scan<Row> newScan(long safe) {
-    // The extra row shows whether the last number of a full page is complete.
-    return new Scan<>(cursor, grownLimit > 0 ? grownLimit : sent.size() + size + 1, safe);
+  /** Returns whether a scan has found only rows that the device has, and cannot move its cursor. */
+  boolean findsNothingNew(Scan<Row> scan) {
+    return scan.passed() == cursor && sent.keySet().containsAll(scan.groups.keySet());
+  }
+
+  /** Returns the page of a device that has nothing to read. */
+  Feed.Page<Row> emptyPage() {
+    return pageOf(new ArrayList<>(), false);
   }
 
   /** Makes a page from a complete scan. Returns null if that needs a scan with a higher limit. */
   Feed.Page<Row> cut(Scan<Row> scan) {
-    long safe = scan.safe;
+    long passed = scan.passed();
+    // A resume says which numbers the device has, but not how many rows share them.
+    scan.groups.forEach(
+        (seq, found) -> sent.computeIfPresent(seq, (key, count) -> Math.max(count, found.size())));
+    recount(scan.safe);
     var rows = new ArrayList<Row>();
-    long leftOut = take(scan, rows);
-    boolean isRestDue = leftOut > 0 && (leftOut <= safe || acceptsEarlyRows());
-    if (rows.isEmpty() && isRestDue && (leftOut <= safe || scan.limit <= EARLY_ROWS_MAX)) {
-      if (scan.limit > ROWS_PER_NUMBER_MAX)
-        throw Errors.invalid(
-            "over %s rows share the number %s: give them new numbers, 500 rows at a time"
-                .formatted(ROWS_PER_NUMBER_MAX, leftOut));
-      grownLimit = Math.min(scan.limit * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
+    long leftOut = take(scan, passed, rows);
+    boolean isRestPassed = leftOut > 0 && leftOut <= passed;
+    boolean acceptsRest = isRestPassed || (leftOut > 0 && accepts(leftOut, scan.safe));
+    if (rows.isEmpty() && acceptsRest && (limit() > scan.limit || grow(leftOut, passed)))
       return null;
-    }
-    long reached = leftOut > 0 ? Math.min(safe, leftOut - 1) : safe;
-    boolean more = isRestDue && reached > cursor;
-    cursor = reached;
-    grownLimit = 0;
-    hasRest = more || (isRestDue && !rows.isEmpty());
-    sent.removeIf(seq -> seq <= reached);
-    return new Feed.Page<>(rows, Long.toString(reached), more);
+    long after = cursor;
+    cursor = isRestPassed ? leftOut - 1 : passed;
+    sent.headMap(cursor, true).clear();
+    recount(scan.safe);
+    room = usualRoom();
+    boolean more = isRestPassed || (leftOut > 0 && isEarly);
+    hasRest = more && (cursor > after || (acceptsRest && !rows.isEmpty()));
+    return pageOf(rows, more);
   }
 
   /** Adds the rows to send. Returns the first number left out, or 0 at the end of the table. */
-  private long take(Scan<Row> scan, List<Row> rows) {
-    long safe = scan.safe;
-    scan.groups.remove(scan.leftOut);
-    var known = new HashSet<>(sent);
+  private long take(Scan<Row> scan, long passed, List<Row> rows) {
     for (var group : scan.groups.entrySet()) {
       long seq = group.getKey();
       int count = group.getValue().size();
-      if (seq > safe && known.contains(seq)) continue;
-      if (seq > safe && !acceptsEarlyRows()) return seq;
+      if (seq == scan.leftOut) break;
+      if (seq > passed && sent.containsKey(seq)) continue;
+      if (seq > passed && !accepts(seq, scan.safe)) return seq;
       if (!rows.isEmpty() && rows.size() + count > size) return seq;
-      if (seq > safe) sent.addAll(Collections.nCopies(count, seq));
       rows.addAll(group.getValue());
+      if (seq <= passed) continue;
+      sent.put(seq, count);
+      count(seq, count, scan.safe);
     }
     return scan.leftOut;
+  }
+
+  private boolean accepts(long seq, long safe) {
+    return seq <= safe ? acceptsStableRows() : acceptsEarlyRows();
+  }
+
+  /** Rows that wait only for a recent gap do not count towards EARLY_ROWS_MAX. */
+  private boolean acceptsStableRows() {
+    return isEarly && sentCount < Position.SENT_ROWS_MAX;
+  }
+
+  private void recount(long safe) {
+    sentCount = 0;
+    unstableCount = 0;
+    sent.forEach((seq, rowCount) -> count(seq, rowCount, safe));
+  }
+
+  private void count(long seq, int rowCount, long safe) {
+    sentCount += rowCount;
+    if (seq > safe) unstableCount += rowCount;
+  }
+
+  /** Makes room for all rows of a number. Returns false if they must wait for the cursor. */
+  private boolean grow(long seq, long passed) {
+    if (seq > passed && room > EARLY_ROWS_MAX) return false;
+    if (room > ROWS_PER_NUMBER_MAX)
+      throw Errors.invalid(
+          "over %s rows share the number %s: give them new numbers, 500 rows at a time"
+              .formatted(ROWS_PER_NUMBER_MAX, seq));
+    room = Math.min(room * LIMIT_GROWTH, ROWS_PER_NUMBER_MAX + 1);
+    return true;
+  }
+
+  /** The extra row shows whether the last number of a full page is complete. */
+  private int usualRoom() {
+    return size + 1;
+  }
+
+  private Feed.Page<Row> pageOf(List<Row> rows, boolean more) {
+    String resume = Position.resumeOf(cursor, sent.keySet());
+    return new Feed.Page<>(rows, Long.toString(cursor), resume, more);
   }
 }

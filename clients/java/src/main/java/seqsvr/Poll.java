@@ -1,6 +1,5 @@
 package seqsvr;
 
-import java.util.ArrayList;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -22,7 +21,7 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
     super(feed, id, cursor);
     mayWait = waitMs > 0;
     end = Deadline.inMs(waitMs);
-    holdEnd = end.atMostMs(HOLD_BACK_MS);
+    holdEnd = Deadline.inMs(HOLD_BACK_MS);
   }
 
   /** Blocks until the page is ready, and runs unshared reads on this thread. */
@@ -47,7 +46,7 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
 
   /** Does only the reads of {@link #run}. */
   Feed.Page<Row> readOnce() throws InterruptedException {
-    return runFrom(() -> read(ended::complete));
+    return runFrom(() -> read(false, ended::complete));
   }
 
   private Feed.Page<Row> runFrom(Runnable firstStep) throws InterruptedException {
@@ -95,25 +94,52 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   }
 
   private void readOrWait() {
-    if (canMove() || end.hasPassed()) readUnlessIdle();
-    else if (holdEnd.hasPassed() && expectsEarlyRows()) read(this::endUnlessEmpty);
+    boolean isHeldBack = !holdEnd.hasPassed();
+    if (end.hasPassed()) readUnlessIdle();
+    else if (canMove() || (!isHeldBack && expectsEarlyRows()))
+      read(true, page -> finishOrWait(page, isHeldBack));
     else awaitNews();
   }
 
   /** A new device reads anyway, in case its rows are above the counter. */
   private void readUnlessIdle() {
-    if (paging.cursor == 0 || !isIdle() || runtime.check.takeSample()) read(ended::complete);
-    else ended.complete(new Feed.Page<>(new ArrayList<>(), Long.toString(safe), false));
+    if (paging.cursor == 0 || !isIdle() || runtime.check.takeSample()) read(false, this::finish);
+    else finish(paging.emptyPage());
   }
 
-  private void endUnlessEmpty(Feed.Page<Row> page) {
-    if (page.rows().isEmpty()) awaitNews();
-    else ended.complete(page);
+  private void finishOrWait(Feed.Page<Row> page, boolean isHeldBack) {
+    boolean hasRows = !page.rows().isEmpty();
+    if (isProgress(page) || (hasRows && !isHeldBack)) {
+      finish(page);
+      return;
+    }
+    if (hasRows) { // The device does not get this page.
+      paging = feed.pagingFrom(position);
+      hasHint = true;
+    }
+    awaitNews();
+  }
+
+  /** Returns whether the device would ask for something else after this page. */
+  private boolean isProgress(Feed.Page<Row> page) {
+    if (hasMoved()) return true;
+    // A device that passes plain cursors ignores the resume.
+    String resume = position.resume();
+    return resume != null && !page.rows().isEmpty() && !page.resume().equals(resume);
+  }
+
+  /** Paces a device that would ask for the same page again immediately. */
+  private void finish(Feed.Page<Row> page) {
+    if (!page.more() || isProgress(page)) ended.complete(page);
+    else
+      await(
+          runtime.loop.completeAt(holdEnd, new CompletableFuture<>()),
+          none -> ended.complete(page));
   }
 
   private void awaitNews() {
     listen();
-    Deadline until = expectsEarlyRows() ? holdEnd : end;
-    await(runtime.loop.completeAt(until, due), none -> raise(this::readOrWait));
+    boolean endsAtHold = expectsEarlyRows() && holdEnd.leftNs() < end.leftNs();
+    awaitDue(endsAtHold ? holdEnd : end, () -> raise(this::readOrWait));
   }
 }

@@ -27,8 +27,8 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
 
   private long backoffMs = BACKOFF_MIN_MS;
 
-  /** Whether this follow must read once without news, in case its rows are above the counter. */
-  private boolean isSample;
+  /** It reads without news after a failure, or in case its rows are above the counter. */
+  private boolean mustRead;
 
   private Future<?> sampleTimer = completedFuture(null);
 
@@ -71,11 +71,12 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
     slot.complete(null);
     RuntimeException error = errorOf(failure);
     boolean isRefused = !isChecked && !SeqError.isRetryable(error);
-    if (isRefused || error instanceof Errors.Invalid) ended.completeExceptionally(error);
+    boolean isFinal = error instanceof Errors.Invalid || "PROTOCOL".equals(SeqError.codeOf(error));
+    if (isRefused || isFinal) ended.completeExceptionally(error);
     if (ended.isDone()) return;
     Deadline retry = Deadline.inMs(ThreadLocalRandom.current().nextLong(backoffMs));
     backoffMs = Math.min(2 * backoffMs, BACKOFF_MAX_MS);
-    hasHint = true;
+    mustRead = true;
     await(
         runtime.call(() -> feed.report(id, error)),
         none -> await(runtime.loop.completeAt(retry, new CompletableFuture<>()), it -> step()));
@@ -107,9 +108,8 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
 
   private void takeSample() {
     if (hasHint) return;
-    isSample = runtime.check.takeSample();
-    if (isSample) {
-      latest = Math.max(latest, paging.cursor); // Without news, the counter stands at the cursor.
+    if (runtime.check.takeSample()) {
+      mustRead = true;
       due.complete(null);
     } else {
       offerSample(CounterCheck.SAMPLE_EVERY_MS);
@@ -120,7 +120,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
     slot.complete(null);
     backoffMs = BACKOFF_MIN_MS;
     if (paging.hasRest) step();
-    else await(due, none -> step());
+    else awaitDue(null, this::step);
   }
 
   /** The node may lag, so only the owner can reject a cursor. */
@@ -135,7 +135,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
    * because that would split the devices of one message into several reads.
    */
   private void readIfDue() {
-    if (safe == paging.cursor && !expectsEarlyRows() && !paging.hasRest && !isSample) awaitNews();
+    if (!canMove() && !expectsEarlyRows() && !paging.hasRest && !mustRead) awaitNews();
     else if (isShared) readNews(() -> takeSlot(this::send));
     else takeSlot(() -> readNews(this::send));
   }
@@ -148,10 +148,11 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   }
 
   private void readNews(Runnable next) {
-    isSample = false;
+    mustRead = false;
     sampleTimer.cancel(false);
     long after = paging.cursor;
     read(
+        true,
         page -> {
           if (page.rows().isEmpty() && paging.cursor == after) {
             awaitNews();

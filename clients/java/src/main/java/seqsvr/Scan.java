@@ -1,23 +1,18 @@
 package seqsvr;
 
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
 import java.util.TreeMap;
 import java.util.function.ToLongFunction;
+import seqsvr.Gaps.Gap;
+import seqsvr.Stability.Recent;
 
 /**
  * Checks and collects the rows for one page. A store may cut its answers by size, so a short result
- * is the end only if it is empty or has reached {@code safe}. A further read adds no row above
- * {@code safe}, which may be an edit of a collected one.
+ * is the end only if it is empty, or ends at {@code safe} or at {@code latest}. A further read adds
+ * no row above {@code safe}, which may be an edit of a collected one.
  */
 final class Scan<Row> {
-  enum State {
-    COMPLETE,
-    INCOMPLETE,
-    REPEATED
-  }
-
   /** The rows of one read and their numbers. Several devices may share it. */
   record Result<Row>(List<Row> rows, long[] seqs) {
     static <Row> Result<Row> of(List<Row> rows, int limit, ToLongFunction<Row> seqOf) {
@@ -42,37 +37,57 @@ final class Scan<Row> {
   /** The first number whose rows may be missing, or 0 at the end of the table. */
   long leftOut;
 
-  private int rowCount;
-  private long[] lastSeqs;
+  private final long cursor;
 
-  Scan(long cursor, int limit, long safe) {
+  /** The numbers that the cursor passes only with a row. They too are known BEFORE any read. */
+  private final List<Recent> recent;
+
+  /** The counter's highest number. */
+  private final long latest;
+
+  private int rowCount;
+
+  Scan(Paging<Row> paging, long safe, List<Recent> recent, long latest) {
+    cursor = paging.cursor;
     after = cursor;
-    this.limit = limit;
+    limit = paging.limit();
     this.safe = safe;
+    this.recent = recent;
+    this.latest = latest;
   }
 
-  /** Adds the result of a read above {@code after}, unless it repeats the previous one. */
-  State add(Result<Row> result) {
-    if (result.seqs.length == 0) return State.COMPLETE;
-    if (Arrays.equals(result.seqs, lastSeqs)) return State.REPEATED;
+  /** Returns the recent numbers up to safe for which no row was returned, or null. */
+  Gap gap() {
+    return Gap.in(groups.keySet(), cursor, safe, recent);
+  }
+
+  /** Returns how far the cursor may go, if the scan has come that far. */
+  long passed() {
+    Gap gap = gap();
+    return gap == null ? safe : gap.first() - 1;
+  }
+
+  /** Adds the result of a read above {@code after}. Returns whether the scan is complete. */
+  boolean add(Result<Row> result) {
+    if (result.seqs.length == 0) return true;
     long start = after;
     boolean isFurtherRead = !groups.isEmpty();
     for (int at = 0; at < result.seqs.length; at++) {
       long seq = result.seqs[at];
       if (seq <= start)
-        throw Errors.invalid("read must return rows above " + start + ", got " + seq);
+        throw Errors.invalid(
+            "read must return only rows above `after`, which is " + start + ", got " + seq);
       if (seq < after)
         throw Errors.invalid("read must order its rows, got " + seq + " after " + after);
       if (isFurtherRead && seq > safe) {
         leftOut = seq;
-        return State.COMPLETE;
+        return true;
       }
       groups.computeIfAbsent(seq, unused -> new ArrayList<>()).add(result.rows.get(at));
       after = seq;
     }
     rowCount += result.seqs.length;
-    lastSeqs = result.seqs;
     if (rowCount >= limit) leftOut = after; // The limit may have split the last number.
-    return leftOut > 0 || after >= safe ? State.COMPLETE : State.INCOMPLETE;
+    return leftOut > 0 || after == safe || after >= latest;
   }
 }

@@ -9,12 +9,24 @@ import java.util.Objects;
  * @param pages a page for each id that has rows or a new cursor, in no particular order. All other
  *     ids keep their cursors.
  * @param more whether the device should save the pages, and ask again immediately with all its ids
+ * @param partial whether rows or ids were left out, also if asking again immediately would bring
+ *     nothing new
  */
 public record SyncManyResult<Id, Row>(
-    List<IdPage<Id, Row>> pages, List<IdFailure<Id>> errors, boolean more) {
+    List<IdPage<Id, Row>> pages, List<IdFailure<Id>> errors, boolean more, boolean partial) {
 
-  /** The {@link Feed.Page} of one id. */
-  public record IdPage<Id, Row>(Id id, List<Row> rows, String cursor, boolean more) {}
+  /** Creates a result that is partial only if it has more. */
+  public SyncManyResult(List<IdPage<Id, Row>> pages, List<IdFailure<Id>> errors, boolean more) {
+    this(pages, errors, more, more);
+  }
+
+  /** The {@link Feed.Page} of one id. It has {@code more} only if its cursor has moved. */
+  public record IdPage<Id, Row>(Id id, List<Row> rows, String cursor, String resume, boolean more) {
+    /** Creates a page whose resume names no early rows. */
+    public IdPage(Id id, List<Row> rows, String cursor, boolean more) {
+      this(id, rows, cursor, "r" + cursor, more);
+    }
+  }
 
   /** Says why one id got no page. Its getters are what a device may see. */
   public static final class IdFailure<Id> {

@@ -10,17 +10,14 @@ import java.util.concurrent.Future;
 
 /** Follows each counter once, and tells all its devices in one step of the event loop. */
 final class Watches {
-  /** A reader below every number also hears of a counter that stands at 0. */
-  private static final long BEFORE_ALL = -1;
-
   private static final class Watch {
     final Set<DeviceReader<?, ?>> devices = new HashSet<>();
     Follower.Reader reader;
-    Follower.Range last;
+    Stability last;
 
-    void tell(Follower.Range range) {
-      last = range;
-      for (var device : devices) device.onNews(range);
+    void tell(Stability heard) {
+      last = heard;
+      for (var device : devices) device.onNews(heard);
     }
   }
 
@@ -43,8 +40,7 @@ final class Watches {
     watch.devices.add(device);
     if (watch.last != null) device.onNews(watch.last);
     if (watch.reader == null)
-      watch.reader =
-          follower.addEarly(counter, BEFORE_ALL, watch::tell, error -> fail(counter, watch, error));
+      watch.reader = follower.listen(counter, watch::tell, error -> fail(counter, watch, error));
   }
 
   void leave(DeviceReader<?, ?> device) {

@@ -1,0 +1,130 @@
+package seqsvr;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import seqsvr.Stability.Recent;
+
+/**
+ * Remembers the gaps of a feed's counters from one call to the next. Without that, a device that
+ * polls would never pass a gap while the owner keeps naming all numbers, and each of its polls
+ * would begin with the shortest pause. It runs on the event loop.
+ */
+final class Gaps {
+  /** The pause before a further read, as a multiple of the time for which a row is missing. */
+  private static final int PAUSE_FACTOR = 8;
+
+  private static final long PAUSE_MIN_MS = 100;
+  private static final long PAUSE_MAX_MS = 4_000;
+
+  /** Above this many counters with gaps, the least recently read one starts its waits anew. */
+  static final int COUNTERS_MAX = 100_000;
+
+  /** Above this many waits of a counter, one number waits together with its closest successor. */
+  private static final int WAITS_MAX = 128;
+
+  /**
+   * The lowest and the highest of the recent numbers for which a read has returned no row, and the
+   * time after which none of them is recent.
+   */
+  record Gap(long first, long last, long leftMs) {
+    /** Returns the gap in (cursor, safe], or null if {@code seqs} has all recent numbers. */
+    static Gap in(Set<Long> seqs, long cursor, long safe, List<Recent> recent) {
+      Gap gap = null;
+      for (Recent range : recent) {
+        long after = Math.max(range.first() - 1, cursor);
+        long last = Math.min(range.last(), safe);
+        while (after < last && seqs.contains(after + 1)) after += 1;
+        if (after >= last) continue;
+        while (seqs.contains(last)) last -= 1;
+        if (gap == null) gap = new Gap(after + 1, last, range.leftMs());
+        else gap = new Gap(gap.first, last, Math.max(gap.leftMs, range.leftMs()));
+      }
+      return gap;
+    }
+  }
+
+  /** Least recently read first. */
+  private final Map<Counter, CounterGaps> counters = new LinkedHashMap<>();
+
+  /** Returns the numbers that are recent now, in order. */
+  List<Recent> recentAt(Counter counter, Stability heard, long nowMs) {
+    var ranges = new ArrayList<>(heard.recentAt(nowMs));
+    CounterGaps known = counters.get(counter);
+    if (ranges.isEmpty()) counters.remove(counter);
+    else if (known != null) known.observe(ranges, heard.latest(), nowMs);
+    // The stable number may be from a newer answer, of which this one knows nothing.
+    if (heard.latest() < Long.MAX_VALUE)
+      ranges.add(new Recent(heard.latest() + 1, Long.MAX_VALUE, PAUSE_MAX_MS));
+    long oldUpTo = known == null ? 0 : known.oldUpTo;
+    return ranges.stream()
+        .filter(it -> it.last() > oldUpTo)
+        .map(it -> new Recent(Math.max(it.first(), oldUpTo + 1), it.last(), it.leftMs()))
+        .toList();
+  }
+
+  /** Returns whether the last read that found a gap was stopped right after this cursor. */
+  boolean hasStopped(Counter counter, long cursor) {
+    CounterGaps known = counters.get(counter);
+    return known != null && known.first == cursor + 1;
+  }
+
+  /** Notes the gap that a read has found. Returns the milliseconds after which to read again. */
+  long note(Counter counter, Gap gap, Stability heard, long nowMs) {
+    CounterGaps known = counters.remove(counter);
+    CounterGaps gaps = known == null ? new CounterGaps() : known;
+    gaps.first = gap.first;
+    if (gap.last > gaps.last) {
+      gaps.last = gap.last;
+      gaps.lastFoundAtMs = nowMs;
+    }
+    counters.put(counter, gaps);
+    if (counters.size() > COUNTERS_MAX) counters.remove(counters.keySet().iterator().next());
+    // This begins the wait for the numbers of the answer.
+    if (known == null) recentAt(counter, heard, nowMs);
+    long pauseMs = Math.max(PAUSE_MIN_MS, PAUSE_FACTOR * (nowMs - gaps.lastFoundAtMs));
+    return Math.min(pauseMs, Math.min(PAUSE_MAX_MS, gap.leftMs));
+  }
+
+  /** From {@code dueMs} on, no number up to {@code latest} is recent. */
+  private record Wait(long latest, long dueMs) {}
+
+  private static final class CounterGaps {
+    /** Ascending by both number and time. */
+    private final List<Wait> waits = new ArrayList<>();
+
+    /** No number up to this one is recent. */
+    long oldUpTo;
+
+    long first;
+    long last;
+    long lastFoundAtMs;
+
+    /** Each answer stays true whatever happens to its owner, so no later one restarts a wait. */
+    void observe(List<Recent> named, long latest, long nowMs) {
+      oldUpTo = Math.max(oldUpTo, named.get(0).first() - 1);
+      long dueMs = nowMs + named.stream().mapToLong(Recent::leftMs).max().orElseThrow();
+      if (waits.stream().noneMatch(it -> it.latest >= latest && it.dueMs <= dueMs)) {
+        waits.removeIf(it -> it.latest <= latest && it.dueMs >= dueMs);
+        int earlierCount = (int) waits.stream().filter(it -> it.latest < latest).count();
+        waits.add(earlierCount, new Wait(latest, dueMs));
+      }
+      for (Wait wait : waits) if (wait.dueMs <= nowMs) oldUpTo = Math.max(oldUpTo, wait.latest);
+      waits.removeIf(it -> it.latest <= oldUpTo);
+      if (waits.size() > WAITS_MAX) dropClosest();
+    }
+
+    /** Drops the wait whose neighbours are closest in time, which keeps the rest evenly spread. */
+    private void dropClosest() {
+      int closest = 1;
+      for (int at = 2; at < waits.size() - 1; at++) if (spanMs(at) < spanMs(closest)) closest = at;
+      waits.remove(closest);
+    }
+
+    private long spanMs(int at) {
+      return waits.get(at + 1).dueMs - waits.get(at - 1).dueMs;
+    }
+  }
+}
