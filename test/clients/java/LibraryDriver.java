@@ -68,7 +68,7 @@ public final class LibraryDriver {
   private void run(String verb, List<Counter> counters) {
     try {
       if (verb.equals("next")) say("ok", List.of(CLIENT.next(counters.get(0))));
-      else say("ok", CLIENT.writeMany(counters, seqs -> ask("store", seqs)));
+      else say("ok", CLIENT.repeatable().writeMany(counters, seqs -> ask("store", seqs)));
     } catch (InterruptedException | RuntimeException error) {
       fail(error);
     }

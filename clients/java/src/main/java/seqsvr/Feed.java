@@ -297,6 +297,11 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   Counter counterOf(Id id) {
     Counter mapped = Objects.requireNonNull(counter.apply(id), "counter must not return null");
+    try {
+      client.checkSpelling(mapped);
+    } catch (Errors.Invalid error) {
+      throw Errors.withArgument("id", error);
+    }
     return mapped;
   }
 

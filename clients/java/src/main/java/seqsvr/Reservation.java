@@ -57,8 +57,8 @@ public final class Reservation {
 
   /**
    * Tells readers that the record is committed. Call it only AFTER the commit, or inside a scope or
-   * Spring transaction, where it takes effect after the commit. Spring's commit then only logs an
-   * error of it. In an after-commit hook, it is immediate.
+   * Spring transaction, where it takes effect after the commit. If that commit is late, it throws
+   * LateCommitException. In an after-commit hook, it is immediate.
    *
    * @throws SeqClient.LateException if readers may have passed the record. Reserve again, and store
    *     it under the new numbers.

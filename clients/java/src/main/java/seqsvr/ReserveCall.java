@@ -4,6 +4,7 @@ import static java.lang.System.Logger.Level.DEBUG;
 import static seqsvr.SeqClient.LOG;
 
 import io.lettuce.core.RedisException;
+import java.security.NoSuchAlgorithmException;
 import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.Base64;
@@ -24,7 +25,7 @@ final class ReserveCall {
   private static final String UNORDERED_PREFIX = "unordered-";
 
   private static final int ID_RANDOM_BYTES = 16;
-  private static final SecureRandom RANDOM = new SecureRandom();
+  private static final SecureRandom RANDOM = systemRandom();
 
   private final SeqClient client;
   private final List<Counter> counters;
@@ -74,9 +75,18 @@ final class ReserveCall {
 
   /** An owner remembers short ids at less cost, so this is not a UUID. */
   private static String newId() {
-    byte[] bytes = new byte[ID_RANDOM_BYTES];
-    RANDOM.nextBytes(bytes);
+    // nextBytes() has state, which the copies of a process that resume from one snapshot share.
+    byte[] bytes = RANDOM.generateSeed(ID_RANDOM_BYTES);
     return UNORDERED_PREFIX + Base64.getUrlEncoder().withoutPadding().encodeToString(bytes);
+  }
+
+  /** On Unix the default takes its seeds from /dev/random, which blocks on older kernels. */
+  private static SecureRandom systemRandom() {
+    try {
+      return SecureRandom.getInstance("NativePRNGNonBlocking");
+    } catch (NoSuchAlgorithmException notUnix) {
+      return new SecureRandom();
+    }
   }
 
   /** Cancels by id, with resends. They continue in the background after {@code waitEnd}. */

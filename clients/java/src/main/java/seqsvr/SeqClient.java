@@ -8,6 +8,7 @@ import java.io.Serializable;
 import java.lang.ref.Cleaner;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -74,14 +75,14 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
-  /** The transaction HAS COMMITTED. Do not repeat it, but give the late records new numbers. */
+  /** The write or transaction HAS COMMITTED. Do not repeat it, but give the late records new numbers. */
   public static final class LateCommitException extends LateException {
     private static final long serialVersionUID = 1;
     private final transient List<Numbered> late;
     private final transient Object result;
 
     LateCommitException(List<Numbered> late, Object result) {
-      super("the transaction committed, but too late for " + late + "; renumber those", null);
+      super("the commit succeeded, but too late for " + late + "; renumber those", null);
       this.late = List.copyOf(late);
       this.result = result;
     }
@@ -91,7 +92,7 @@ public final class SeqClient implements AutoCloseable {
       return late;
     }
 
-    /** Returns the result of the work, or null if Spring or settle() threw this. */
+    /** Returns what the write or work would have returned, or null after Spring or settle(). */
     public Object result() {
       return result;
     }
@@ -107,8 +108,7 @@ public final class SeqClient implements AutoCloseable {
 
   /**
    * Stores a record under its numbers, and either commits it or leaves it in the transaction of a
-   * scope or of Spring. If it was late, it runs again with higher numbers, so it must upsert by the
-   * record's id and KEEP THE HIGHER NUMBER.
+   * scope or of Spring. It runs once, unless the client is {@link #repeatable}.
    *
    * <p>It must finish before it returns. For a future, use {@link #writeAndAwait}. It is never
    * serialized.
@@ -160,6 +160,12 @@ public final class SeqClient implements AutoCloseable {
   /** Consecutive numbers, including {@code first} and {@code last}. */
   public record SeqRange(long first, long last) {}
 
+  private enum Option {
+    INDEPENDENT,
+    REPEATABLE,
+    CAPITAL_UUIDS
+  }
+
   private static final Cleaner CLEANER = Cleaner.create();
 
   /** The client that created the gateway. Its copies keep it from being collected. */
@@ -174,9 +180,11 @@ public final class SeqClient implements AutoCloseable {
   final Set<Push<?, ?>> follows;
 
   final boolean isIndependent;
+  final boolean isRepeatable;
   final Scope scope;
   final Visibility visibility;
   private final long timeoutMs;
+  private final EnumSet<Option> options;
 
   /** {@code redis} must have been created with the address of the port. */
   public SeqClient(RedisClient redis) {
@@ -205,7 +213,9 @@ public final class SeqClient implements AutoCloseable {
     this.clock = clock;
     this.limiter = new WriteLimiter(clock);
     this.delays = new DelayLog(clock);
+    this.options = EnumSet.noneOf(Option.class);
     this.isIndependent = false;
+    this.isRepeatable = false;
     this.scope = null;
     this.visibility = null;
     this.timeoutMs = DEFAULT_TIMEOUT_MS;
@@ -218,14 +228,16 @@ public final class SeqClient implements AutoCloseable {
       SeqClient shared,
       Gateway gateway,
       long timeoutMs,
-      boolean isIndependent,
+      EnumSet<Option> options,
       Scope scope,
       Visibility visibility) {
     this.gateway = gateway;
     this.clock = shared.clock;
     this.limiter = shared.limiter;
     this.delays = shared.delays;
-    this.isIndependent = isIndependent;
+    this.options = options;
+    this.isIndependent = options.contains(Option.INDEPENDENT);
+    this.isRepeatable = options.contains(Option.REPEATABLE);
     this.scope = scope;
     this.visibility = visibility;
     this.timeoutMs = timeoutMs;
@@ -243,7 +255,7 @@ public final class SeqClient implements AutoCloseable {
    */
   public SeqClient withCluster(String cluster) {
     Gateway own = gateway.withCluster(cluster == null ? "" : cluster.strip());
-    return new SeqClient(this, own, timeoutMs, isIndependent, scope, visibility);
+    return new SeqClient(this, own, timeoutMs, options, scope, visibility);
   }
 
   /**
@@ -253,7 +265,7 @@ public final class SeqClient implements AutoCloseable {
    */
   public SeqClient withTimeout(Duration timeout) {
     long ms = toMs("timeout", timeout, Duration.ofMillis(1), TIMEOUT_MAX);
-    return new SeqClient(this, gateway, ms, isIndependent, scope, visibility);
+    return new SeqClient(this, gateway, ms, options, scope, visibility);
   }
 
   /**
@@ -262,7 +274,26 @@ public final class SeqClient implements AutoCloseable {
    * itself, such as with REQUIRES_NEW.
    */
   public SeqClient independent() {
-    return new SeqClient(this, gateway, timeoutMs, true, null, visibility);
+    return new SeqClient(this, gateway, timeoutMs, with(Option.INDEPENDENT), null, visibility);
+  }
+
+  /**
+   * Returns a client on the same connections whose writes run a late store again with higher
+   * numbers, up to five times in all. Such a store must upsert by the record's id and KEEP THE
+   * HIGHER NUMBER. A late record waits up to 10 minutes to be stored again. In a scope or {@link
+   * #transaction}, a store still runs once.
+   */
+  public SeqClient repeatable() {
+    return new SeqClient(this, gateway, timeoutMs, with(Option.REPEATABLE), scope, visibility);
+  }
+
+  /**
+   * Returns a client on the same connections whose writes and feeds accept a key that contains a
+   * UUID with capitals. Each spelling has its own counter, so use it only if such a key is always
+   * spelled the same.
+   */
+  public SeqClient allowCapitalUuids() {
+    return new SeqClient(this, gateway, timeoutMs, with(Option.CAPITAL_UUIDS), scope, visibility);
   }
 
   /**
@@ -274,7 +305,9 @@ public final class SeqClient implements AutoCloseable {
   public SeqClient withCurrentScope() {
     Scope current = Scope.of(this);
     if (current == null) throw Errors.invalid("withCurrentScope must be called inside a scope");
-    return new SeqClient(this, gateway, timeoutMs, false, current, visibility);
+    var kept = options.clone();
+    kept.remove(Option.INDEPENDENT);
+    return new SeqClient(this, gateway, timeoutMs, kept, current, visibility);
   }
 
   /**
@@ -285,7 +318,7 @@ public final class SeqClient implements AutoCloseable {
    */
   public SeqClient withVisibilityCheck(VisibilityCheck check) {
     Visibility own = check == null ? null : new Visibility(check);
-    return new SeqClient(this, gateway, timeoutMs, isIndependent, scope, own);
+    return new SeqClient(this, gateway, timeoutMs, options, scope, own);
   }
 
   /** Returns a number above all earlier ones. Use write if the counter has readers. */
@@ -322,6 +355,7 @@ public final class SeqClient implements AutoCloseable {
   public long stable(Counter counter, long after, Duration wait) {
     long waitMs = toMs("wait", wait, Duration.ZERO, STABLE_WAIT_MAX);
     if (after < 0) throw Errors.invalid("a cursor must be at least 0, got " + after);
+    counter.requireWellFormed();
     Deadline waitEnd = Deadline.inMs(waitMs);
     Deadline deadline = Deadline.inMs(waitMs + timeoutMs);
     return Gateway.retry(
@@ -334,11 +368,12 @@ public final class SeqClient implements AutoCloseable {
     return new Feed<>(this, read, seqOf);
   }
 
-  /** Does {@link #writeMany} for one counter. */
+  /** Does {@link #writeMany} for one counter. The result of a late commit is a Long. */
   public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> store)
       throws Failure, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
-    return this.<Failure>writeMany(List.of(counter), seqs -> store.store(seqs.get(0))).get(0);
+    return new Write<Failure>(this, groupOf(List.of(counter)), seqs -> store.store(seqs.get(0)))
+        .run(seqs -> seqs.get(0));
   }
 
   /**
@@ -351,22 +386,27 @@ public final class SeqClient implements AutoCloseable {
    * this method has returned.
    *
    * <p>While the database is slow, a write may wait 5 s and then fail with RESOURCE_EXHAUSTED
-   * before anything is stored. A late record waits up to 10 minutes to be stored again.
+   * before anything is stored.
    *
+   * @throws LateCommitException if the store has committed too late, unless the client is {@link
+   *     #repeatable}. Its result is the list of numbers.
+   * @throws IllegalArgumentException if a key contains a UUID with capitals
    * @throws InterruptedException if the thread was interrupted before the record was stored
    */
   public <Failure extends Exception> List<Long> writeMany(
       List<Counter> counters, Store<List<Long>, Failure> store)
       throws Failure, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
-    return new Write<Failure>(this, groupOf(counters), store::store).run();
+    return new Write<Failure>(this, groupOf(counters), store::store).run(seqs -> seqs);
   }
 
   /** Does {@link #writeManyAndAwait} for one counter. */
   public long writeAndAwait(Counter counter, Function<Long, ?> store)
       throws ExecutionException, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
-    return writeManyAndAwait(List.of(counter), seqs -> store.apply(seqs.get(0))).get(0);
+    Write.Store<ExecutionException> blocking =
+        seqs -> StoreResult.await(store.apply(seqs.get(0)), timeoutMs);
+    return new Write<>(this, groupOf(List.of(counter)), blocking).run(seqs -> seqs.get(0));
   }
 
   /**
@@ -382,7 +422,7 @@ public final class SeqClient implements AutoCloseable {
     Objects.requireNonNull(store, NO_CALLBACK);
     Write.Store<ExecutionException> blocking =
         seqs -> StoreResult.await(store.apply(seqs), timeoutMs);
-    return new Write<>(this, groupOf(counters), blocking).run();
+    return new Write<>(this, groupOf(counters), blocking).run(seqs -> seqs);
   }
 
   /**
@@ -441,9 +481,10 @@ public final class SeqClient implements AutoCloseable {
 
   /** Reserves a number for 1 to 1,000 keys, or as many uids. The caller settles or cancels it. */
   public Reservation reserveMany(List<Counter> counters) {
+    List<Counter> group = groupOf(counters);
     Scope current = Scope.of(this);
     if (current != null) current.admit(counters.size());
-    return new ReserveCall(this, groupOf(counters), deadline()).run();
+    return new ReserveCall(this, group, deadline()).run();
   }
 
   /**
@@ -466,6 +507,16 @@ public final class SeqClient implements AutoCloseable {
     return Deadline.inMs(timeoutMs);
   }
 
+  /** Throws INVALID_ARGUMENT for a key that writes and feeds must not use. */
+  void checkSpelling(Counter counter) {
+    counter.requireWellFormed();
+    if (options.contains(Option.CAPITAL_UUIDS) || !counter.hasCapitalUuid()) return;
+    throw Errors.invalid(
+        "a UUID in a key must be in lower case, because each spelling has its own counter, got '"
+            + counter.name()
+            + "': convert it, or use allowCapitalUuids() if this key is always spelled the same");
+  }
+
   /** Makes one attempt of {@link #stable}. */
   long askStable(Counter counter, long after, Deadline deadline, long blockMs) {
     var words =
@@ -479,15 +530,23 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
-  private long number(Command command, Counter counter, String... options) {
+  private EnumSet<Option> with(Option option) {
+    var all = options.clone();
+    all.add(option);
+    return all;
+  }
+
+  private long number(Command command, Counter counter, String... rest) {
+    counter.requireWellFormed();
     var words = new ArrayList<>(List.of(counter.kind(), counter.name()));
-    words.addAll(List.of(options));
+    words.addAll(List.of(rest));
     return Long.parseLong((String) gateway.send(command, words, deadline()).get(0));
   }
 
-  private static List<Counter> groupOf(List<Counter> counters) {
+  private List<Counter> groupOf(List<Counter> counters) {
     if (counters.stream().map(Counter::kind).distinct().count() != 1)
       throw Errors.invalid("a write must have only keys or only uids, got " + counters);
+    counters.forEach(this::checkSpelling);
     return List.copyOf(counters);
   }
 

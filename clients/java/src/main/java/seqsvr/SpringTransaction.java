@@ -1,14 +1,13 @@
 package seqsvr;
 
-import static java.lang.System.Logger.Level.WARNING;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.getResourceMap;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.getSynchronizations;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
-import static seqsvr.SeqClient.LOG;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.stream.Stream;
 import org.springframework.transaction.support.ResourceHolder;
 import org.springframework.transaction.support.ResourceHolderSynchronization;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -30,7 +29,7 @@ final class SpringTransaction implements TransactionSynchronization {
 
   private final List<Pending> writes = new ArrayList<>();
 
-  /** The calls of settle(). Their records may be committed elsewhere, so they fail no commit. */
+  /** The calls of settle(). Their records may be committed elsewhere, so they prevent no commit. */
   private final List<Pending> settles = new ArrayList<>();
 
   private final List<Runnable> commitSteps = new ArrayList<>();
@@ -70,7 +69,7 @@ final class SpringTransaction implements TransactionSynchronization {
         new TransactionSynchronization() {
           @Override
           public void beforeCommit(boolean isReadOnly) {
-            List<Numbered> late = transaction.overdue();
+            List<Numbered> late = overdue(transaction.writes);
             if (!late.isEmpty()) throw LateException.beforeCommit(late);
           }
         });
@@ -103,7 +102,7 @@ final class SpringTransaction implements TransactionSynchronization {
     // In a listener, Spring also calls this for a method that has only joined the finished
     // transaction. Only the status in afterCompletion shows whether anything was committed.
     if (Spring.databaseCount() <= 1 && !Spring.isInListener()) settleAll();
-    else if (!overdue().isEmpty()) failure = new LateCommitException(overdue(), null);
+    else if (!overdue(held()).isEmpty()) failure = new LateCommitException(overdue(held()), null);
     if (!isCompleting) throwFailure();
   }
 
@@ -139,8 +138,12 @@ final class SpringTransaction implements TransactionSynchronization {
     return isCompleting || isCommitReported;
   }
 
-  private List<Numbered> overdue() {
-    return writes.stream()
+  private List<Pending> held() {
+    return Stream.concat(writes.stream(), settles.stream()).toList();
+  }
+
+  private static List<Numbered> overdue(List<Pending> held) {
+    return held.stream()
         .filter(it -> it.outcome() == Pending.Outcome.SUCCEEDED && it.reservation().isOverdue())
         .flatMap(it -> it.reservation().numbers().stream())
         .toList();
@@ -150,14 +153,9 @@ final class SpringTransaction implements TransactionSynchronization {
     isSettled = true;
     if (isOnlyResource) commitSteps.forEach(Runnable::run);
     try {
-      Pending.settleAll(writes, null);
+      Pending.settleAll(held(), null);
     } catch (RuntimeException error) {
       failure = error;
-    }
-    try {
-      Pending.settleAll(settles, null);
-    } catch (RuntimeException error) {
-      LOG.log(WARNING, "a settle() that waited for a commit failed: " + error.getMessage(), error);
     }
   }
 

@@ -3,11 +3,13 @@ package seqsvr;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Function;
 import seqsvr.Pending.Outcome;
+import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
 import seqsvr.SeqClient.RolledBack;
 
-/** One call of write. It reserves, stores and settles in rounds, until no counter is late. */
+/** One call of write. It reserves, stores and settles, and if repeatable does so until no counter is late. */
 final class Write<Failure extends Exception> {
   private static final int ROUNDS_MAX = 5;
   private static final long NEW_WAIT_MAX_MS = 5_000;
@@ -34,21 +36,25 @@ final class Write<Failure extends Exception> {
     this.store = store;
   }
 
-  List<Long> run() throws Failure, InterruptedException {
+  /** {@code resultOf} turns the numbers into what the caller gets, also with a late commit. */
+  <Result> Result run(Function<List<Long>, Result> resultOf) throws Failure, InterruptedException {
     watched.begin();
     try {
-      List<Long> written = runRounds();
+      runRounds(resultOf);
       watched.end(null);
-      return written;
+      return resultOf.apply(seqsInOrder());
     } catch (Throwable error) {
       watched.end(error);
       throw error;
     }
   }
 
-  private List<Long> runRounds() throws Failure, InterruptedException {
+  private void runRounds(Function<List<Long>, ?> resultOf) throws Failure, InterruptedException {
     if (scope != null) scope.admit(counters.size());
-    List<Counter> late = settle(reserveAndStore(counters, false));
+    Reservation first = reserveAndStore(counters, false);
+    List<Counter> late = settle(first);
+    if (!late.isEmpty() && !client.isRepeatable)
+      throw new LateCommitException(first.numbersOf(late), resultOf.apply(seqsInOrder()));
     for (int round = 1; !late.isEmpty(); round++) {
       if (round == ROUNDS_MAX) throw new LateException(late + " was late five times", null);
       client.delays.noteLateRecord(late.get(0));
@@ -60,7 +66,6 @@ final class Write<Failure extends Exception> {
         throw new LateException(late + " was late, and storing it again failed", error);
       }
     }
-    return seqsInOrder();
   }
 
   private Reservation reserveAndStore(List<Counter> due, boolean isRepeat)
@@ -113,9 +118,12 @@ final class Write<Failure extends Exception> {
       return List.of();
     }
     if (!client.waitsForSpring()) return reservation.settleNow();
-    boolean isReplaced = reservation.isOverdue();
+    boolean isOverdue = reservation.isOverdue();
+    boolean isReplaced = isOverdue && client.isRepeatable;
     var pending = new Pending(reservation, isReplaced ? Outcome.REPLACED : Outcome.SUCCEEDED);
     SpringTransaction.holdWrites(List.of(pending));
+    // Spring refuses the commit too, in case the caller ignores this error.
+    if (isOverdue && !isReplaced) throw LateException.beforeCommit(reservation.numbers());
     return isReplaced ? reservation.counters : List.of();
   }
 

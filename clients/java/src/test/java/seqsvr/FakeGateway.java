@@ -103,6 +103,14 @@ final class FakeGateway {
     return "*" + items.length + "\r\n" + bulks(items);
   }
 
+  /** Returns a feed's reply to SEQ.STABLE. Each range is "FIRST LAST LEFTMS". */
+  static String news(String name, long upTo, long latest, String... ranges) {
+    var reply = new StringBuilder("*1\r\n*5\r\n" + bulks(name, "" + upTo, "" + latest, "7"));
+    reply.append("*" + ranges.length + "\r\n");
+    for (String range : ranges) reply.append(array(range.split(" ")));
+    return reply.toString();
+  }
+
   static String error(String text) {
     return "-" + text + "\r\n";
   }

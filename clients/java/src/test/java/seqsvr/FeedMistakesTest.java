@@ -46,17 +46,16 @@ class FeedMistakesTest extends ClientFixture {
   }
 
   @Test
-  void warnsOfAUuidInUpperCaseUnlessItsCounterHasLowerCase() throws Exception {
+  void rejectsAUuidWithCapitalsUnlessItsCounterHasLowerCase() throws Exception {
     String id = "ABCDEF00-0000-4000-8000-000000000000";
-    var lowered = emptyFeed().counter(it -> Counter.key("inbox/" + id.toLowerCase(Locale.ROOT)));
-    lowered.raiseMarks(batch -> "1").sync(id, 0);
-    assertEquals(List.of(), warnings);
-    emptyFeed().raiseMarks(batch -> "1").sync(id, 0);
-    assertWarned(id);
+    assertEquals("id", argumentOf(() -> emptyFeed().sync(id, 0)));
+    emptyFeed().counter(it -> Counter.key("Inbox/" + id.toLowerCase(Locale.ROOT))).sync(id, 0);
+    client = client.allowCapitalUuids();
+    emptyFeed().sync(id, 0);
   }
 
   @Test
-  void warnsOnceOfAnUnsharedReadBesideASessionExceptInATest() throws Throwable {
+  void rejectsAnUnsharedReadBesideASessionExceptInATest() throws Throwable {
     Class<?>[] types = {EntityManager.class};
     var session =
         Proxy.newProxyInstance(types[0].getClassLoader(), types, (it, call, args) -> null);
@@ -67,13 +66,11 @@ class FeedMistakesTest extends ClientFixture {
       emptyFeed().shared(true).sync("a", 0);
       feed.syncAsync("a", 0).get();
       FeedTest.inTestTransaction(() -> feed.sync("a", 0));
-      assertEquals(List.of(), warnings);
-      for (int count = 0; count < 2; count++) feed.sync("a", 0);
+      var error = assertThrows(IllegalArgumentException.class, () -> feed.sync("a", 0));
+      assertTrue(error.getMessage().contains("spring.jpa.open-in-view=false"));
     } finally {
       TransactionSynchronizationManager.unbindResource(this);
     }
-    assertEquals(1, warnings.size());
-    assertWarned("spring.jpa.open-in-view=false");
   }
 
   @Test
@@ -92,14 +89,10 @@ class FeedMistakesTest extends ClientFixture {
   }
 
   @Test
-  void warnsOnceOfAContextThatASharedFeedNeverUses() throws Exception {
-    emptyFeed().shared(true).sync("a", 0);
-    emptyFeed().shared(true).context(task -> task).shared(false).sync("a", 0);
-    assertEquals(List.of(), warnings);
-    var feed = emptyFeed().context(task -> task).shared(true);
-    for (int count = 0; count < 2; count++) feed.syncAsync("a", 0).get();
-    assertEquals(1, warnings.size());
-    assertWarned("row-level security");
+  void rejectsAContextThatASharedFeedWouldNeverUse() {
+    assertThrows(IllegalArgumentException.class, () -> emptyFeed().shared(true).context(it -> it));
+    assertThrows(IllegalArgumentException.class, () -> emptyFeed().context(it -> it).shared(true));
+    emptyFeed().context(it -> it).shared(false);
   }
 
   private Feed<Object, Long> emptyFeed() {

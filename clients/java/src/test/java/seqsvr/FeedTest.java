@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static seqsvr.FakeGateway.array;
 import static seqsvr.FakeGateway.error;
 
 import io.lettuce.core.RedisException;
@@ -61,7 +60,7 @@ class FeedTest extends ClientFixture {
     tenant.set("ada");
     Feed.Read<String, Reader> read =
         (id, after, limit) -> List.of(new Reader(Thread.currentThread(), tenant.get()));
-    var feed = client.feed(read, row -> 1).shared(true).context(task -> () -> tenant.set("bob"));
+    var feed = client.feed(read, row -> 1).shared(true);
     Reader reader = feed.sync("a", 0).rows().get(0);
     assertNotSame(Thread.currentThread(), reader.thread);
     assertEquals(null, reader.tenant);
@@ -127,7 +126,7 @@ class FeedTest extends ClientFixture {
   void syncOutlastsAnAbsentOwnerUntilItsFeedIsClosed() throws Exception {
     var absent = error("LOADING UNAVAILABLE: no owner");
     var feed = emptyFeed();
-    gateway.script("SEQ.STABLE", absent, FakeGateway.HANG_UP, "*1\r\n" + array("a", "5", "5", "1"));
+    gateway.script("SEQ.STABLE", absent, FakeGateway.HANG_UP, FakeGateway.news("a", 5, 5));
     assertEquals("5", feed.sync("a", 0).cursor());
     gateway.script("SEQ.STABLE", Collections.nCopies(1_000, absent).toArray(String[]::new));
     var poll =

@@ -33,7 +33,9 @@ import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
+import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
+import seqsvr.SeqClient.Numbered;
 
 class SeqClientTest extends ClientFixture {
   private static final Duration SHORT = Duration.ofMillis(200);
@@ -300,9 +302,49 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
+  void lateStoreRunsOnceAndItsErrorHasTheNumbers() {
+    gateway.script("SEQ.SETTLE", array("b"), array("a"));
+    var many =
+        assertThrows(LateCommitException.class, () -> client.writeMany(List.of(A, B), stored::addAll));
+    assertEquals(List.of(new Numbered(B, 2)), many.late());
+    assertEquals(List.of(1L, 2L), many.result());
+    var one = assertThrows(LateCommitException.class, () -> client.write(A, stored::add));
+    assertEquals(3L, one.result());
+    assertEquals(List.of(1L, 2L, 3L), stored);
+  }
+
+  @Test
+  void writesRejectAUuidWithCapitalsUnlessTheyAreAllowed() throws Exception {
+    var key = Counter.key("Inbox/00000000-0000-4000-8000-00000000000A/x");
+    assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", () -> client.reserve(key));
+    var error =
+        assertThrows(IllegalArgumentException.class, () -> client.writeMany(List.of(A, key), stored::addAll));
+    assertTrue(error.getMessage().contains("lower case"));
+    assertEquals(0, count("SEQ.RESERVE"));
+    client.write(Counter.key(key.name().replace('A', 'a')), stored::add);
+    client.allowCapitalUuids().independent().write(key, stored::add);
+    assertEquals(3, client.next(key));
+  }
+
+  @Test
+  void everyOperationRejectsALoneSurrogate() {
+    for (var key : List.of(Counter.key("a\ud800"), Counter.key("\udc00a"))) {
+      List<Executable> calls =
+          List.of(
+              () -> client.next(key),
+              () -> client.advance(key, 1),
+              () -> client.stable(key, 0),
+              () -> client.reserve(key),
+              () -> client.write(key, stored::add),
+              () -> client.feed((id, after, limit) -> List.of(), row -> 1).sync(key.name(), 0));
+      for (var call : calls) assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", call);
+    }
+  }
+
+  @Test
   void writeManyRenumbersOnlyTheLateCounters() throws Exception {
     gateway.script("SEQ.SETTLE", array("b"));
-    assertEquals(List.of(1L, 3L), client.writeMany(List.of(A, B), stored::addAll));
+    assertEquals(List.of(1L, 3L), client.repeatable().writeMany(List.of(A, B), stored::addAll));
     assertEquals(List.of(1L, 2L, 1L, 3L), stored);
   }
 
@@ -312,7 +354,7 @@ class SeqClientTest extends ClientFixture {
     for (long atMs : List.of(0L, 59_000L, 61_000L)) {
       nowMs.set(atMs);
       gateway.script("SEQ.SETTLE", array("b"));
-      client.independent().writeMany(List.of(A, B), stored::addAll);
+      client.repeatable().writeMany(List.of(A, B), stored::addAll);
       counts.add(warnings.size());
     }
     assertEquals(List.of(1, 1, 2), counts);
@@ -321,11 +363,9 @@ class SeqClientTest extends ClientFixture {
 
   @Test
   void writeManyRenumbersEverySpellingOfALateCounter() throws Exception {
-    gateway.script("SEQ.SETTLE", array("7"), array(), array("a?"));
+    gateway.script("SEQ.SETTLE", array("7"));
     var uids = List.of(Counter.uid(7), new Counter(true, "007"), Counter.uid(8));
-    assertEquals(List.of(4L, 5L, 3L), client.writeMany(uids, stored::addAll));
-    var keys = List.of(Counter.key("a?"), Counter.key("a\ud800"));
-    assertEquals(List.of(8L, 9L), client.writeMany(keys, stored::addAll));
+    assertEquals(List.of(4L, 5L, 3L), client.repeatable().writeMany(uids, stored::addAll));
   }
 
   @Test

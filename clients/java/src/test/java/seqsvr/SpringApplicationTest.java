@@ -211,15 +211,15 @@ class SpringApplicationTest extends ClientFixture {
   }
 
   @Test
-  void deferredSettleNeverFailsTheCommit() throws Throwable {
+  void deferredSettleReportsALateCommitWithoutPreventingIt() {
     gateway.script("SEQ.SETTLE", array("a"));
-    service.required(
+    Executable work =
         () -> {
           reserveAndSettle();
           nowMs.set(LASTS_MS);
-        });
+        };
+    assertThrows(SeqClient.LateCommitException.class, () -> service.required(work));
     assertTrue(isVisible(A, 1));
-    assertWarned("too late for [number 1 of key a]");
   }
 
   @ParameterizedTest

@@ -101,9 +101,18 @@ class SpringTransactionTest extends ClientFixture {
   }
 
   @Test
-  void lateStoreRunsAgainBeforeWriteReturns() throws Exception {
+  void lateStoreFailsItsWriteAndTheCommit() {
     var transaction = begin(PROPAGATION_REQUIRED);
-    assertEquals(2, client.write(A, seq -> nowMs.set(LASTS_MS)));
+    var error = assertThrows(LateException.class, () -> client.write(A, seq -> nowMs.set(LASTS_MS)));
+    assertEquals(LateException.class, error.getClass());
+    assertThrows(LateException.class, () -> manager.commit(transaction));
+    assertEquals(1, count("SEQ.RESERVE"));
+  }
+
+  @Test
+  void repeatableLateStoreRunsAgainBeforeWriteReturns() throws Exception {
+    var transaction = begin(PROPAGATION_REQUIRED);
+    assertEquals(2, client.repeatable().write(A, seq -> nowMs.set(LASTS_MS)));
     gateway.script("SEQ.SETTLE", array("a"));
     manager.commit(transaction);
     assertEquals(2, count("SEQ.SETTLE"));

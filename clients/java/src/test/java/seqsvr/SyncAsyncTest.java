@@ -52,7 +52,7 @@ class SyncAsyncTest extends ClientFixture {
       until(() -> channelCount() == 2);
       polls.get(0).cancel(false);
       until(() -> count("UNSUBSCRIBE") == 1);
-      assertEquals(List.of(List.of("early:key:0")), gateway.calls("UNSUBSCRIBE"));
+      assertEquals(List.of(List.of("early+recent:key:0")), gateway.calls("UNSUBSCRIBE"));
       gateway.publish(2);
       assertEquals("2", polls.get(1).get().cursor());
     }

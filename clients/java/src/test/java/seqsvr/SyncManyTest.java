@@ -16,7 +16,7 @@ import org.junit.jupiter.api.Test;
 /** What is particular to Java. The scenarios of test/clients cover the rules of syncMany. */
 class SyncManyTest extends ClientFixture {
   private static final Map<String, Integer> NEW_DEVICE = Map.of("a", 0, "b", 0);
-  private static final String NEWS_OF_B = "*1\r\n" + array("b", "1", "1", "7");
+  private static final String NEWS_OF_B = FakeGateway.news("b", 1, 1);
 
   @Test
   void readsOnItsThreadInASpringTestEvenIfTheFeedIsShared() throws Throwable {
@@ -50,7 +50,7 @@ class SyncManyTest extends ClientFixture {
     var result = feed.syncMany(Map.of("007", 0, "-1", 0, "18446744073709551616", 0));
     assertEquals(
         List.of("id", "id"), result.errors().stream().map(it -> it.getArgument()).toList());
-    assertEquals(List.of(List.of("EARLY", "uid", "7", "0", "0")), gateway.calls("SEQ.STABLE"));
+    assertEquals(List.of(List.of("EARLY", "WITHRECENT", "uid", "7", "0", "0")), gateway.calls("SEQ.STABLE"));
   }
 
   @Test
