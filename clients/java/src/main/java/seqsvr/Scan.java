@@ -1,7 +1,9 @@
 package seqsvr;
 
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.ToLongFunction;
 import seqsvr.Gaps.Gap;
@@ -10,7 +12,7 @@ import seqsvr.Stability.Recent;
 /**
  * Checks and collects the rows for one page. A store may cut its answers by size, so a short result
  * is the end only if it is empty, or ends at {@code safe} or at {@code latest}. A further read adds
- * no row above {@code safe}, which may be an edit of a collected one.
+ * no row that is recent or above {@code safe}, because that may be an edit of a collected one.
  */
 final class Scan<Row> {
   /** The rows of one read and their numbers. Several devices may share it. */
@@ -45,6 +47,9 @@ final class Scan<Row> {
   /** The counter's highest number. */
   private final long latest;
 
+  /** The numbers for which a row was returned, with one that could not be added. */
+  private final Set<Long> seqs = new HashSet<>();
+
   private int rowCount;
 
   Scan(Paging<Row> paging, long safe, List<Recent> recent, long latest) {
@@ -58,7 +63,7 @@ final class Scan<Row> {
 
   /** Returns the recent numbers up to safe for which no row was returned, or null. */
   Gap gap() {
-    return Gap.in(groups.keySet(), cursor, safe, recent);
+    return Gap.in(seqs, cursor, safe, recent);
   }
 
   /** Returns how far the cursor may go, if the scan has come that far. */
@@ -79,7 +84,8 @@ final class Scan<Row> {
             "read must return only rows above `after`, which is " + start + ", got " + seq);
       if (seq < after)
         throw Errors.invalid("read must order its rows, got " + seq + " after " + after);
-      if (isFurtherRead && seq > safe) {
+      seqs.add(seq);
+      if (isFurtherRead && mayBeNew(seq)) {
         leftOut = seq;
         return true;
       }
@@ -89,5 +95,10 @@ final class Scan<Row> {
     rowCount += result.seqs.length;
     if (rowCount >= limit) leftOut = after; // The limit may have split the last number.
     return leftOut > 0 || after == safe || after >= latest;
+  }
+
+  /** Returns whether the row of this number may have become visible since the first read. */
+  private boolean mayBeNew(long seq) {
+    return seq > safe || recent.stream().anyMatch(it -> it.first() <= seq && seq <= it.last());
   }
 }
