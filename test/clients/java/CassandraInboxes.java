@@ -64,7 +64,7 @@ public final class CassandraInboxes {
 
   /** The store returns a list of publishers, or of completion stages. */
   private void send(List<String> inboxes, String id, boolean isReactive) throws Exception {
-    client.writeManyAndAwait(
+    client.repeatable().writeManyAndAwait(
         inboxes.stream().map(Counter::key).toList(),
         seqs ->
             IntStream.range(0, seqs.size())

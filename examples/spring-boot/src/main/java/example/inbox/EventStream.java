@@ -35,7 +35,7 @@ class EventStream {
   }
 
   private void deliver(Feed.Page<Message> page) throws IOException {
-    send(SseEmitter.event().id(page.cursor()).data(new Page(page)));
+    send(SseEmitter.event().id(page.resume()).data(new Page(page)));
   }
 
   private void end(RuntimeException error) {
