@@ -64,13 +64,15 @@ public final class CassandraInboxes {
 
   /** The store returns a list of publishers, or of completion stages. */
   private void send(List<String> inboxes, String id, boolean isReactive) throws Exception {
-    client.repeatable().writeManyAndAwait(
-        inboxes.stream().map(Counter::key).toList(),
-        seqs ->
-            IntStream.range(0, seqs.size())
-                .mapToObj(at -> insert.bind(inboxes.get(at), seqs.get(at), id))
-                .map(it -> isReactive ? session.executeReactive(it) : session.executeAsync(it))
-                .toList());
+    client
+        .repeatable()
+        .writeManyAndAwait(
+            inboxes.stream().map(Counter::key).toList(),
+            seqs ->
+                IntStream.range(0, seqs.size())
+                    .mapToObj(at -> insert.bind(inboxes.get(at), seqs.get(at), id))
+                    .map(it -> isReactive ? session.executeReactive(it) : session.executeAsync(it))
+                    .toList());
   }
 
   private Void syncUntilLast(String inbox) throws InterruptedException {

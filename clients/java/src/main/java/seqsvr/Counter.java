@@ -6,7 +6,8 @@ import java.util.regex.Pattern;
 
 /** Names a sequence. {@code key("42")} and {@code uid(42)} are different counters. */
 public record Counter(boolean isUid, String name) {
-  private static final Pattern UUID = Pattern.compile("(?i)[\\da-f]{8}(-[\\da-f]{4}){3}-[\\da-f]{12}");
+  private static final Pattern UUID =
+      Pattern.compile("(?i)[\\da-f]{8}(-[\\da-f]{4}){3}-[\\da-f]{12}");
   private static final int UUID_LENGTH = 36;
 
   /** Returns the counter of a text with 1 to 512 bytes of UTF-8. */

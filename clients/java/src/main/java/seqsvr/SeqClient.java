@@ -75,7 +75,10 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
-  /** The write or transaction HAS COMMITTED. Do not repeat it, but give the late records new numbers. */
+  /**
+   * The write or transaction HAS COMMITTED. Do not repeat it, but give the late records new
+   * numbers.
+   */
   public static final class LateCommitException extends LateException {
     private static final long serialVersionUID = 1;
     private final transient List<Numbered> late;

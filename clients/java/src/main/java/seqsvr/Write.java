@@ -9,7 +9,10 @@ import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.LateException;
 import seqsvr.SeqClient.RolledBack;
 
-/** One call of write. It reserves, stores and settles, and if repeatable does so until no counter is late. */
+/**
+ * One call of write. It reserves, stores and settles, and if repeatable does so until no counter is
+ * late.
+ */
 final class Write<Failure extends Exception> {
   private static final int ROUNDS_MAX = 5;
   private static final long NEW_WAIT_MAX_MS = 5_000;

@@ -60,7 +60,9 @@ class CallbacksTest extends ClientFixture {
   @Test
   void writeManyAndAwaitRepeatsALateStore() throws Exception {
     gateway.script("SEQ.SETTLE", array("b"));
-    client.repeatable().writeManyAndAwait(List.of(A, B), seqs -> pool.submit(() -> stored.addAll(seqs)));
+    client
+        .repeatable()
+        .writeManyAndAwait(List.of(A, B), seqs -> pool.submit(() -> stored.addAll(seqs)));
     assertEquals(List.of(1L, 2L, 1L, 3L), stored);
   }
 

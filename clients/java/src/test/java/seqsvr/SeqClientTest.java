@@ -305,7 +305,8 @@ class SeqClientTest extends ClientFixture {
   void lateStoreRunsOnceAndItsErrorHasTheNumbers() {
     gateway.script("SEQ.SETTLE", array("b"), array("a"));
     var many =
-        assertThrows(LateCommitException.class, () -> client.writeMany(List.of(A, B), stored::addAll));
+        assertThrows(
+            LateCommitException.class, () -> client.writeMany(List.of(A, B), stored::addAll));
     assertEquals(List.of(new Numbered(B, 2)), many.late());
     assertEquals(List.of(1L, 2L), many.result());
     var one = assertThrows(LateCommitException.class, () -> client.write(A, stored::add));
@@ -318,7 +319,9 @@ class SeqClientTest extends ClientFixture {
     var key = Counter.key("Inbox/00000000-0000-4000-8000-00000000000A/x");
     assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", () -> client.reserve(key));
     var error =
-        assertThrows(IllegalArgumentException.class, () -> client.writeMany(List.of(A, key), stored::addAll));
+        assertThrows(
+            IllegalArgumentException.class,
+            () -> client.writeMany(List.of(A, key), stored::addAll));
     assertTrue(error.getMessage().contains("lower case"));
     assertEquals(0, count("SEQ.RESERVE"));
     client.write(Counter.key(key.name().replace('A', 'a')), stored::add);

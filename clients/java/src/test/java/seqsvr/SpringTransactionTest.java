@@ -103,7 +103,8 @@ class SpringTransactionTest extends ClientFixture {
   @Test
   void lateStoreFailsItsWriteAndTheCommit() {
     var transaction = begin(PROPAGATION_REQUIRED);
-    var error = assertThrows(LateException.class, () -> client.write(A, seq -> nowMs.set(LASTS_MS)));
+    var error =
+        assertThrows(LateException.class, () -> client.write(A, seq -> nowMs.set(LASTS_MS)));
     assertEquals(LateException.class, error.getClass());
     assertThrows(LateException.class, () -> manager.commit(transaction));
     assertEquals(1, count("SEQ.RESERVE"));

@@ -50,7 +50,8 @@ class SyncManyTest extends ClientFixture {
     var result = feed.syncMany(Map.of("007", 0, "-1", 0, "18446744073709551616", 0));
     assertEquals(
         List.of("id", "id"), result.errors().stream().map(it -> it.getArgument()).toList());
-    assertEquals(List.of(List.of("EARLY", "WITHRECENT", "uid", "7", "0", "0")), gateway.calls("SEQ.STABLE"));
+    assertEquals(
+        List.of(List.of("EARLY", "WITHRECENT", "uid", "7", "0", "0")), gateway.calls("SEQ.STABLE"));
   }
 
   @Test
