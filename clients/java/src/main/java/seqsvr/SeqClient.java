@@ -85,7 +85,7 @@ public final class SeqClient implements AutoCloseable {
     private final transient Object result;
 
     LateCommitException(List<Numbered> late, Object result) {
-      super("the commit succeeded, but too late for " + late + "; renumber those", null);
+      super("the transaction committed, but too late for " + late + "; renumber those", null);
       this.late = List.copyOf(late);
       this.result = result;
     }
