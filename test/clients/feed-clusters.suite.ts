@@ -4,7 +4,7 @@ import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
 import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
-import { type Backend, type Cursors, Scene } from '../harness/feed/scene.js';
+import { type Backend, type Cursors, outcomeOf, Scene } from '../harness/feed/scene.js';
 import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.js';
 import { PREVIOUS_RELEASE, releasedOrSkip } from '../harness/releases/released.js';
 import { skip } from '../harness/skip.js';
@@ -52,9 +52,19 @@ describe('syncMany', function () {
     await runScenarios(started, started.allocNames.find((name) => name !== active)!);
   });
 
-  it(`keeps its rules in every language on a node of ${PREVIOUS_RELEASE.version}`, async function () {
+  it(`fails like sync and follow in every language on a node of ${PREVIOUS_RELEASE.version}`, async function () {
     const { main } = await releasedOrSkip(this, PREVIOUS_RELEASE);
-    await runScenarios(await start({ ...ONE_NODE, program: main }), 'alloc-1');
+    for (const [name, backend] of backendsOf(await start({ ...ONE_NODE, program: main }), 'alloc-1')) {
+      const { a, open, write } = new Scene(backend);
+      await write(a, 'old');
+      const feed = await open();
+      const outcomes = {
+        sync: await outcomeOf(feed.sync(a, '0')),
+        follow: await outcomeOf(feed.follow(a, '0').next()),
+        syncMany: await outcomeOf(feed.syncMany({ [a]: '0' })),
+      };
+      expect(outcomes, name).to.deep.equal({ sync: 'PROTOCOL', follow: 'PROTOCOL', syncMany: 'PROTOCOL' });
+    }
   });
 
   it('serves the other ids in every language while an owner is down, and its ids afterwards', async () => {
