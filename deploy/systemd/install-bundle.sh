@@ -76,7 +76,7 @@ require_unused() {
 # Moves the contents rather than the directory, which may be a mount point.
 restore_data() {
   if grep -qsF "$cluster" "$store/identity.json"; then return; fi
-  install -d -o seqsvr -g seqsvr -m 750 "$DATA" "$store"
+  install -d -o seqsvr -g seqsvr -m 700 "$DATA" "$store"
   aside=$DATA/replaced-$(date +%s)
   mkdir -m 700 "$aside"
   find "$store/" -mindepth 1 -maxdepth 1 ! -name lost+found ! -name 'replaced-*' ! -name backup \
