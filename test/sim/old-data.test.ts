@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { SeqError } from '../../src/base/errors.js';
+import { messageOf, SeqError } from '../../src/base/errors.js';
 import { atOnce } from '../../src/base/slices.js';
 import type { SeededRandom } from '../harness/seeded-random.js';
 import { violation } from '../harness/violation.js';
@@ -110,7 +110,7 @@ async function forEachSeed(story: (run: OldDataRun, seed: number) => Promise<voi
     expect(run.violations, violation(`seed ${seed}`)).to.deep.equal([]);
     expect(isOver, `seed ${seed} ends`).to.equal(true);
     const error = await ended;
-    if (error !== undefined) throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
+    if (error !== undefined) throw new Error(`seed ${seed}: ${messageOf(error)}`, { cause: error });
   }
 }
 

@@ -160,7 +160,7 @@ describe('writers and readers on the Redis port', () => {
     const redis = await open();
     for (const ending of ['SETTLE # 1', 'CANCEL #', 'SETTLE # 1']) {
       const [ticket] = await reserve(redis, 'KEY r');
-      await redis.say(`SEQ.${ending.replace('#', ticket!)}`);
+      await redis.say(`SEQ.${ending.replace('#', ticket)}`);
     }
     const [[name, upTo, ranges]] = (await redis.say('SEQ.STABLE WITHRECENT KEY r 0')) as [[string, string, string[][]]];
     expect([name, upTo, ranges.map(([first, last]) => `${first}-${last}`)]).to.deep.equal(['r', '3', ['1-1', '3-3']]);
