@@ -97,6 +97,7 @@ export const initCommand = defineNoun({
       describe: 'Save the addresses and your credentials as a new context of this name',
       requiresArg: true,
     },
+    'use-context': { type: 'boolean', implies: 'save-context', describe: 'Make that context the current one' },
     insecure: { type: 'boolean', default: false, describe: 'Allow non-loopback addresses without TLS' },
     'admin-ports': {
       type: 'boolean',
@@ -125,6 +126,7 @@ export const initCommand = defineNoun({
       tlsDir: args['tls-dir'],
       release: args.release,
       context: args['save-context'],
+      usesContext: args['use-context'],
       out: args.out,
       isDryRun: args['dry-run'],
     };
@@ -144,6 +146,8 @@ interface InitArgs extends Omit<InitOptions, 'clusterId' | 'tlsRoot'> {
   readonly release?: string | undefined;
   /** The name of the context to save. Absent: none. */
   readonly context?: string | undefined;
+  /** Whether it becomes current although another one is. */
+  readonly usesContext?: boolean | undefined;
   readonly isDryRun: boolean;
   readonly output: Format;
 }
@@ -226,9 +230,10 @@ async function bundlesOf(
 }
 
 /** Returns a function that saves the operator's context. Throws RefusedError if the name is in use. */
-function prepareContext(text: string, { stores, isTls, out }: InitArgs): (output: Output) => void {
+function prepareContext(text: string, { stores, isTls, out, usesContext }: InitArgs): (output: Output) => void {
   const [name, path] = [parseName(text, '--save-context'), contextFile()];
-  const { current = name, contexts } = readContexts(path);
+  const { current: earlier = name, contexts } = readContexts(path);
+  const current = usesContext === true ? name : earlier;
   if (Object.hasOwn(contexts, name))
     throw new RefusedError(
       `nothing was written: the context ${name} exists; ` +

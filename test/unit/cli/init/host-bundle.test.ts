@@ -131,7 +131,7 @@ describe('init --release', () => {
     });
   }
 
-  it('saves a context, but never overwrites one or changes the current context', async () => {
+  it('saves a context, but never overwrites one, and changes the current context only on request', async () => {
     await run({ context: 'dry', isDryRun: true });
     await run({ context: 'prod' });
     const other = { isTls: false, insecure: true, out: join(out, 'other') };
@@ -145,6 +145,8 @@ describe('init --release', () => {
       key: join(admin, 'admin.key'),
     };
     expect(readContexts(contextFile())).to.deep.equal({ current: 'prod', contexts: { prod, test: { endpoints } } });
+    await run({ ...other, out: join(out, 'third'), context: 'third', usesContext: true });
+    expect(readContexts(contextFile()).current).to.equal('third');
   });
 });
 
