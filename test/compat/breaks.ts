@@ -26,7 +26,7 @@ export interface Break {
 }
 
 interface ProgramEdit {
-  /** Names of files in `surface`, without their extension. */
+  /** Names of files in `surface` without their extension, or paths of files below `programs`. */
   readonly programs: readonly string[];
   readonly from: string | RegExp;
   readonly to: string;
@@ -89,24 +89,65 @@ export const BREAKS: readonly Break[] = [
         from: 'server.skipWriteTimeout();\n  }',
         to: '$&, { repeatable: true }',
       },
+      { programs: ['go/main.go'], from: 'writeLate(client sequences)', to: 'writeLate(client *seqsvr.Client)' },
+      { programs: ['go/main.go'], from: 'Write(ctx, uid(6)', to: 'WriteRepeatable(ctx, uid(6)' },
+      { programs: ['python/program.py'], from: 'write(UID + 6, store', to: '$&, repeatable=True' },
+      { programs: ['java/Program.java'], from: 'write(uid(6)', to: 'repeatable().$&' },
     ],
   },
   {
     step: "return nothing from a write's callback",
     findings: {},
-    edits: [{ programs: ['user-program-callbacks'], from: 'return result;', to: 'void result;' }],
+    edits: [
+      { programs: ['user-program-callbacks'], from: 'return result;', to: 'void result;' },
+      { programs: ['python/callbacks.py'], from: 'return results.pop()', to: 'results.pop()' },
+    ],
   },
   {
     step: 'set `trustSettles`',
     findings: {},
     edits: [
       { programs: ['user-program-feeds', 'user-program-sharing'], from: /\.feed\(\{/g, to: '$& trustSettles: true,' },
+      { programs: ['go/feeds/main.go'], from: 'Concurrency: 4', to: '$&, TrustSettles: true' },
+      { programs: ['python/feeds.py'], from: 'concurrency=4', to: '$&, trust_settles=True' },
+      { programs: ['java/Feeds.java'], from: '.concurrency(4)', to: '$&.trustSettles(true)' },
+      { programs: ['go/sharing/main.go'], from: 'after, 1)\n\t}', to: '$&, TrustSettles: true' },
+      { programs: ['python/sharing.py'], from: 'read(id, after, 1)', to: '$&, trust_settles=True' },
+      { programs: ['java/Sharing.java'], from: 'read(id, after, 1))', to: '$&.trustSettles(true)' },
     ],
   },
   {
     step: 'A row above its counter fails the read',
     findings: {},
     edits: [{ programs: ['user-program-feeds'], from: /^await readFixedRows.*$/m, to: '', isRemoval: true }],
+  },
+  {
+    step: 'Fix a `read` that ignores `after`, also in test doubles',
+    findings: {},
+    edits: [
+      { programs: ['go/feeds/main.go', 'java/Feeds.java'], from: /^\s+readFixedRows\(.*$/m, to: '' },
+      { programs: ['python/feeds.py'], from: /^ +read_fixed_rows\(.*$/m, to: '' },
+      { programs: ['python/feeds.py'], from: /^ +assert .*feed\(read_fixed\).*$/m, to: '' },
+    ],
+  },
+  {
+    step: 'Pages gain `resume`',
+    findings: {},
+    edits: [
+      {
+        programs: ['go/feeds/main.go', 'go/many/main.go', 'python/feeds.py', 'python/many.py'],
+        from: /"cursor": ?"(\d)",/g,
+        to: '$&"resume":"r$1",',
+      },
+      { programs: ['go/many/main.go'], from: 'Cursor: "1"', to: '$&, Resume: "r1"' },
+    ],
+  },
+  {
+    step: 'remove `context` from a `shared` feed',
+    findings: {},
+    edits: [
+      { programs: ['java/Sharing.java'], from: '.shared(true).context(Sharing::withCaller)', to: '.shared(true)' },
+    ],
   },
 ];
 
@@ -119,6 +160,11 @@ export function withUpgradeSteps(program: string, source: string, { isUpgraded }
     edited = edited.replace(from, to);
   }
   return edited;
+}
+
+/** Returns the names of all frozen programs that an upgrade step changes. */
+export function editedPrograms(): string[] {
+  return [...new Set(BREAKS.flatMap(({ edits = [] }) => edits).flatMap(({ programs }) => programs))];
 }
 
 /** Fails if a check has found a difference that no break lists, or has not found one that is listed. */

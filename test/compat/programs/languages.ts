@@ -1,7 +1,8 @@
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
-import { basename, delimiter, join } from 'node:path';
+import { basename, delimiter, join, relative } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
+import { editedPrograms, withUpgradeSteps } from '../breaks.js';
 
 const PROGRAMS = join(projectRoot, 'test', 'compat', 'programs');
 /** The version that an application had installed at the time of release 0.4.0. */
@@ -16,8 +17,14 @@ export interface Language {
   readonly tool: string;
   /** How long a program keeps a fast machine busy before its first answer, if that is long. */
   readonly startMs?: number;
-  /** Builds the programs in the new `folder` with the library of `checkout`. Returns their commands. */
-  readonly build: (checkout: string, folder: string) => Promise<Command[]>;
+  /** Builds the programs in the new `folder` with the library of `checkout`. */
+  readonly build: (checkout: string, folder: string) => Promise<Program[]>;
+}
+
+export interface Program {
+  readonly name: string;
+  readonly command: Command;
+  readonly usesFeeds: boolean;
 }
 
 /** Each program gets its library through the language's package manager, under the released name. */
@@ -34,39 +41,55 @@ const FROZEN = [
   { go: 'program/failover', python: 'failover.py', java: 'Failover' },
   { go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
   { go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
-  { go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
-  { go: 'program/sharing', python: 'sharing.py', java: 'Sharing' },
-  { go: 'program/many', python: 'many.py', java: 'Many' },
+  { go: 'program/feeds', python: 'feeds.py', java: 'Feeds', usesFeeds: true },
+  { go: 'program/sharing', python: 'sharing.py', java: 'Sharing', usesFeeds: true },
+  { go: 'program/many', python: 'many.py', java: 'Many', usesFeeds: true },
 ];
 
-function programsOf(language: 'go' | 'python' | 'java'): string[] {
-  return FROZEN.flatMap((program) => program[language] ?? []);
+type Folder = 'go' | 'python' | 'java';
+
+function programsOf(language: Folder, commandOf: (name: string) => Command): Program[] {
+  return FROZEN.flatMap(({ [language]: name, usesFeeds = false }) =>
+    name === undefined ? [] : { name, command: commandOf(name), usesFeeds },
+  );
 }
 
-async function buildGo(checkout: string, folder: string): Promise<Command[]> {
-  cpSync(join(PROGRAMS, 'go'), folder, { recursive: true });
+/** Copies the sources of a language. For the current library, it does the upgrade steps in the copies. */
+function copySources(language: Folder, checkout: string, folder: string): void {
+  cpSync(join(PROGRAMS, language), folder, { recursive: true });
+  for (const program of editedPrograms().filter((name) => name.startsWith(`${language}/`))) {
+    const copy = join(folder, relative(language, program));
+    const source = readFileSync(copy, 'utf8');
+    writeFileSync(copy, withUpgradeSteps(program, source, { isUpgraded: checkout === projectRoot }));
+  }
+}
+
+async function buildGo(checkout: string, folder: string): Promise<Program[]> {
+  copySources('go', checkout, folder);
   const go = (...args: string[]) => run(['go', ...args], { cwd: folder, env: QUICK_GO });
   await go('mod', 'init', 'program');
   await go('mod', 'edit', '-require', 'seqsvr@v0.0.0', '-replace', `seqsvr=${join(checkout, 'clients', 'go')}`);
   await go('mod', 'tidy');
-  const packages = programsOf('go');
+  const programs = programsOf('go', (name) => [join(folder, 'bin', basename(name))]);
+  const packages = programs.map(({ name }) => name);
   await go('vet', ...packages);
   await go('build', '-o', 'bin/', ...packages);
-  return packages.map((name) => [join(folder, 'bin', basename(name))]);
+  return programs;
 }
 
-async function buildPython(checkout: string, folder: string): Promise<Command[]> {
-  const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
+async function buildPython(checkout: string, folder: string): Promise<Program[]> {
+  const [library, program] = [join(folder, 'library'), join(folder, 'program')];
+  copySources('python', checkout, program);
+  const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', library];
   await run(['python3', '-m', 'pip', 'install', ...flags, REDIS_PY, join(checkout, 'clients', 'python')]);
-  const files = programsOf('python');
-  return files.map((file) => ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', file)]);
+  return programsOf('python', (file) => ['env', `PYTHONPATH=${library}`, 'python3', join(program, file)]);
 }
 
 /** Builds library and program as two modules, so that nothing is installed in the user's Maven repository. */
-async function buildJava(checkout: string, folder: string): Promise<Command[]> {
+async function buildJava(checkout: string, folder: string): Promise<Program[]> {
   const [library, program] = [join(folder, 'library'), join(folder, 'program')];
   cpSync(join(checkout, 'clients', 'java'), library, { recursive: true });
-  cpSync(join(PROGRAMS, 'java'), program, { recursive: true });
+  copySources('java', checkout, program);
   writeFileSync(
     join(folder, 'pom.xml'),
     `<project>
@@ -80,6 +103,5 @@ async function buildJava(checkout: string, folder: string): Promise<Command[]> {
   const env = { MAVEN_OPTS: [process.env['MAVEN_OPTS'] ?? '', ...QUICK_JVM].join(' ') };
   await run(['mvn', ...flags, 'compile', MAVEN_CLASS_PATH], { cwd: folder, env });
   const classPath = [join(program, 'target', 'classes'), readFileSync(join(program, 'jars'), 'utf8').trim()];
-  const classes = programsOf('java');
-  return classes.map((name) => ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), name]);
+  return programsOf('java', (name) => ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), name]);
 }
