@@ -73,7 +73,7 @@ export const snapshotCommand = defineNoun({
         bump: {
           type: 'string',
           describe:
-            'Amount to raise every max_seq by, or auto (snapshot age x 10 times the observed rate, or x the jump rate if higher)',
+            'Amount to raise every max_seq by, or auto (snapshot age x observed rate x 10, at least age x jump rate)',
           requiresArg: true,
         },
         confirm: {

@@ -302,6 +302,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     silent: ['text'],
   },
   ClusterCreation: { clusterId: 'text', isCreated: 'boolean' },
+  ClusterJump: { bump: 'uint64', mayPassInt32: 'boolean' },
   ClusterLevel: {
     level: 'number',
     reachable: 'number',

@@ -48,6 +48,7 @@ describe('config', () => {
       name: 'a',
       cluster: CLUSTER,
       join: false,
+      jumpRate: 1_000,
       nodeId: 1,
       dataDir: '/data/a',
       listen: '127.0.0.1:1',

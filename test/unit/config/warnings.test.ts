@@ -120,7 +120,9 @@ describe('config warnings', () => {
     const files = pathsBelow(folder).filter((name) => /(^|\/)config\/.*\.yaml$/.test(name));
     expect(files).to.include.members(['config/store.yaml', 'config/alloc.yaml']);
     for (const file of files) {
-      const { problems, warnings } = examineConfig(readFileSync(join(folder, file), 'utf8'), file);
+      // The overlay `prod` leaves its cluster id to the operator.
+      const text = readFileSync(join(folder, file), 'utf8').replace('YOUR-CLUSTER-ID', '3c'.repeat(16));
+      const { problems, warnings } = examineConfig(text, file);
       expect([...problems, ...warnings].map(formatProblem)).to.deep.equal([]);
     }
   });
