@@ -1,6 +1,7 @@
 import { setMaxListeners } from 'node:events';
 import { expect } from 'chai';
 import type { Browser } from 'playwright-core';
+import { positionOf } from '../../../src/client/client.js';
 import { times } from '../../harness/feed/scene.js';
 import { scaled } from '../../harness/slowdown.js';
 import { pause, until } from '../../harness/until.js';
@@ -49,9 +50,10 @@ const READING: Scenarios = {
       const poll = device.poll(AbortSignal.timeout(PROMPT_MS));
       await pause(200);
       await running.succeed(running.routes.send(user, `m${count}`, 'hello é😀'));
-      expect(await poll).to.equal(200);
+      expect([await poll, device.messages.size]).to.deep.equal([200, count + 1]);
+      // A slow first send arrives as an early row. The poll that passes it would not wait for the next message.
+      if (device.resume !== `r${positionOf(device.resume)}`) await device.poll();
     }
-    expect(device.messages.size).to.equal(10);
     await expectEqual(running, user, [device]);
   },
 
