@@ -146,7 +146,7 @@ describe('the page "A message is late or missing"', function () {
 
       it('names a slow writer, and so does its own log', async () => {
         let roundCount = 0;
-        await client.key(key).write(() => pause(roundCount++ === 0 ? 2 * WRITE_TIMEOUT_MS : 0));
+        await client.key(key).write(() => pause(roundCount++ === 0 ? 2 * WRITE_TIMEOUT_MS : 0), { repeatable: true });
         await expectCause('a-writer-is-slow', /caller .*127\.0\.0\.1/);
         expect(causesIn(warnings.join(), 2)).to.deep.equal(['a-writer-is-slow']);
         expect(site.log()).to.include('reservationLate');

@@ -68,9 +68,9 @@ async function watch(app: App, cursors: readonly Cursor[]): Promise<never> {
       ? []
       : [{ counter: client.uid(0), after: WRONG_CURSOR }];
   const watched = cursors.map(({ counter, after }) => ({ counter: counterAt(client, counter), after }));
-  for await (const ranges of client
-    .watch([...watched, ...liars], { early: random.chance(0.5) })
-    .batches(random.pick([1, 1_000]))) {
+  // The client's event reports such a cursor, and is checked.
+  const options = { early: random.chance(0.5), onCursorAhead: () => undefined };
+  for await (const ranges of client.watch([...watched, ...liars], options).batches(random.pick([1, 1_000]))) {
     for (const range of ranges)
       readRange(app, cursors.find(({ counter }) => counter === (range.counter.key ?? range.counter.uid))!, range);
     cluster.reached(ranges.length > 1 ? 'reader.batch' : 'reader.watch');

@@ -32,9 +32,13 @@ export class Sender {
     for (let first = 0; first < this.#inboxCount; first += GROUP_SIZE) {
       const length = Math.min(GROUP_SIZE, this.#inboxCount - first);
       const counters = Array.from({ length }, (_, at) => this.#client.key(`inbox/${first + at}`));
-      await this.#client.writeMany(counters, (seqs) => {
-        for (const [at, seq] of seqs.entries()) this.#inboxes.store(first + at, seq);
-      });
+      await this.#client.writeMany(
+        counters,
+        (seqs) => {
+          for (const [at, seq] of seqs.entries()) this.#inboxes.store(first + at, seq);
+        },
+        { repeatable: true },
+      );
     }
     await this.#untilRead();
   }
@@ -63,10 +67,13 @@ export class Sender {
     const inbox = (this.#sentCount++ * 37 * TIMED_STRIDE) % (this.#inboxCount - (this.#inboxCount % TIMED_STRIDE));
     const startMs = performance.now();
     let record = { writtenAtMs: 0 };
-    await this.#client.key(`inbox/${inbox}`).write(async (seq) => {
-      await pause(COMMIT_MS);
-      record = this.#inboxes.store(inbox, seq);
-    });
+    await this.#client.key(`inbox/${inbox}`).write(
+      async (seq) => {
+        await pause(COMMIT_MS);
+        record = this.#inboxes.store(inbox, seq);
+      },
+      { repeatable: true },
+    );
     record.writtenAtMs = performance.now();
     return record.writtenAtMs - startMs - COMMIT_MS;
   }

@@ -236,7 +236,7 @@ export class FollowLoad {
   async #write(counter: thisClient.Counter, inbox: Inbox, storeMs: number): Promise<void> {
     while (this.#isWriting) {
       const id = this.#recordCount++;
-      await counter.write((seq) => pause(storeMs).then(() => this.#store(inbox, id, seq)));
+      await counter.write((seq) => pause(storeMs).then(() => this.#store(inbox, id, seq)), { repeatable: true });
       await pause(this.#usage.paceMs);
     }
   }
@@ -247,11 +247,15 @@ export class FollowLoad {
     for (let count = 1; this.#isWriting; count++) {
       const id = this.#recordCount++;
       try {
-        await client.writeMany(counters, async (seqs) => {
-          await pause(storeMs);
-          if (count % ROLLBACK_EVERY === 0) throw new thisClient.RolledBack(rollback);
-          for (const [at, inbox] of this.#inboxes.entries()) this.#store(inbox, id, seqs[at]!);
-        });
+        await client.writeMany(
+          counters,
+          async (seqs) => {
+            await pause(storeMs);
+            if (count % ROLLBACK_EVERY === 0) throw new thisClient.RolledBack(rollback);
+            for (const [at, inbox] of this.#inboxes.entries()) this.#store(inbox, id, seqs[at]!);
+          },
+          { repeatable: true },
+        );
       } catch (error) {
         if (error !== rollback) throw error;
         this.#rollbackCount += 1;

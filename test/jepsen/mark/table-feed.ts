@@ -69,8 +69,10 @@ export function send(
   return client.transaction(
     (run) => pool.transaction(run),
     async (db: Pick<SqlPool, 'query'>) => {
-      await client.writeMany(counters, (seqs) =>
-        db.query(sql, ...inboxes.flatMap((inbox, at) => [inbox, id, seqs[at]!])),
+      await client.writeMany(
+        counters,
+        (seqs) => db.query(sql, ...inboxes.flatMap((inbox, at) => [inbox, id, seqs[at]!])),
+        { repeatable: true },
       );
       await work();
     },

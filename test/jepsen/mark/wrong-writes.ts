@@ -43,10 +43,13 @@ export const WRONG_WRITES: Readonly<Record<string, (send: Send) => Promise<unkno
     pool.transaction(async (db) => {
       const onConflict = pool.product === 'PostgreSQL' ? 'CONFLICT (inbox, id) DO UPDATE SET' : 'DUPLICATE KEY UPDATE';
       const sql = `INSERT INTO messages (inbox, id, seq, body) VALUES (?, ?, ?, ?) ON ${onConflict} seq = ?, body = ?`;
-      await client.key(inbox).write(async (seq) => {
-        await work();
-        await db.query(sql, inbox, `row-${seq / EDITS_PER_ROW}`, seq, 'first', seq, `edit ${seq}`);
-      });
+      await client.key(inbox).write(
+        async (seq) => {
+          await work();
+          await db.query(sql, inbox, `row-${seq / EDITS_PER_ROW}`, seq, 'first', seq, `edit ${seq}`);
+        },
+        { repeatable: true },
+      );
       await work();
     }),
   'two inboxes in any order': (send) =>

@@ -109,10 +109,13 @@ export class Inboxes {
   async send(inbox: number): Promise<void> {
     let delivery: Delivery | undefined;
     try {
-      await inboxAt(this.writing, inbox).write(async (seq) => {
-        await pause(Math.random() * INSERT_MAX_MS);
-        delivery = this.commit(inbox, seq);
-      });
+      await inboxAt(this.writing, inbox).write(
+        async (seq) => {
+          await pause(Math.random() * INSERT_MAX_MS);
+          delivery = this.commit(inbox, seq);
+        },
+        { repeatable: true },
+      );
       this.expect(delivery!);
     } catch (error) {
       if (!SeqError.is(error)) throw error;

@@ -175,10 +175,14 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       const members = Array.from({ length: GROUP_SIZE }, (_, at) => (message + 7 * at) % inboxes.load.inboxCount);
       let deliveries: Delivery[] = [];
       const counters = members.map((inbox) => inboxAt(inboxes.writing, inbox));
-      await inboxes.writing.writeMany(counters, (seqs) => {
-        storeCount += 1;
-        deliveries = members.map((inbox, at) => inboxes.commit(inbox, seqs[at]!));
-      });
+      await inboxes.writing.writeMany(
+        counters,
+        (seqs) => {
+          storeCount += 1;
+          deliveries = members.map((inbox, at) => inboxes.commit(inbox, seqs[at]!));
+        },
+        { repeatable: true },
+      );
       for (const delivery of deliveries) inboxes.expect(delivery);
       await pause(20);
     }

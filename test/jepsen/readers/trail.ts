@@ -87,5 +87,5 @@ function timedFeed(
     table.insert(Number(seq));
     insertedAtMs.set(Number(seq), performance.now());
   };
-  return { reader, write: async () => void table.owed.add(Number(await counter.write(insert))) };
+  return { reader, write: async () => void table.owed.add(Number(await counter.write(insert, { repeatable: true }))) };
 }

@@ -95,8 +95,10 @@ async function write(
   counters: readonly Counter[],
   insert: (seqs: readonly bigint[]) => Promise<readonly bigint[]>,
 ): Promise<readonly bigint[]> {
-  if (counters.length > 1) return client.writeMany(counters, insert);
-  return isPlain ? insert([await counters[0]!.next()]) : [await counters[0]!.write((seq) => insert([seq]))];
+  if (counters.length > 1) return client.writeMany(counters, insert, { repeatable: true });
+  return isPlain
+    ? insert([await counters[0]!.next()])
+    : [await counters[0]!.write((seq) => insert([seq]), { repeatable: true })];
 }
 
 function send(message: WriterMessage): void {
