@@ -193,12 +193,16 @@ export class FollowLoad {
     const failed = (what: string) => (error: unknown) => {
       if (!this.#closing.signal.aborted) this.#failures.push(`${name} ${what}: ${messageOf(error)}`);
     };
+    // The released client always stores a late record again, and rejects the option.
+    const options = client instanceof thisClient.SeqClient ? { repeatable: true } : {};
     for (const inbox of this.#inboxes) {
       const counter = inbox.counterOf(client);
       for (const isEarly of usesNewCalls ? [false, true] : [false])
         this.#followers.push(this.#follow(counter, inbox, { name, isEarly }).catch(failed(`following ${inbox.name}`)));
       for (const storeMs of this.#usage.storeTimesMs)
-        this.#writers.push(this.#write(counter, inbox, storeMs).catch(failed(`writing to ${inbox.name}`)));
+        this.#writers.push(
+          this.#write(counter, inbox, { storeMs, ...options }).catch(failed(`writing to ${inbox.name}`)),
+        );
     }
     if (!usesNewCalls) return;
     for (const storeMs of this.#usage.storeTimesMs)
@@ -233,10 +237,14 @@ export class FollowLoad {
     }
   }
 
-  async #write(counter: thisClient.Counter, inbox: Inbox, storeMs: number): Promise<void> {
+  async #write(
+    counter: thisClient.Counter,
+    inbox: Inbox,
+    { storeMs, ...options }: { readonly storeMs: number; readonly repeatable?: boolean },
+  ): Promise<void> {
     while (this.#isWriting) {
       const id = this.#recordCount++;
-      await counter.write((seq) => pause(storeMs).then(() => this.#store(inbox, id, seq)), { repeatable: true });
+      await counter.write((seq) => pause(storeMs).then(() => this.#store(inbox, id, seq)), options);
       await pause(this.#usage.paceMs);
     }
   }
