@@ -7,8 +7,18 @@ const PERIOD_SHARE = 1 / 8;
 /** A lookup inspects at most this many entries. A full log has 8 counters in a chain, with up to 10 entries each. */
 const STEPS_MAX = 256;
 const DISTANCE_MAX = 2 ** 32 - 1;
-/** An entry has its slot, its bucket, and the distances to the previous entries of its chain and of its section. */
-const [SLOT, BUCKET, CHAIN_DISTANCE, SECTION_DISTANCE, WORDS_PER_ENTRY] = [0, 1, 2, 3, 4];
+/**
+ * An entry begins with four words: its slot, its bucket, and the distances to the previous entries of its chain and of
+ * its section. Its first and its last number follow in the same cache line.
+ */
+const SLOT = 0;
+const BUCKET = 1;
+const CHAIN_DISTANCE = 2;
+const SECTION_DISTANCE = 3;
+const WORDS_PER_ENTRY = 8;
+const FIRST = 2;
+const LAST = 3;
+const SEQS_PER_ENTRY = WORDS_PER_ENTRY / 2;
 
 /** The numbers [first, last] of a counter, until `bucket` expires. */
 export interface LoggedRange {
@@ -37,13 +47,13 @@ export class RangeLog {
   #chainHeads = new Float64Array(0);
   readonly #sectionHeads = new Map<SectionId, number>();
   #words = new Uint32Array(WORDS_PER_ENTRY);
-  /** The first and the last number of each entry. */
-  #seqs = new BigUint64Array(2);
+  #seqs = new BigUint64Array(this.#words.buffer);
   /** A power of two. */
   #capacity = 1;
   #count = 0;
   /** Oldest first. */
   readonly #periods: Period[] = [];
+  #newestPeriod: Period | undefined;
 
   constructor(timeline: Timeline, capacityMax: number) {
     this.#timeline = timeline;
@@ -62,9 +72,9 @@ export class RangeLog {
       const index = entry & (this.#capacity - 1);
       const at = index * WORDS_PER_ENTRY;
       if (words[at + SLOT] === slot) {
-        const last = this.#seqs[2 * index + 1] ?? 0n;
+        const last = this.#seqs[index * SEQS_PER_ENTRY + LAST] ?? 0n;
         if (this.#bucketAt(at) < firstBucket || (maySkip ? seq <= last : seq !== last + 1n)) break;
-        this.#seqs[2 * index + 1] = seq;
+        this.#seqs[index * SEQS_PER_ENTRY + LAST] = seq;
         words[at + BUCKET] = this.#timeline.current;
         return;
       }
@@ -93,7 +103,11 @@ export class RangeLog {
       const bucket = this.#bucketAt(at);
       // Sections share the chain of a slot only if they are a multiple of 2^17 apart.
       if (this.#words[at + SLOT] === slot && !this.#timeline.isExpired(bucket))
-        ranges.push({ first: this.#seqs[2 * index] ?? 0n, last: this.#seqs[2 * index + 1] ?? 0n, bucket });
+        ranges.push({
+          first: this.#seqs[index * SEQS_PER_ENTRY + FIRST] ?? 0n,
+          last: this.#seqs[index * SEQS_PER_ENTRY + LAST] ?? 0n,
+          bucket,
+        });
       entry -= this.#words[at + CHAIN_DISTANCE] ?? entry;
     }
     return LONG_AGO;
@@ -122,36 +136,38 @@ export class RangeLog {
     this.#words[at + BUCKET] = bucket;
     this.#words[at + CHAIN_DISTANCE] = Math.min(entry - (this.#chainHeads[chain] ?? 0), DISTANCE_MAX);
     this.#words[at + SECTION_DISTANCE] = Math.min(entry - (this.#sectionHeads.get(section) ?? 0), DISTANCE_MAX);
-    this.#seqs[2 * index] = first;
-    this.#seqs[2 * index + 1] = last;
+    this.#seqs[index * SEQS_PER_ENTRY + FIRST] = first;
+    this.#seqs[index * SEQS_PER_ENTRY + LAST] = last;
     this.#chainHeads[chain] = entry;
     this.#sectionHeads.set(section, entry);
   }
 
   /** With a copy in each half, every entry is found at its index in the larger ring. */
   #grow(): void {
-    const [words, seqs] = [new Uint32Array(2 * this.#words.length), new BigUint64Array(2 * this.#seqs.length)];
-    for (const half of [0, 1]) {
-      words.set(this.#words, half * this.#words.length);
-      seqs.set(this.#seqs, half * this.#seqs.length);
-    }
-    [this.#words, this.#seqs] = [words, seqs];
+    const words = new Uint32Array(2 * this.#words.length);
+    for (const at of [0, this.#words.length]) words.set(this.#words, at);
+    this.#words = words;
+    this.#seqs = new BigUint64Array(words.buffer);
     this.#capacity *= 2;
   }
 
   /** Returns the period for an entry that is added now. */
   #periodAt(nowMs: number): Period {
-    const { current, writeTimeoutMs } = this.#timeline;
-    let period = this.#periods.at(-1);
-    if (period === undefined || nowMs >= period.endsAtMs || this.#timeline.isExpired(period.firstBucket)) {
-      // A node without writers does without the heads, which take 1 MiB.
-      if (this.#chainHeads.length === 0) this.#chainHeads = new Float64Array(CHAIN_MASK + 1);
-      const endsAtMs = nowMs + PERIOD_SHARE * writeTimeoutMs;
-      period = { firstEntry: this.#count + 1, endsAtMs, firstBucket: current, lastBucket: current };
-      this.#firstNeeded();
-      this.#periods.push(period);
+    const { current } = this.#timeline;
+    const newest = this.#newestPeriod;
+    // A period ends only between buckets, so most calls need this one comparison.
+    if (newest?.lastBucket === current) return newest;
+    if (newest !== undefined && nowMs < newest.endsAtMs && !this.#timeline.isExpired(newest.firstBucket)) {
+      newest.lastBucket = current;
+      return newest;
     }
-    period.lastBucket = current;
+    // A node without writers does without the heads, which take 1 MiB.
+    if (this.#chainHeads.length === 0) this.#chainHeads = new Float64Array(CHAIN_MASK + 1);
+    const endsAtMs = nowMs + PERIOD_SHARE * this.#timeline.writeTimeoutMs;
+    const period = { firstEntry: this.#count + 1, endsAtMs, firstBucket: current, lastBucket: current };
+    this.#firstNeeded();
+    this.#periods.push(period);
+    this.#newestPeriod = period;
     return period;
   }
 
