@@ -5,6 +5,12 @@ CREATE SCHEMA IF NOT EXISTS seqsvr_mark;
 
 CREATE TABLE IF NOT EXISTS seqsvr_mark.tables (feed text, table_name text, PRIMARY KEY (feed, table_name));
 
+-- ADD IF NOT EXISTS would lock the readers out at every run.
+DO $$ BEGIN
+  PERFORM FROM pg_attribute WHERE attrelid = 'seqsvr_mark.tables'::regclass AND attname = 'counter_column';
+  IF NOT FOUND THEN ALTER TABLE seqsvr_mark.tables ADD counter_column text; END IF;
+END $$;
+
 -- Adds a table to a feed, or repairs its trigger and procedures. Devices must not depend on the ignored columns.
 CREATE OR REPLACE PROCEDURE seqsvr_mark.protect(
   feed text, target regclass, counter_column text, seq_column text, ignored_columns text DEFAULT ''
@@ -16,18 +22,14 @@ DECLARE
     SELECT (seqsvr_mark._column(target, trim(listed))).name
     FROM unnest(string_to_array(ignored_columns, ',')) AS listed
   );
-  names jsonb := jsonb_build_object(
-    'feed', feed,
+  names jsonb := seqsvr_mark._names(feed, target, counter_column) || jsonb_build_object(
     'table', target::text,
     'counter', counter.name,
     'seq', seq.name,
     'check', seqsvr_mark._check_name(feed, target::text),
     'undo_ignored', array_to_string(ARRAY(SELECT format('NEW.%1$s := OLD.%1$s;', unnest(ignored))), ' '),
-    'type', format_type(counter.type, -1),
-    'collate', counter.collate_clause,
-    'collation', quote_literal(coalesce(substring(counter.collate_clause FROM ' COLLATE (.*)'), '-')),
-    -- An extension's type, such as citext, has its = in the extension's schema.
-    'type_schema', (SELECT typnamespace::regnamespace::text FROM pg_type WHERE oid = counter.type)
+    'ignored', quote_literal(ARRAY(SELECT (parse_ident(unnest(ignored)))[1])),
+    'select_fields', quote_literal(format('SELECT ($1).%1$s, ($1).%2$s, ($2).%1$s, ($2).%2$s', counter.name, seq.name))
   );
   marked record;
 BEGIN
@@ -40,6 +42,7 @@ BEGIN
   ELSIF counter.name = seq.name OR ARRAY[counter.name, seq.name] && ignored THEN
     RAISE 'the counter column, the number column and the ignored columns must differ';
   END IF;
+  PERFORM seqsvr_mark._require_covered(feed, target);
 
   -- The marks have the column's type and collation, so two spellings share a mark exactly if they select the same rows.
   CALL seqsvr_mark._run(names,
@@ -52,12 +55,17 @@ BEGIN
         feed, names->>'type', counter.collate_clause);
   END IF;
   CALL seqsvr_mark._clear(feed, target);
+  -- The state is NULL while the counter lives here. Writers lock their table before the marks too.
+  PERFORM FROM pg_attribute WHERE attrelid = ('seqsvr_mark.marks_' || feed)::regclass AND attname = 'state';
+  IF NOT FOUND THEN
+    CALL seqsvr_mark._run(names, 'ALTER TABLE seqsvr_mark.marks_{feed} ADD state text, ADD move_id text');
+  END IF;
   CALL seqsvr_mark._create_trigger(names);
+  CALL seqsvr_mark._create_serves(names);
   CALL seqsvr_mark._create_raise(names);
   CALL seqsvr_mark._create_try_raise(names);
-  INSERT INTO seqsvr_mark.tables VALUES (feed, target::text) ON CONFLICT DO NOTHING;
+  INSERT INTO seqsvr_mark.tables VALUES (feed, target::text, counter.name) ON CONFLICT DO NOTHING;
   CALL seqsvr_mark._drop_leftovers(feed, counter.type);
-  CALL seqsvr_mark._warn(target, ignored);
 END $$;
 
 -- Drops the feed's triggers from a table and its partitions, and removes them from the feed.
@@ -72,7 +80,8 @@ BEGIN
   IF FOUND THEN RAISE 'table % is a partition of the protected table %: name that one instead', target, parent; END IF;
   FOR found_trigger IN
     SELECT tgname, tgrelid::regclass FROM pg_trigger
-    WHERE tgrelid = ANY (family) AND tgname IN ('seqsvr_mark_' || feed, 'seqsvr_move_' || feed) AND tgparentid = 0
+    WHERE tgrelid = ANY (family) AND tgparentid = 0
+      AND tgname IN ('seqsvr_mark_' || feed, 'seqsvr_move_' || feed, 'seqsvr_keep_' || feed)
     ORDER BY tgrelid <> target -- Writers lock the parent first too.
   LOOP
     EXECUTE format('DROP TRIGGER %I ON %s', found_trigger.tgname, found_trigger.tgrelid);
@@ -88,7 +97,7 @@ BEGIN
   DELETE FROM seqsvr_mark.tables WHERE tables.feed = _drop_leftovers.feed AND to_regclass(table_name) IS NULL;
   FOR leftover IN
     SELECT oid FROM pg_proc WHERE pronamespace = 'seqsvr_mark'::regnamespace AND CASE
-      WHEN proname IN ('raise_' || feed, '_raise_' || feed) THEN proargtypes[0] <> counter_type
+      WHEN proname IN ('raise_' || feed, '_raise_' || feed, 'serves_' || feed) THEN proargtypes[0] <> counter_type
       ELSE proname ~ format('^_check_%s_[0-9a-f]{12}$', feed)
         AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgfoid = pg_proc.oid)
         AND 'seqsvr_mark.' || proname NOT IN (
@@ -99,21 +108,35 @@ BEGIN
   END LOOP;
 END $$;
 
--- Warns of changes that get no number, or that commit without this server's locks.
-CREATE OR REPLACE PROCEDURE seqsvr_mark._warn(target regclass, ignored text[]) LANGUAGE plpgsql AS $$
+-- Fails if rows can enter a table without its trigger, or commit without this server's locks.
+CREATE OR REPLACE FUNCTION seqsvr_mark._require_covered(feed text, target regclass) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  foreign_key text;
+  child regclass;
 BEGIN
   IF EXISTS (SELECT FROM pg_subscription_rel WHERE target IN (srrelid, pg_partition_root(srrelid)))
+      OR EXISTS (SELECT FROM pg_foreign_table WHERE target IN (ftrelid, pg_partition_root(ftrelid)))
       OR EXISTS (SELECT FROM pg_extension WHERE extname IN ('bdr', 'pgactive', 'spock')) THEN
-    RAISE WARNING 'the mark does not cover several primaries: send all writes, raises and reads to one server';
+    RAISE 'the mark does not cover several primaries, but another server can write the rows of %', target;
   END IF;
-  FOR foreign_key IN
-    SELECT DISTINCT conname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
-    WHERE conrelid = target AND contype = 'f'
-      AND (confdeltype = 'c' OR (concat(confdeltype, confupdtype) ~ '[cnd]' AND quote_ident(attname) <> ALL (ignored)))
-  LOOP
-    RAISE WARNING 'foreign key % changes rows without a new number: use RESTRICT and write', foreign_key;
+  -- A partition gets its parent's triggers, but a table that inherits does not.
+  IF (SELECT relkind = 'r' AND relhassubclass FROM pg_class WHERE oid = target) THEN
+    SELECT inhrelid INTO child FROM pg_inherits WHERE inhparent = target AND inhrelid NOT IN (
+      SELECT to_regclass(table_name) FROM seqsvr_mark.tables
+      WHERE tables.feed = _require_covered.feed AND to_regclass(table_name) IS NOT NULL);
+    IF FOUND THEN RAISE 'table % inherits from %, and has no mark: protect it in feed %', child, target, feed; END IF;
+  END IF;
+END $$;
+
+-- Fails unless the mark still covers every table of a feed.
+CREATE OR REPLACE FUNCTION seqsvr_mark._require_triggers(feed text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  listed text;
+BEGIN
+  FOR listed IN SELECT table_name FROM seqsvr_mark.tables WHERE tables.feed = _require_triggers.feed LOOP
+    PERFORM FROM pg_trigger
+      WHERE tgrelid = to_regclass(listed) AND tgname = ('seqsvr_mark_' || feed)::name AND tgenabled IN ('O', 'A');
+    IF NOT FOUND THEN RAISE 'table % has lost its trigger: protect or unprotect it', listed; END IF;
+    PERFORM seqsvr_mark._require_covered(feed, to_regclass(listed));
   END LOOP;
 END $$;
 
@@ -146,47 +169,257 @@ BEGIN
     END LOOP;
     CALL seqsvr_mark._run(jsonb_build_object('feed', feed), $template$
       DROP ROUTINE seqsvr_mark.raise_{feed}, seqsvr_mark._raise_{feed};
-      -- A feed that release 0.7.0 protected lacks these.
-      DROP ROUTINE IF EXISTS seqsvr_mark.try_raise_{feed}, seqsvr_mark._try_raise_{feed};
+      -- A feed that an older release protected lacks some of these.
+      DROP ROUTINE IF EXISTS seqsvr_mark.try_raise_{feed}, seqsvr_mark._try_raise_{feed}, seqsvr_mark.serves_{feed};
       DROP TABLE seqsvr_mark.marks_{feed};
     $template$);
   END IF;
 END $$;
 
+-- Deletes those rows of a counter that meet a condition, which is SQL. Devices keep their copies of them.
+CREATE OR REPLACE PROCEDURE seqsvr_mark.purge(feed text, target regclass, id text, condition text)
+LANGUAGE plpgsql AS $$
+DECLARE
+  allowed text := current_setting('seqsvr_mark.allow', TRUE);
+  names jsonb := seqsvr_mark._feed_names(feed);
+  counter text;
+BEGIN
+  SELECT counter_column INTO counter FROM seqsvr_mark.tables
+    WHERE tables.feed = purge.feed AND to_regclass(table_name) = target;
+  IF counter IS NULL THEN RAISE 'feed % has no table %: protect it with this file', feed, target; END IF;
+  IF id IS NULL OR condition IS NULL THEN RAISE 'the id and the condition must not be NULL'; END IF;
+  PERFORM set_config('seqsvr_mark.allow', 'purge', TRUE);
+  EXECUTE format('DELETE FROM %s WHERE %s %s AND (%s)', target, counter, names->>'is_id', condition) USING id;
+  PERFORM set_config('seqsvr_mark.allow', coalesce(allowed, ''), TRUE);
+END $$;
+
+-- Lists the open and prepared transactions that hold a counter's mark in this database, oldest first.
+CREATE OR REPLACE FUNCTION seqsvr_mark.holders(id text) RETURNS TABLE (
+  feed text, pid int, prepared_as text, open_for interval, state text, application_name text, client_addr inet,
+  query text, to_end text
+) LANGUAGE plpgsql AS $$
+#variable_conflict use_column
+BEGIN
+  RETURN QUERY WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted),
+    feeds AS MATERIALIZED (
+      SELECT substr(relname, 7) AS name, seqsvr_mark._lock_key(substr(relname, 7), id) AS lock_key FROM pg_class
+      WHERE relnamespace = 'seqsvr_mark'::regnamespace AND relkind = 'r' AND starts_with(relname, 'marks_'))
+  SELECT feeds.name, held.pid, gid, clock_timestamp() - coalesce(xact_start, prepared) AS open_for,
+    CASE WHEN gid IS NULL THEN state ELSE 'prepared' END, application_name, client_addr, query,
+    coalesce('ROLLBACK PREPARED ' || quote_literal(gid), format('SELECT pg_terminate_backend(%s)', held.pid))
+  FROM feeds
+    JOIN locks AS held ON (classid::bigint << 32 | objid::bigint) = lock_key AND objsubid = 1
+    LEFT JOIN pg_stat_activity AS activity ON activity.pid = held.pid
+    LEFT JOIN (locks AS own JOIN pg_prepared_xacts ON own.transactionid = transaction)
+      ON held.pid IS NULL AND own.pid IS NULL AND own.virtualtransaction = held.virtualtransaction
+  WHERE held.locktype = 'advisory' AND held.mode = 'ShareLock'
+    AND held.database = (SELECT oid FROM pg_database WHERE datname = current_database())
+  ORDER BY open_for DESC NULLS LAST;
+END $$;
+
+-- Takes one step of a counter's move between databases, and returns the ticket for the next one. See existing-schema.md.
+--
+--   step     runs in                        state afterwards   returns
+--   expect   the new database               expected           expected MOVE, or arrived MOVE if only forget is left
+--   leave    the old one                    leaving            left MOVE MARK ROWS
+--   receive  the transaction of the copy    copying XID        the same ticket
+--   arrive   the same transaction           NULL               arrived MOVE
+--   forget   the old one                    left               the same ticket
+--   cancel   the new one, then the old one  left, and NULL     cancelled MOVE
+--
+-- Each ticket proves the step before it, so a counter never lives in two databases, and its only copy is never deleted.
+CREATE OR REPLACE PROCEDURE seqsvr_mark.move(feed text, id text, step text, INOUT ticket text) LANGUAGE plpgsql AS $$
+BEGIN
+  IF step NOT IN ('receive', 'arrive') THEN
+    COMMIT; -- This fails in a caller's transaction, which could undo a step after its ticket has been used.
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+  END IF;
+  SET LOCAL synchronous_commit = on;
+  ticket := seqsvr_mark._move(feed, id, step, coalesce(ticket, ''));
+END $$;
+
+-- New writers of the counter queue for as long as the lock timeout. Rows that a policy hides would be left behind.
+CREATE OR REPLACE FUNCTION seqsvr_mark._move(feed text, id text, step text, ticket text) RETURNS text
+LANGUAGE plpgsql SET lock_timeout = '5s' SET row_security = off AS $$
+DECLARE
+  names jsonb := seqsvr_mark._feed_names(feed);
+  given text[] := string_to_array(ticket, ' ');
+  copying text := 'copying ' || pg_current_xact_id();
+  form text := CASE step
+    WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N'
+    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'forget' THEN 'arrived MOVE' WHEN 'cancel' THEN '|cancelled MOVE'
+  END;
+  mark bigint;
+  state text;
+  move_id text;
+  is_awaited bool;
+  row_count bigint;
+BEGIN
+  IF form IS NULL THEN
+    RAISE 'a step is expect, leave, receive, arrive, forget or cancel, got %', quote_nullable(step);
+  ELSIF ticket !~ format('^(%s)$', replace(replace(form, 'MOVE', '[0-9a-f-]{36}'), 'N', '[0-9]+')) THEN
+    RAISE 'step % needs the ticket of the step before it, got %', step, quote_literal(ticket);
+  ELSIF EXISTS (SELECT FROM seqsvr_mark.tables WHERE tables.feed = _move.feed AND counter_column IS NULL) THEN
+    RAISE 'feed % has an older trigger: repeat protect for each of its tables', feed;
+  END IF;
+  PERFORM seqsvr_mark._require_triggers(feed);
+  IF step IN ('expect', 'leave') THEN PERFORM pg_advisory_xact_lock(seqsvr_mark._lock_key(feed, id)); END IF;
+  EXECUTE seqsvr_mark._fill(names, 'INSERT INTO seqsvr_mark.marks_{feed} AS stored VALUES ($1::{type}, 0)
+    ON CONFLICT (counter) DO UPDATE SET mark = stored.mark RETURNING mark, state, move_id')
+    INTO mark, state, move_id USING id;
+  is_awaited := state = 'expected' OR starts_with(state, 'copying');
+
+  IF step = 'expect' AND state IS NULL AND move_id IS NOT NULL THEN
+    ticket := 'arrived ' || move_id;
+  ELSIF step = 'expect' AND is_awaited THEN
+    ticket := 'expected ' || move_id;
+  ELSIF step = 'expect' AND (state IS NULL OR state = 'left') THEN
+    IF seqsvr_mark._count_rows(feed, id) > 0 THEN RAISE 'counter % already has rows here', quote_literal(id); END IF;
+    SELECT 'expected', gen_random_uuid() INTO state, move_id;
+    ticket := 'expected ' || move_id;
+  ELSIF step = 'leave' AND (state IS NULL OR (state = 'leaving' AND move_id = given[2])) THEN
+    SELECT 'leaving', given[2] INTO state, move_id;
+    ticket := concat_ws(' ', 'left', move_id, mark, seqsvr_mark._count_rows(feed, id));
+  ELSIF step = 'receive' AND is_awaited AND move_id = given[2] THEN
+    CALL seqsvr_mark._delete_rows(feed, id); -- An earlier copy may have committed without arriving.
+    state := copying;
+  ELSIF step = 'arrive' AND state = copying AND move_id = given[2] THEN
+    row_count := seqsvr_mark._count_rows(feed, id);
+    IF row_count <> given[4]::bigint THEN
+      RAISE 'the copy of counter % must have % rows, got %', quote_literal(id), given[4], row_count;
+    END IF;
+    -- The old mark keeps out a late writer whose number a cursor has passed in the old database.
+    SELECT NULL, GREATEST(mark, given[3]::bigint), 'arrived ' || move_id INTO state, mark, ticket;
+  ELSIF step = 'forget' AND state IN ('leaving', 'left') AND move_id = given[2] THEN
+    CALL seqsvr_mark._delete_rows(feed, id);
+    state := 'left';
+  ELSIF step = 'cancel' AND ticket = '' AND (is_awaited OR state = 'left') THEN
+    CALL seqsvr_mark._delete_rows(feed, id);
+    SELECT 'left', 'cancelled ' || move_id INTO state, ticket;
+  ELSIF step = 'cancel' AND ticket <> '' AND (state IS NULL OR (state = 'leaving' AND move_id = given[2])) THEN
+    IF state = 'leaving' THEN SELECT NULL, NULL INTO state, move_id; END IF;
+  ELSE
+    RAISE 'step % does not fit counter %, whose state is % (move %): finish or cancel that move',
+      step, quote_literal(id), coalesce(state, 'here'), coalesce(move_id, 'none');
+  END IF;
+  EXECUTE seqsvr_mark._fill(names,
+    'UPDATE seqsvr_mark.marks_{feed} SET mark = $2, state = $3, move_id = $4 WHERE counter {is_id}')
+    USING id, mark, state, move_id;
+  RETURN ticket;
+END $$;
+
+-- Returns, for each table of a feed, the clause that selects the rows of the counter $1.
+CREATE OR REPLACE FUNCTION seqsvr_mark._row_clauses(feed text) RETURNS SETOF text LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN QUERY SELECT format('FROM %s %s WHERE %s %s',
+    CASE relkind WHEN 'r' THEN 'ONLY' END, table_name, counter_column, seqsvr_mark._feed_names($1)->>'is_id')
+  FROM seqsvr_mark.tables JOIN pg_class ON oid = to_regclass(table_name) WHERE tables.feed = $1;
+END $$;
+
+CREATE OR REPLACE FUNCTION seqsvr_mark._count_rows(feed text, id text, OUT total bigint) LANGUAGE plpgsql AS $$
+BEGIN
+  EXECUTE (SELECT 'SELECT ' || string_agg(format('(SELECT count(*) %s)', clause), ' + ')
+    FROM seqsvr_mark._row_clauses(feed) AS clause) INTO total USING id;
+END $$;
+
+-- One statement deletes from all tables, so that the foreign keys between them need no order.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._delete_rows(feed text, id text) LANGUAGE plpgsql AS $$
+DECLARE
+  allowed text := current_setting('seqsvr_mark.allow', TRUE);
+BEGIN
+  PERFORM set_config('seqsvr_mark.allow', 'purge', TRUE);
+  EXECUTE (SELECT format('WITH %s SELECT', string_agg(format('step_%s AS (DELETE %s)', place, clause), ', '))
+    FROM seqsvr_mark._row_clauses(feed) WITH ORDINALITY AS listed (clause, place)) USING id;
+  PERFORM set_config('seqsvr_mark.allow', coalesce(allowed, ''), TRUE);
+END $$;
+
+-- Returns the key of a counter's advisory lock, or NULL if the feed's type has no such id.
+CREATE OR REPLACE FUNCTION seqsvr_mark._lock_key(feed text, id text, OUT lock_key bigint) LANGUAGE plpgsql STRICT AS $$
+BEGIN
+  EXECUTE seqsvr_mark._fill(seqsvr_mark._feed_names(feed),
+    'SELECT hash_array_extended(ARRAY[$1::{type}{collate}], hashtext($2))') INTO lock_key USING id, feed;
+EXCEPTION WHEN data_exception THEN
+  lock_key := NULL;
+END $$;
+
 -- Creates the writers' side.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._create_trigger(names jsonb) LANGUAGE plpgsql AS $$
+DECLARE
+  target regclass := names->>'table';
+  member regclass;
 BEGIN
   CALL seqsvr_mark._run(names, $template$
     -- The function runs as its owner, so writers need no grant, and row-level security cannot hide a mark.
     CREATE OR REPLACE FUNCTION {check}() RETURNS trigger SECURITY DEFINER
     LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp AS $body$
     DECLARE
-      wanted {type}{collate} := NEW.{counter};
+      wanted {type}{collate};
+      old_counter {type}{collate};
+      new_seq numeric;
+      old_seq numeric;
+      is_same bool := FALSE;
+      passed bigint;
+      move_state text;
     BEGIN
-      IF TG_OP = 'UPDATE' THEN
-        IF wanted <> OLD.{counter} THEN
-          RAISE check_violation USING MESSAGE =
-            'a row cannot change its counter: leave a tombstone and insert a row (seqsvr_mark.marks_{feed})';
+      IF TG_OP IN ('DELETE', 'TRUNCATE') THEN
+        IF current_setting('seqsvr_mark.allow', TRUE) IN ('purge', 'relocate') THEN RETURN OLD; END IF;
+        -- An update that moves a row to another partition deletes it right after its BEFORE UPDATE trigger.
+        IF TG_OP = 'DELETE' THEN
+          IF current_setting('seqsvr_mark.updating', TRUE) = concat(TG_RELID, OLD.ctid) THEN RETURN OLD; END IF;
         END IF;
-        IF TG_WHEN = 'BEFORE' THEN RETURN NEW; END IF;
-        -- UPDATE OF would miss columns that are added later, or that another trigger changes.
-        {undo_ignored}
-        IF NEW *= OLD THEN RETURN NULL; END IF;
+        RAISE check_violation USING MESSAGE =
+          'devices would keep a deleted row: leave a tombstone, or call purge (seqsvr_mark.marks_{feed})';
+      ELSIF TG_OP = 'INSERT' AND current_setting('seqsvr_mark.allow', TRUE) = 'relocate' THEN
+        RETURN NULL;
       END IF;
-      IF wanted IS NULL OR coalesce(NEW.{seq}, 0) < 1 THEN
+
+      BEGIN
+        wanted := NEW.{counter};
+        new_seq := NEW.{seq};
+        IF TG_OP = 'UPDATE' THEN
+          old_counter := OLD.{counter};
+          old_seq := OLD.{seq};
+        END IF;
+        IF TG_OP = 'UPDATE' AND TG_WHEN = 'AFTER' THEN
+          -- UPDATE OF would miss columns that are added later, or that another trigger changes.
+          {undo_ignored}
+          is_same := NEW *= OLD;
+        END IF;
+      EXCEPTION WHEN datatype_mismatch THEN
+        -- A session keeps its plans for the lines above after a column has got another type.
+        EXECUTE {select_fields} INTO wanted, new_seq, old_counter, old_seq USING NEW, OLD;
+        is_same := TG_OP = 'UPDATE'
+          AND (to_jsonb(NEW) - {ignored}::text[])::text = (to_jsonb(OLD) - {ignored}::text[])::text;
+      END;
+      IF wanted <> old_counter THEN
+        RAISE check_violation USING MESSAGE =
+          'a row cannot change its counter: leave a tombstone and insert a row (seqsvr_mark.marks_{feed})';
+      ELSIF TG_OP = 'UPDATE' AND TG_WHEN = 'BEFORE' THEN
+        PERFORM set_config('seqsvr_mark.updating', concat(TG_RELID, OLD.ctid), TRUE);
+        RETURN NEW;
+      END IF;
+
+      IF NOT is_same AND wanted IS NOT NULL THEN
+        -- Unlike a row lock, this lock needs no row, and queues behind a waiting reader.
+        PERFORM pg_advisory_xact_lock_shared(hash_array_extended(ARRAY[wanted], hashtext('{feed}')));
+        IF current_setting('transaction_isolation') <> 'read committed' THEN
+          -- The snapshot may hide a raise. In that case this statement fails with 40001.
+          INSERT INTO seqsvr_mark.marks_{feed} VALUES (wanted, 0) ON CONFLICT DO NOTHING;
+        END IF;
+      END IF;
+      SELECT mark, state INTO passed, move_state FROM seqsvr_mark.marks_{feed} WHERE counter = wanted;
+      IF move_state IS NOT NULL THEN
+        IF move_state = 'copying ' || pg_current_xact_id() THEN RETURN NULL; END IF;
+        PERFORM seqsvr_mark._reject_moved('{feed}', wanted::text, move_state);
+      ELSIF is_same THEN
+        RETURN NULL;
+      ELSIF wanted IS NULL OR coalesce(new_seq, 0) < 1 THEN
         RAISE check_violation USING MESSAGE =
           'a row needs a counter and a number of at least 1: store it with write (seqsvr_mark.marks_{feed})';
-      END IF;
-      -- Unlike a row lock, this lock needs no row, and queues behind a waiting reader.
-      PERFORM pg_advisory_xact_lock_shared(hash_array_extended(ARRAY[wanted], hashtext('{feed}')));
-      IF current_setting('transaction_isolation') <> 'read committed' THEN
-        -- The snapshot may hide a raise. In that case this statement fails with 40001.
-        INSERT INTO seqsvr_mark.marks_{feed} VALUES (wanted, 0) ON CONFLICT DO NOTHING;
-      END IF;
-      IF EXISTS (SELECT FROM seqsvr_mark.marks_{feed} WHERE counter = wanted AND mark >= NEW.{seq}) THEN
+      ELSIF passed >= new_seq THEN
         RAISE serialization_failure USING
-          MESSAGE = format('a reader has passed number %s: %s (seqsvr_mark.marks_{feed})', NEW.{seq},
-            CASE WHEN NEW.{seq} = OLD.{seq}
+          MESSAGE = format('a reader has passed number %s: %s (seqsvr_mark.marks_{feed})', new_seq,
+            CASE WHEN new_seq = old_seq
               THEN 'retry a late edit, but give the rows of a backfill or a foreign key action new numbers'
               ELSE 'roll back, and write with a new number'
             END),
@@ -199,10 +432,39 @@ BEGIN
     CREATE TRIGGER seqsvr_mark_{feed} AFTER INSERT OR UPDATE ON {table} FOR EACH ROW EXECUTE FUNCTION {check}();
   $template$);
   -- An update that moves a row to another partition fires no AFTER UPDATE trigger.
-  IF (SELECT relkind = 'p' FROM pg_class WHERE oid = (names->>'table')::regclass) THEN
-    CALL seqsvr_mark._run(names,
-      'CREATE TRIGGER seqsvr_move_{feed} BEFORE UPDATE ON {table} FOR EACH ROW EXECUTE FUNCTION {check}()');
-  END IF;
+  CALL seqsvr_mark._run(names, format(
+    'CREATE TRIGGER seqsvr_move_{feed} BEFORE DELETE %s ON {table} FOR EACH ROW EXECUTE FUNCTION {check}()',
+    CASE WHEN pg_partition_root(target) IS NOT NULL THEN 'OR UPDATE' END));
+  -- A partition does not get its parent's statement triggers.
+  FOR member IN SELECT target UNION SELECT relid FROM pg_partition_tree(target) LOOP
+    CALL seqsvr_mark._run(names || jsonb_build_object('table', member::text),
+      'CREATE TRIGGER seqsvr_keep_{feed} BEFORE TRUNCATE ON {table} EXECUTE FUNCTION {check}()');
+  END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION seqsvr_mark._reject_moved(feed text, id text, state text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE object_not_in_prerequisite_state USING
+    MESSAGE = format('counter %s has moved or is moving: look its database up again (seqsvr_mark.marks_%s)',
+      to_json(id), feed),
+    DETAIL = format('Its state here is %s.', state);
+END $$;
+
+-- Creates the function that fails for a counter that has moved. It is STABLE, so it has the snapshot of its query.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._create_serves(names jsonb) LANGUAGE plpgsql AS $$
+BEGIN
+  CALL seqsvr_mark._run(names, $template$
+    CREATE OR REPLACE FUNCTION seqsvr_mark.serves_{feed}(given {type}) RETURNS bool STABLE SECURITY DEFINER
+    LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp AS $body$
+    DECLARE
+      wanted {type}{collate} := given;
+      move_state text := (SELECT state FROM seqsvr_mark.marks_{feed} WHERE counter = wanted);
+    BEGIN
+      IF move_state IS NOT NULL THEN PERFORM seqsvr_mark._reject_moved('{feed}', wanted::text, move_state); END IF;
+      RETURN TRUE;
+    END $body$;
+  $template$);
 END $$;
 
 -- Runs a template of the readers' side, with the steps that both raises share.
@@ -214,17 +476,6 @@ BEGIN
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     SET LOCAL synchronous_commit = on;
     SET LOCAL lock_timeout = '250ms'; -- New writers of the counter queue for this long.
-  $template$);
-  statements := replace(statements, '{require_triggers}', $template$
-    DECLARE
-      unguarded text;
-    BEGIN
-      SELECT table_name INTO unguarded FROM seqsvr_mark.tables WHERE feed = '{feed}' AND NOT EXISTS (
-        SELECT FROM pg_trigger
-        WHERE tgrelid = to_regclass(table_name) AND tgname = 'seqsvr_mark_{feed}' AND tgenabled IN ('O', 'A')
-      );
-      IF unguarded IS NOT NULL THEN RAISE 'table % has lost its trigger: protect or unprotect it', unguarded; END IF;
-    END;
   $template$);
   CALL seqsvr_mark._run(names, statements);
 END $$;
@@ -246,10 +497,12 @@ BEGIN
       wanted {type}{collate} := given;
     BEGIN
       IF wanted IS NULL OR up_to IS NULL THEN RAISE 'the counter and up_to must not be NULL'; END IF;
-      {require_triggers}
+      PERFORM seqsvr_mark._require_triggers('{feed}');
+      PERFORM seqsvr_mark.serves_{feed}(wanted);
       -- A physical replica returns here once it has caught up. Until then, the INSERT fails with 25006.
       IF EXISTS (SELECT FROM seqsvr_mark.marks_{feed} WHERE counter = wanted AND mark >= up_to) THEN RETURN; END IF;
       PERFORM pg_advisory_xact_lock(hash_array_extended(ARRAY[wanted], hashtext('{feed}')));
+      PERFORM seqsvr_mark.serves_{feed}(wanted); -- The counter may have left during the wait.
       INSERT INTO seqsvr_mark.marks_{feed} AS stored VALUES (wanted, up_to)
         ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(stored.mark, up_to);
     END $body$;
@@ -259,6 +512,7 @@ END $$;
 -- Creates the raise of a batch, which skips counters with an open writer. It takes 1 to 1,000 pairs of id and upTo,
 -- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
 -- A single entry can wait for writers, for 1 to 60,000 ms: [["ada","12",500]].
+-- A counter that has moved fails if it is alone. Otherwise it gets 0, so that the others go on.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._create_try_raise(names jsonb) LANGUAGE plpgsql AS $$
 BEGIN
   CALL seqsvr_mark._run_for_readers(names, $template$
@@ -294,7 +548,8 @@ BEGIN
           SELECT entry,
             CASE
               WHEN jsonb_typeof(entry->0) = 'string' THEN entry->>0
-              WHEN '{type}' = 'bytea' AND jsonb_typeof(entry->0->'hex') = 'string' THEN E'\\x' || (entry->0->>'hex')
+              WHEN {type_literal} = 'bytea' AND jsonb_typeof(entry->0->'hex') = 'string'
+                THEN E'\\x' || (entry->0->>'hex')
             END AS id,
             CASE
               WHEN entry->(CASE entry_count WHEN 1 THEN 3 ELSE 2 END) IS NOT NULL THEN NULL
@@ -306,12 +561,19 @@ BEGIN
       IF invalid IS NOT NULL THEN
         RAISE 'an entry must be an id of the column, a decimal string and, if alone, a wait, got %', invalid;
       END IF;
-      {require_triggers}
+      PERFORM seqsvr_mark._require_triggers('{feed}');
       -- The unprotect of release 0.7.0 leaves this function behind. With another type, it would take the wrong locks.
       PERFORM FROM pg_attribute WHERE attrelid = 'seqsvr_mark.marks_{feed}'::regclass AND attnum = 1
-        AND atttypid = '{type}'::regtype AND attcollation = {collation}::regcollation;
+        AND atttypid = {type_literal}::regtype AND attcollation = {collation}::regcollation;
       IF NOT FOUND THEN RAISE 'feed {feed} has changed its type: run the newest file, and protect it again'; END IF;
 
+      IF entry_count = 1 THEN
+        PERFORM seqsvr_mark.serves_{feed}(ids[1]);
+      ELSE
+        up_tos := ARRAY(
+          SELECT coalesce((SELECT 0 FROM seqsvr_mark.marks_{feed} WHERE counter = id AND state IS NOT NULL), up_to)
+          FROM unnest(ids, up_tos) WITH ORDINALITY AS given (id, up_to, place) ORDER BY place);
+      END IF;
       SELECT array_agg(id), array_agg(up_to) INTO due_ids, due_up_tos
         FROM (SELECT id, max(up_to) AS up_to FROM unnest(ids, up_tos) AS given (id, up_to) GROUP BY id) AS highest
         WHERE up_to > coalesce((SELECT mark FROM seqsvr_mark.marks_{feed} WHERE counter = id), 0);
@@ -325,7 +587,8 @@ BEGIN
         INSERT INTO seqsvr_mark.marks_{feed} AS stored
           SELECT id, up_to FROM unnest(due_ids, due_up_tos) AS due (id, up_to)
           WHERE pg_try_advisory_xact_lock(hash_array_extended(ARRAY[id], hashtext('{feed}')))
-          ON CONFLICT (counter) DO UPDATE SET mark = excluded.mark WHERE stored.mark < excluded.mark;
+          ON CONFLICT (counter) DO UPDATE SET mark = excluded.mark
+            WHERE stored.mark < excluded.mark AND stored.state IS NULL;
         GET DIAGNOSTICS raised_count = ROW_COUNT;
       EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
         raised_count := 0; -- The block has been rolled back, so all of its counters count as busy.
@@ -344,7 +607,9 @@ CREATE OR REPLACE FUNCTION seqsvr_mark._column(
   target regclass, wanted text, OUT name text, OUT type regtype, OUT collate_clause text
 ) LANGUAGE plpgsql AS $$
 BEGIN
-  SELECT quote_ident(attname), atttypid, coalesce(' COLLATE ' || nullif(attcollation, 0)::regcollation::text, '')
+  -- quote_ident would leave the keywords of PL/pgSQL bare.
+  SELECT '"' || replace(attname, '"', '""') || '"', atttypid,
+      coalesce(' COLLATE ' || nullif(attcollation, 0)::regcollation::text, '')
     INTO name, type, collate_clause
     FROM pg_attribute
     WHERE attrelid = target AND attnum > 0 AND wanted IN (attname::text, '"' || replace(attname, '"', '""') || '"');
@@ -361,13 +626,40 @@ CREATE OR REPLACE FUNCTION seqsvr_mark._check_name(feed text, table_name text) R
   SELECT format('seqsvr_mark._check_%s_%s', feed, left(encode(sha256(convert_to(table_name, 'UTF8')), 'hex'), 12))
 $$;
 
--- Replaces each {name} in the statements, and executes them.
+-- Returns the names for templates that follow from the type of a counter column. is_id compares a counter with $1.
+-- An extension's type, such as citext, has its = in the extension's schema.
+CREATE OR REPLACE FUNCTION seqsvr_mark._names(feed text, target regclass, counter_column text) RETURNS jsonb
+LANGUAGE sql AS $$
+  SELECT jsonb_build_object(
+    'feed', feed,
+    'type', format_type(type, -1),
+    'type_literal', quote_literal(format_type(type, -1)),
+    'type_schema', typnamespace::regnamespace::text,
+    'collate', collate_clause,
+    'collation', quote_literal(coalesce(substring(collate_clause FROM ' COLLATE (.*)'), '-')),
+    'is_id', format('OPERATOR(%s.=) $1::%s%s', typnamespace::regnamespace, format_type(type, -1), collate_clause))
+  FROM seqsvr_mark._column(target, counter_column) JOIN pg_type ON oid = type
+$$;
+
+CREATE OR REPLACE FUNCTION seqsvr_mark._feed_names(feed text) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+  marks regclass := to_regclass('seqsvr_mark.' || quote_ident('marks_' || feed));
+BEGIN
+  IF marks IS NULL THEN RAISE 'feed % does not exist in this database', quote_nullable(feed); END IF;
+  RETURN seqsvr_mark._names(feed, marks, 'counter');
+END $$;
+
+-- Replaces each {name} in one pass, so that braces in a user's names stay as they are.
+CREATE OR REPLACE FUNCTION seqsvr_mark._fill(names jsonb, template text) RETURNS text LANGUAGE sql AS $$
+  SELECT string_agg(coalesce(names->>part[2], part[1]), '' ORDER BY place)
+  FROM regexp_matches(template, '([{]([a-z_]+)[}]|[^{]+|[{])', 'g') WITH ORDINALITY AS parts (part, place)
+$$;
+
+-- Fills a template, and executes its statements.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._run(names jsonb, statements text) LANGUAGE plpgsql AS $$
 DECLARE
-  entry record;
+  refused text := (SELECT min(value) FROM jsonb_each_text(names) WHERE strpos(value, '$body$') > 0);
 BEGIN
-  FOR entry IN SELECT * FROM jsonb_each_text(names) LOOP
-    statements := replace(statements, '{' || entry.key || '}', entry.value);
-  END LOOP;
-  EXECUTE statements;
+  IF refused IS NOT NULL THEN RAISE 'a name must not contain $body$, got %', refused; END IF;
+  EXECUTE seqsvr_mark._fill(names, statements);
 END $$;

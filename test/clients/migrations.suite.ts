@@ -45,6 +45,13 @@ describe("the recipes of the mark's page (long)", function () {
     project?.dispose();
   });
 
+  const envOf = ({ address }: Database) => ({
+    DATABASE_PORT: String(address.port),
+    DATABASE_USER: address.user,
+    DATABASE_NAME: address.database,
+    SEQSVR_URL: `redis://${cluster.addressOf('alloc-1', 'redisListen')}`,
+  });
+
   for (const { tool, product, drivers } of PROJECTS)
     describe(`with ${tool} on ${product}`, () => {
       let server: SqlServer;
@@ -54,15 +61,24 @@ describe("the recipes of the mark's page (long)", function () {
       });
       after(() => server?.stop());
 
+      if (product !== 'PostgreSQL')
+        it("hide the mark's tables from Alembic's autogenerate", async () => {
+          await using database = await Database.create(server);
+          await database.createTable();
+          await database.install().then(() => database.protect());
+          const printed = await run([...command, 'autogenerate.py'], { cwd: project.folder, env: envOf(database) });
+          expect(printed.trim().split('\n')).to.deep.equal([
+            'messages seqsvr_mark_tables seqsvr_mark_writers_inboxes seqsvr_marks_inboxes',
+            'messages',
+          ]);
+        });
+
       for (const driver of drivers)
         it(`install the mark, fill a column for a device, and run tests, through ${driver}`, async () => {
           await using database = await Database.create(server);
           const env = {
             DRIVER: driver,
-            DATABASE_PORT: String(database.address.port),
-            DATABASE_USER: database.address.user,
-            DATABASE_NAME: database.address.database,
-            SEQSVR_URL: `redis://${cluster.addressOf('alloc-1', 'redisListen')}`,
+            ...envOf(database),
             ...(tool === 'Django' && { DJANGO_SETTINGS_MODULE: 'settings' }),
           };
           const runPython = (...args: string[]) => run([...command, ...args], { cwd: project.folder, env });

@@ -2,18 +2,18 @@ import { existsSync } from 'node:fs';
 import { expect } from 'chai';
 import type { Context } from 'mocha';
 import { freePort } from '../harness/ports.js';
-import { Database } from '../harness/processes/mark-database.js';
+import { Database, tryRaise } from '../harness/processes/mark-database.js';
 import type { Product } from '../harness/processes/sql-pool.js';
 import { startSqlServer } from '../harness/processes/sql-server.js';
 import { skip } from '../harness/skip.js';
 
 const GALERA = '/usr/lib/galera/libgalera_smm.so';
-const WARNING = 'the mark does not cover several primaries';
+const REFUSAL = 'the mark does not cover several primaries';
 
 describe('protect with several primaries', function () {
   this.timeout(120_000);
 
-  it('warns on a node of Galera', async function () {
+  it('refuses a node of Galera', async function () {
     if (!existsSync(GALERA)) skip(this, 'Galera is not installed');
     const address = `127.0.0.1:${await freePort()}`;
     const flags = [
@@ -25,22 +25,22 @@ describe('protect with several primaries', function () {
       `--wsrep-provider-options=gmcast.listen_addr=tcp://${address}`,
     ];
     await withDatabase(this, { product: 'MariaDB', flags }, async (database) => {
-      expect(await database.protect()).to.include(WARNING);
-      await database.admin.query("CALL seqsvr_mark_protect_statements('inboxes', 'messages', 'inbox', 'seq', '')");
-      expect(JSON.stringify(await database.admin.query('SHOW WARNINGS'))).to.include(WARNING);
+      expect(await database.protect().catch(String)).to.include(REFUSAL);
+      const call = "CALL seqsvr_mark_protect_statements('inboxes', 'messages', 'inbox', 'seq', '')";
+      expect(await database.admin.query(call).catch(String)).to.include(REFUSAL);
     });
   });
 
-  it("warns in MySQL's group replication, unless it has a single primary", async function () {
+  it("refuses MySQL's group replication, unless it has a single primary", async function () {
     const flags = ['--plugin-load-add=group_replication.so', '--loose-group-replication-start-on-boot=OFF'];
     await withDatabase(this, { product: 'MySQL', flags }, async (database) => {
       expect(await database.protect()).to.equal('');
       await database.admin.query('SET GLOBAL group_replication_single_primary_mode = OFF');
-      expect(await database.protect()).to.include(WARNING);
+      for (const output of await protectAndRaise(database)) expect(output).to.include(REFUSAL);
     });
   });
 
-  it('warns if a table of PostgreSQL receives rows by logical replication', async function () {
+  it('refuses a table of PostgreSQL that receives rows by logical replication', async function () {
     await withDatabase(this, { product: 'PostgreSQL' }, async (database) => {
       const { admin, address } = database;
       await admin.query('CREATE PUBLICATION peer FOR TABLE messages');
@@ -48,12 +48,16 @@ describe('protect with several primaries', function () {
       await admin.query(`CREATE SUBSCRIPTION peer
         CONNECTION 'host=127.0.0.1 port=${address.port} user=${address.user} dbname=${address.database}'
         PUBLICATION peer WITH (slot_name = NONE, enabled = false, create_slot = false, copy_data = false)`);
-      const printed = await database.protect();
+      const outputs = await protectAndRaise(database);
       await admin.query('DROP SUBSCRIPTION peer');
-      expect(printed).to.include(WARNING);
+      for (const output of outputs) expect(output).to.include(REFUSAL);
     });
   });
 });
+
+async function protectAndRaise(database: Database): Promise<string[]> {
+  return [await database.protect().catch(String), await tryRaise(database.admin, '[["ada","1"]]').catch(String)];
+}
 
 async function withDatabase(
   context: Context,

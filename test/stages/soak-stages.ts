@@ -29,7 +29,7 @@ const STAGES: readonly Stage[] = [
       'sql-designs': 0.3,
     }),
     waiting: [
-      { ...liveJob('mark-versions'), minutes: 14, cores: 0.9, watches: MARK_FILES },
+      { ...liveJob('mark-versions'), minutes: 20, cores: 0.9, watches: MARK_FILES },
       ...waiting(liveJob, { firewalls: [3.5, 0.8], 'returning-machines': [3, 0.9], 'mark-bulk': [2, 1.2] }),
     ],
   },

@@ -98,7 +98,8 @@ export class Database {
   }
 
   #call(procedure: string, args: readonly string[]): Promise<string> {
-    const call = `${procedure}(${args.map((text) => `'${text.replaceAll("'", "''")}'`).join()})`;
+    const quote = (text: string) => `'${text.replaceAll(this.isPostgres ? /'/g : /['\\]/g, '$&$&')}'`;
+    const call = `${procedure}(${args.map(quote).join()})`;
     return this.isPostgres
       ? this.shell('psql chat -c "$SQL" 2>&1', { sql: `CALL seqsvr_mark.${call}` })
       : this.shell('mysql chat --raw -e "$SQL" | mysql chat', { sql: `CALL seqsvr_mark_${call}` });
@@ -118,6 +119,18 @@ export async function tryRaise(db: SqlPool, batch: string, { feed = 'inboxes' } 
   const rows = await db.query(`CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}try_raise_${feed}(?)`, batch);
   // MySQL answers a CALL with a list of result sets.
   return rows.flat()[0]!['marks'] as string;
+}
+
+/** Takes one step of a counter's move, and returns its ticket. */
+export async function moveStep(
+  db: Sql & Pick<SqlPool, 'product'>,
+  step: string,
+  ticket: string,
+  { id = 'ada', feed = 'inboxes' }: { id?: SqlValue; feed?: string } = {},
+): Promise<string> {
+  const call = `CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}move(?, ?, ?, ?)`;
+  const rows = await db.query(call, feed, Buffer.isBuffer(id) ? id : String(id), step, ticket);
+  return rows.flat()[0]!['ticket'] as string;
 }
 
 export function insert(

@@ -54,6 +54,7 @@ export async function startPostgresServer(
     listen_addresses: '127.0.0.1',
     unix_socket_directories: '',
     max_connections: CONNECTIONS_MAX,
+    max_prepared_transactions: CONNECTIONS_MAX,
     synchronous_commit: 'on',
   };
   const server = new GuardedProcess({

@@ -52,13 +52,13 @@ export class SqlPool implements Sql {
 
   /** Commits unless `work` fails. `lastSql` is sent in one round trip with the COMMIT. */
   async transaction(
-    work: (db: Sql) => Promise<unknown>,
+    work: (db: Sql & Pick<SqlPool, 'product'>) => Promise<unknown>,
     { lastSql }: { readonly lastSql?: string } = {},
   ): Promise<void> {
     const connection = await this.#driver.connect();
     try {
       await connection.query('BEGIN');
-      await work(connection);
+      await work({ product: this.product, query: connection.query });
       await connection.query(lastSql === undefined ? 'COMMIT' : `${lastSql}; COMMIT`);
     } catch (error) {
       await connection.query('ROLLBACK');

@@ -15,7 +15,7 @@ import type { Product, SqlPool } from '../../harness/processes/sql-pool.js';
 
 const LONGEST_FEED = 'f'.repeat(40);
 
-/** Tests everyday use of the mark: installation through a driver, error messages, warnings and resets. */
+/** Tests everyday use of the mark: installation through a driver, error messages and resets. */
 export function describeMigrations(product: Product, current: () => Database): void {
   const isPostgres = product === 'PostgreSQL';
   const marksOf = (feed: string) => (isPostgres ? `seqsvr_mark.marks_${feed}` : `seqsvr_marks_${feed}`);
@@ -58,6 +58,7 @@ export function describeMigrations(product: Product, current: () => Database): v
         ["UPDATE messages SET body = 'filled'", '40001', /a reader has passed.*late edit.*backfill/],
         ["UPDATE messages SET inbox = 'bob'", '23514', /leave a tombstone/],
         ['UPDATE messages SET seq = NULL', '23514', /store it with write/],
+        ['DELETE FROM messages', '23514', /leave a tombstone, or call purge/],
       ] as const) {
         const statement = admin.query(sql);
         expect(await outcomeOf(statement), sql).to.equal(state);
@@ -80,23 +81,14 @@ export function describeMigrations(product: Product, current: () => Database): v
       expect(await admin.query('SELECT * FROM messages')).to.have.length(2);
     });
 
-    it('warns of a foreign key that changes rows', async () => {
-      const addKey = (name: string, action: string) =>
-        admin.query(`ALTER TABLE messages ADD CONSTRAINT ${name} FOREIGN KEY (views) REFERENCES users (id) ${action}`);
-      await database.install();
-      await admin.query('CREATE TABLE users (id int PRIMARY KEY)');
-      await addKey('harmless', 'ON DELETE RESTRICT');
-      expect(await database.protect()).to.equal('');
-      await addKey('sender', 'ON DELETE SET NULL');
-      expect(await database.protect()).to.include('foreign key sender changes rows without a new number');
-    });
-
     it("accepts low numbers again after the manual's reset", async () => {
       await database.install().then(() => database.protect());
       await insert(admin, 1);
       await raise(admin, 100);
       const sql = markBlock('DELETE FROM messages');
-      await admin.query(isPostgres ? sql : sql.replace(/\S+; -- On MySQL: /, ''));
+      await admin.query(
+        isPostgres ? sql : sql.replace('seqsvr_mark.allow', '@seqsvr_mark_allow').replace('mark.marks', 'marks'),
+      );
       expect(await outcomeOf(insert(admin, 1))).to.equal('ok');
     });
 

@@ -32,7 +32,7 @@ interface Rule {
 const RULES: readonly Rule[] = [
   {
     title: 'rejects an insert at the mark, and accepts one above it',
-    postgres: { outcome: '40001 ok', without: ['mark >= NEW', 'mark > NEW'] },
+    postgres: { outcome: '40001 ok', without: ['passed >= new_seq', 'passed > new_seq'] },
     mysql: { outcome: '40001 ok', without: ['> passed', '>= passed'] },
     async play({ writer, reader }) {
       await raise(reader, 101);
@@ -53,7 +53,7 @@ const RULES: readonly Rule[] = [
   },
   {
     title: 'rejects a stale save that restores an old number',
-    postgres: { outcome: '40001', without: ['mark >= NEW.{seq}', 'mark >= GREATEST(NEW.seq, OLD.seq)'] },
+    postgres: { outcome: '40001', without: ['passed >= new_seq', 'passed >= GREATEST(new_seq, old_seq)'] },
     mysql: { outcome: '40001', without: ['NOT ({same})', 'NEW.seq >= OLD.seq'] },
     async play({ writer }) {
       await writer.query("UPDATE messages SET seq = 101, body = 'edited'");
@@ -91,19 +91,21 @@ const RULES: readonly Rule[] = [
   },
   {
     title: 'rejects a change of the counter',
-    postgres: { outcome: '23514', without: ['wanted <> OLD.{counter}', 'FALSE'] },
+    postgres: { outcome: '23514', without: ['wanted <> old_counter', 'FALSE'] },
     mysql: { outcome: '23514', without: ['NEW.{counter} <> OLD.{counter}', 'FALSE'] },
     play: ({ writer }) => outcomeOf(writer.query("UPDATE messages SET inbox = 'bob', seq = 200")),
   },
   {
     title: 'rejects a change of the counter that moves the row to another partition',
-    postgres: { outcome: '23514', without: ["relkind = 'p'", 'FALSE'] },
+    postgres: { outcome: '23514', without: ["THEN 'OR UPDATE'", "THEN ''"] },
     async play({ database, writer }) {
       await writer.query(`CREATE TABLE parts (LIKE messages) PARTITION BY LIST (inbox);
         CREATE TABLE ada PARTITION OF parts FOR VALUES IN ('ada'); CREATE TABLE rest PARTITION OF parts DEFAULT`);
       await database.protect({ table: 'parts' });
       await insert(writer, 101, { table: 'parts' });
       await writer.query('UPDATE parts SET seq = 102');
+      // The check of DELETE would reject it too.
+      await writer.query("SET seqsvr_mark.allow = 'purge'");
       return outcomeOf(writer.query("UPDATE parts SET inbox = 'bob' WHERE seq = 102"));
     },
   },
@@ -151,7 +153,7 @@ const RULES: readonly Rule[] = [
   },
   {
     title: "restores the session's lock timeout after a raise",
-    mysql: { outcome: '50', without: ['SET innodb_lock_wait_timeout = old_timeout; RESIGNAL', 'RESIGNAL'] },
+    mysql: { outcome: '50', without: ['ROLLBACK; SET innodb_lock_wait_timeout = old_timeout;', 'ROLLBACK;'] },
     async play({ writer, reader }) {
       await besideOpenWriter(writer, 'ada', () => raise(reader, 101));
       return valueOf(reader, '@@innodb_lock_wait_timeout');
@@ -159,8 +161,14 @@ const RULES: readonly Rule[] = [
   },
   {
     title: "refuses to raise in a caller's transaction, even to a number already passed",
-    postgres: { outcome: '2D000', without: ['COMMIT;', 'PERFORM seqsvr_mark._raise_{feed}(counter, up_to); RETURN;'] },
-    mysql: { outcome: '25001', without: ['SET TRANSACTION ISOLATION LEVEL READ COMMITTED;', ''] },
+    postgres: {
+      outcome: '2D000',
+      without: ['{begin_raise}\n', 'PERFORM seqsvr_mark._raise_{feed}(counter, up_to); RETURN;'],
+    },
+    mysql: {
+      outcome: '25001',
+      without: ['would commit. */\n      SET TRANSACTION ISOLATION LEVEL READ COMMITTED;', '*/'],
+    },
     async play({ reader }) {
       await reader.query('BEGIN');
       return outcomeOf(raise(reader, 100));
@@ -168,7 +176,7 @@ const RULES: readonly Rule[] = [
   },
   {
     title: 'flushes a raise although the session has synchronous_commit off',
-    postgres: { outcome: 'flushed', without: ['SET LOCAL synchronous_commit = on;', ''] },
+    postgres: { outcome: 'flushed', without: ['SET LOCAL synchronous_commit = on;\n    SET', 'SET'] },
     async play({ writer, reader }) {
       await reader.query('SET synchronous_commit = off');
       for (let at = 1; at <= FLUSH_CHECK_COUNT; at++) {
@@ -212,7 +220,7 @@ const RULES: readonly Rule[] = [
   },
   {
     title: 'refuses to raise while a recreated table lacks its trigger',
-    postgres: { outcome: 'P0001 ok', without: ['unguarded IS NOT NULL', 'FALSE'] },
+    postgres: { outcome: 'P0001 ok', without: ["PERFORM seqsvr_mark._require_triggers('{feed}');", ''] },
     async play({ database, reader }) {
       await database.admin.query('DROP TABLE messages');
       await database.createTable();

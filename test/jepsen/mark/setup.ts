@@ -170,7 +170,7 @@ export function describeSetup(product: Product, current: () => Database): void {
       expect(await tryQuery(`UPDATE messages SET extra_${WIDE_COLUMN_COUNT} = 1`)).to.equal('40001');
     });
 
-    it('rejects rows without a counter or a number, but lets old ones be numbered or deleted', async () => {
+    it('rejects rows without a counter or a number, but lets old ones be numbered', async () => {
       await insert(database.admin, null, { inbox: null });
       await database.protect();
       await database.admin.query("UPDATE messages SET inbox = 'ada', id = 'old', seq = 1");
@@ -182,8 +182,6 @@ export function describeSetup(product: Product, current: () => Database): void {
         tryQuery('UPDATE messages SET inbox = NULL'),
       ];
       expect(await Promise.all(attempts)).to.deep.equal(attempts.map(() => '23514'));
-      await raise(database.admin, 1);
-      expect(await tryQuery('DELETE FROM messages')).to.equal('ok');
     });
 
     it('explains wrong names and types, and keeps the existing trigger', async () => {

@@ -218,7 +218,10 @@ export function describeTryRaise(product: Product, current: () => Database): voi
         // The second writer queues behind the raise. The first writer then waits for the second writer's row.
         const second = insert(database.connect(), 102);
         await untilWaiting(2);
-        await Promise.all([second, writer.query("DELETE FROM messages WHERE inbox = 'ada' AND id = 'id-102'")]);
+        await Promise.all([
+          second,
+          writer.query("SELECT 1 FROM messages WHERE inbox = 'ada' AND id = 'id-102' FOR UPDATE"),
+        ]);
       }
       expect(await raising).to.equal('100');
     });

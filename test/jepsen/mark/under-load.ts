@@ -4,7 +4,14 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { type Database, FENCE_FOLDER, insert, outcomeOf, tryRaise } from '../../harness/processes/mark-database.js';
+import {
+  type Database,
+  FENCE_FOLDER,
+  insert,
+  moveStep,
+  outcomeOf,
+  tryRaise,
+} from '../../harness/processes/mark-database.js';
 import { run } from '../../harness/processes/run.js';
 import { type Product, type Sql, sqlStateOf } from '../../harness/processes/sql-pool.js';
 import { hasCommit, RELEASES } from '../../harness/releases/released.js';
@@ -59,7 +66,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
       expect(device.messages.size, violation('rows were missed')).to.equal(401);
     });
 
-    for (const version of ['0.7.0', '0.8.0'])
+    for (const version of ['0.7.0', '0.8.0', '0.11.0'])
       it(`upgrades from ${version} with all rows and grants, also if its file runs again`, async function () {
         const database = current();
         const { admin, isPostgres } = database;
@@ -115,6 +122,27 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
         );
       });
 
+    it('keeps the marks of 0.11.0, and moves a counter only once all tables are upgraded', async function () {
+      const database = current();
+      const { admin } = database;
+      const tables = ['messages', 'receipts'];
+      const released = await releasedFile(this, database, '0.11.0');
+      const leave = () => moveStep(admin, 'leave', `expected ${'0'.repeat(36)}`);
+      await database.createTable('receipts');
+      await database.install(() => released);
+      for (const table of tables) await database.protect({ table }).then(() => insert(admin, 1, { table }));
+      await tryRaise(admin, '[["ada","100"],["bob","9007199254740993"]]');
+      await database.install();
+      for (const table of tables) {
+        expect(await leave().catch(String)).to.include('has an older trigger: repeat protect');
+        await database.protect({ table });
+        for (const each of tables) expect(await outcomeOf(insert(admin, 100, { table: each }))).to.equal('40001');
+      }
+      expect(await outcomeOf(insert(admin, 9007199254740993n, { inbox: 'bob' }))).to.equal('40001');
+      await insert(admin, 9007199254740994n, { inbox: 'bob' });
+      expect(await leave()).to.match(/ 100 2$/);
+    });
+
     if (product === 'MySQL')
       it('never loses a grant in an upgrade by an account with few rights', async function () {
         const database = current();
@@ -133,7 +161,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
         const pool = database.connect({ user: reader });
         const state = async () => [await revisedCount(database), await tryRaise(pool, '[["ada","1"]]')];
 
-        expect(await migrate(own)).to.include('this account needs SELECT on mysql.procs_priv');
+        expect(await migrate(own).catch(String)).to.include('this account needs SELECT on mysql.procs_priv');
         expect(await state()).to.deep.equal([0, '1']);
         await admin.query(`GRANT SELECT ON mysql.procs_priv TO ${migrator}`);
         expect(await migrate(own).catch(String)).to.match(/grant command denied/i);
@@ -152,8 +180,9 @@ async function releasedFile(test: Mocha.Context, { isPostgres }: Database, relea
   return run(['git', 'show', `${commit}:examples/fence/mark-${isPostgres ? 'postgresql' : 'mysql'}.sql`]);
 }
 
-/** Counts the readers' procedures that are newer than release 0.8.0. */
+/** Counts the readers' procedures that are newer than release 0.11.0. */
 async function revisedCount({ admin }: Database): Promise<number> {
-  const sql = "SELECT 1 FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_comment <> ''";
+  const sql = `SELECT 1 FROM information_schema.routines
+    WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE' AND routine_comment LIKE '%revision 2'`;
   return (await admin.query(sql)).length;
 }
