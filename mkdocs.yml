@@ -49,6 +49,7 @@ nav:
       - docs/messenger.md
       - docs/sync-clients.md
       - The mark: docs/mark.md
+      - An existing schema: docs/existing-schema.md
       - docs/stores.md
       - docs/migration.md
       - Examples:

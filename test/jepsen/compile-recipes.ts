@@ -12,21 +12,30 @@ export async function compileRecipes<Recipes>(
   blocks: readonly Block[],
   addresses: Record<string, string>,
 ): Promise<Recipes> {
+  const scratch = makeScratch('recipes');
+  try {
+    return (await import(await compileInto(scratch.folder, blocks, addresses))) as Recipes;
+  } finally {
+    scratch.dispose();
+  }
+}
+
+/** Writes that module into a scratch folder, and returns its URL. */
+export async function compileInto(
+  folder: string,
+  blocks: readonly Block[],
+  addresses: Record<string, string>,
+): Promise<string> {
   let source = blocks.map(({ text }) => text).join('\n');
   for (const [from, to] of Object.entries(addresses)) {
     expect(source).to.include(from);
     source = source.replace(from, to);
   }
-  const scratch = makeScratch('recipes');
-  try {
-    const compilerOptions = { strict: true, skipLibCheck: true, module: 'nodenext', target: 'es2023', types: ['node'] };
-    writeFileSync(join(scratch.folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }));
-    writeFileSync(join(scratch.folder, 'recipes.ts'), source);
-    const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
-    const { code, stdout } = await runProgram(tsc, ['--project', scratch.folder]);
-    expect(code, stdout).to.equal(0);
-    return (await import(pathToFileURL(join(scratch.folder, 'recipes.js')).href)) as Recipes;
-  } finally {
-    scratch.dispose();
-  }
+  const compilerOptions = { strict: true, skipLibCheck: true, module: 'nodenext', target: 'es2023', types: ['node'] };
+  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }));
+  writeFileSync(join(folder, 'recipes.ts'), source);
+  const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
+  const { code, stdout } = await runProgram(tsc, ['--project', folder]);
+  expect(code, stdout).to.equal(0);
+  return pathToFileURL(join(folder, 'recipes.js')).href;
 }

@@ -45,6 +45,7 @@ interface Recipes {
   readonly tenantInboxes: Feed<{ id: string }>;
   changeAccess(db: PoolClient, inbox: string): Promise<unknown>;
   syncWithAccess(inbox: string, device: object): Promise<Page<object> & { reset: boolean }>;
+  followWithAccess(inbox: string, device: object, signal: AbortSignal): AsyncIterator<Page<object>>;
 }
 
 describe('the recipes of docs/readers.md on PostgreSQL', function () {
@@ -81,6 +82,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
     await recipes.primary.query(readFileSync(join(projectRoot, 'examples/fence/mark-postgresql.sql'), 'utf8'));
     await recipes.primary.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
+    await recipes.primary.query(sqlWith('access_version'));
   });
 
   async function connect(to: PostgresServer): Promise<Recipes> {
@@ -242,6 +244,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   });
 
   it('answers a long poll without holding a connection, raises the mark, and rejects bad cursors', async () => {
+    await recipes.primary.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
     await using http = createServer(({ url }, response) => void recipes.sync(inbox, url!.slice(1), response));
     await once(http.listen(0, '127.0.0.1'), 'listening');
     const get = (cursor: string) => fetch(`http://127.0.0.1:${(http.address() as AddressInfo).port}/${cursor}`);
@@ -281,7 +284,6 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
 
   it('resets a waiting device when its access changes, so that hidden rows leave and shown ones arrive', async () => {
     const { primary: db } = recipes;
-    await db.query(sqlWith('access_version'));
     await db.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
     for (const id of ['old', 'new']) await insert(id);
     await db.query(`ALTER TABLE messages ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
@@ -295,18 +297,29 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
         return [...messages.keys()];
       };
       expect(await poll()).to.deep.equal(['old']);
-      const waiting = poll();
+      const waiting = errorOf(poll());
       await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
       await recipes.transaction(async (own) => {
         await own.query("ALTER POLICY member ON messages USING (id = 'new')");
         await recipes.changeAccess(own, inbox);
       });
       await edit('new', 'second');
-      expect(await waiting, 'the old copy, with the edit').to.deep.equal(['old', 'new']);
+      expect(String(await waiting)).to.include('the access has changed');
       expect(await poll()).to.deep.equal(['new']);
     } finally {
       await db.query('DROP POLICY member ON messages; ALTER TABLE messages DISABLE ROW LEVEL SECURITY');
     }
+  });
+
+  it('ends a stream before it sends a page that was written after the access changed', async () => {
+    await recipes.primary.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
+    await insert('shared');
+    const pages = recipes.followWithAccess(inbox, { version: 0 }, new AbortController().signal);
+    receive((await pages.next()).value);
+    const next = pages.next();
+    await recipes.transaction((db) => recipes.changeAccess(db, inbox));
+    await insert('private');
+    expect([(await next).done, [...messages.keys()]]).to.deep.equal([true, ['shared']]);
   });
 
   it('gives each request of readMany its own rows and limit', async () => {

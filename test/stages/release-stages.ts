@@ -48,7 +48,8 @@ const LIVE: Stage = {
     'full-port': 0.3,
   }),
   waiting: waiting(liveJob, {
-    'mark-rules': [8, 0.8],
+    'mark-rules': [12, 0.8],
+    'mark-schema': [2.5, 1.5],
     'empty-disk': [4, 0.8],
     creation: [1.5, 0.8],
     restore: [3, 1],

@@ -16,7 +16,11 @@ const file = join(projectRoot, 'dist', `recipes-${process.pid}.mjs`);
 const { code } = transformSync(source.replace('127.0.0.1:7070', process.env['SEQSVR_ENDPOINTS']!), { loader: 'ts' });
 writeFileSync(file, code);
 const recipes = await import(pathToFileURL(file).href).finally(() => rmSync(file));
-await recipes.primary.query(blocks.find(({ language }) => language === 'sql')!.text);
+const [tables, timeout] = blocks.filter(({ language }) => language === 'sql').map(({ text }) => text);
+// The account's timeout reaches only later connections, so this one gets it by hand.
+const migration = await recipes.primary.connect();
+await migration.query(`${tables} ${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
+migration.release();
 
 async function handle(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
   const url = new URL(request.url!, 'http://service');

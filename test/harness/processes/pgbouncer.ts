@@ -1,0 +1,53 @@
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir, userInfo } from 'node:os';
+import { join } from 'node:path';
+import { freePort } from '../ports.js';
+import { until } from '../until.js';
+import { findProgram } from './find-program.js';
+import { GuardedProcess } from './guarded-process.js';
+import { type SqlAddress, SqlPool } from './sql-pool.js';
+
+const START_LIMIT_MS = 30_000;
+
+export interface PgBouncer {
+  readonly port: number;
+  readonly stop: () => Promise<void>;
+}
+
+/**
+ * Starts PgBouncer on loopback in front of a server's databases, in transaction mode with its other defaults. Returns
+ * undefined if it is not installed.
+ */
+export async function startPgBouncer(server: SqlAddress): Promise<PgBouncer | undefined> {
+  const program = findProgram('pgbouncer');
+  if (program === undefined) return undefined;
+  const [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-pgbouncer-')), await freePort()];
+  const [configFile, usersFile] = [join(folder, 'pgbouncer.ini'), join(folder, 'users.txt')];
+  const config = [
+    '[databases]',
+    `* = host=127.0.0.1 port=${server.port}`,
+    '[pgbouncer]',
+    'listen_addr = 127.0.0.1',
+    `listen_port = ${port}`,
+    'unix_socket_dir =',
+    'auth_type = trust',
+    `auth_file = ${usersFile}`,
+    'pool_mode = transaction',
+    // PgBouncer refuses to run as root.
+    ...(userInfo().uid === 0 ? ['user = nobody'] : []),
+  ];
+  chmodSync(folder, 0o711);
+  writeFileSync(configFile, `${config.join('\n')}\n`);
+  writeFileSync(usersFile, `"${server.user}" ""\n`);
+  const pooler = new GuardedProcess({ program, args: [configFile], logFile: join(folder, 'log') });
+  const stop = () => pooler.stop().finally(() => rmSync(folder, { recursive: true, force: true }));
+  try {
+    await using pool = new SqlPool({ ...server, port });
+    await until(`PgBouncer answers on port ${port}`, START_LIMIT_MS, () => pool.query('SELECT'));
+  } catch (error) {
+    console.error(pooler.lastWords());
+    await stop();
+    throw error;
+  }
+  return { port, stop };
+}

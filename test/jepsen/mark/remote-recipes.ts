@@ -1,0 +1,49 @@
+import { type ChildProcess, fork } from 'node:child_process';
+import { once } from 'node:events';
+import type { Reply, Request } from './schema-process.js';
+import type { SchemaRecipes } from './schema-recipes.js';
+
+type Name = 'change' | 'renameIssue' | 'addComment' | 'deleteIssue' | 'syncWorkspace' | 'move';
+
+export const KILLED = 'the process was killed';
+
+/** Runs the functions of docs/existing-schema.md in a process of its own, which a test can kill. */
+export class RemoteRecipes {
+  readonly #moduleUrl: string;
+  readonly #waiting = new Map<number, (reply: Reply) => void>();
+  #child: ChildProcess | undefined;
+  #callCount = 0;
+
+  constructor(moduleUrl: string) {
+    this.#moduleUrl = moduleUrl;
+  }
+
+  /** Starts the process if none runs. */
+  async call<Called extends Name>(
+    name: Called,
+    ...args: Parameters<SchemaRecipes[Called]>
+  ): Promise<Awaited<ReturnType<SchemaRecipes[Called]>>> {
+    const request: Request = { id: ++this.#callCount, name, args };
+    this.#child ??= fork(new URL('schema-process.js', import.meta.url), [this.#moduleUrl]).on(
+      'message',
+      (reply: Reply) => this.#waiting.get(reply.id)?.(reply),
+    );
+    this.#child.send(request);
+    const { result, failure } = await new Promise<Reply>((resolve) => this.#waiting.set(request.id, resolve));
+    this.#waiting.delete(request.id);
+    if (failure !== undefined) throw Object.assign(new Error(), failure);
+    return result as Awaited<ReturnType<SchemaRecipes[Called]>>;
+  }
+
+  /** Fails the running calls, and returns their count. */
+  async kill(): Promise<number> {
+    const [child, waiting] = [this.#child, [...this.#waiting]];
+    this.#child = undefined;
+    // A request that is still being sent fails with EPIPE, and is among the waiting ones.
+    child?.on('error', () => undefined);
+    const exit = child?.kill('SIGKILL') && once(child, 'exit');
+    for (const [id, resolve] of waiting) resolve({ id, failure: { message: KILLED } });
+    await exit;
+    return waiting.length;
+  }
+}
