@@ -51,6 +51,8 @@ func newChannels(stopping context.Context, client *seqsvr.Client, db *pgxpool.Po
 	options := seqsvr.FeedOptions[string, message]{
 		Shared: true, // All subscribers get the same rows, so one query serves them all.
 		Read: func(ctx context.Context, channel string, after int64, limit int) ([]message, error) {
+			ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+			defer cancel()
 			rows, _ := db.Query(ctx, `SELECT id, sender, 0, '', channel, body, is_deleted, seq, place, sent_at, NULL::json
 				FROM posts WHERE channel = $1 AND seq > $2 ORDER BY seq LIMIT $3`, channel, after, limit)
 			return pgx.CollectRows(rows, pgx.RowToStructByPos[message])

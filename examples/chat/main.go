@@ -141,6 +141,9 @@ func (s server) sync(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	next, err := s.inboxes.sync(r.Context(), user, from)
+	if err == nil {
+		err = authorizePage(r.Context(), s.db, user, next)
+	}
 	if err != nil {
 		return err
 	}
@@ -153,7 +156,12 @@ func (s server) follow(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return stream(w, r, emptyPage(from), func(ctx context.Context, deliver func(page) error) error {
-		return s.inboxes.follow(ctx, user, from, deliver)
+		return s.inboxes.follow(ctx, user, from, func(next page) error {
+			if err := authorizePage(ctx, s.db, user, next); err != nil {
+				return err
+			}
+			return deliver(next)
+		})
 	})
 }
 

@@ -15,9 +15,8 @@ import (
 const (
 	pageSize   = 500
 	membersMax = 1000
-	// The database ends a statement after queryTimeout. Its caller gives up on a lost reply a second later.
-	queryTimeout = 8 * time.Second
-	replyTimeout = queryTimeout + time.Second
+	// After replyTimeout, pgx cancels a statement and closes its connection. PgBouncer refuses a statement_timeout.
+	replyTimeout = 8 * time.Second
 	// probeEvery paces the keepalives and limits the pings that find the connections to a vanished database.
 	probeEvery = 2 * time.Second
 
@@ -104,15 +103,32 @@ func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	config.ConnConfig.RuntimeParams["statement_timeout"] = fmt.Sprint(queryTimeout.Milliseconds())
 	probes := net.KeepAliveConfig{Enable: true, Idle: probeEvery, Interval: probeEvery, Count: 3}
 	config.ConnConfig.DialFunc = (&net.Dialer{KeepAliveConfig: probes}).DialContext
-	config.ConnConfig.ConnectTimeout, config.PingTimeout = queryTimeout, probeEvery
+	config.ConnConfig.ConnectTimeout, config.PingTimeout = replyTimeout, probeEvery
+	if err := adaptToPooler(ctx, config.ConnConfig); err != nil {
+		return nil, err
+	}
 	db, err := pgxpool.NewWithConfig(ctx, config)
 	if err == nil {
 		_, err = db.Exec(ctx, schema)
 	}
 	return db, err
+}
+
+// adaptToPooler turns named statements off behind a pooler, because PgBouncer before 1.21 has none.
+// A pooler announces another process id than that of the database's session.
+func adaptToPooler(ctx context.Context, config *pgx.ConnConfig) error {
+	db, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		return err
+	}
+	var pid uint32
+	err = db.QueryRow(ctx, `SELECT pg_backend_pid()`, pgx.QueryExecModeExec).Scan(&pid)
+	if pid != db.PgConn().PID() {
+		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+	}
+	return errors.Join(err, db.Close(ctx))
 }
 
 // authorize is the access check. It returns the user's id as the database stores it.
@@ -128,6 +144,20 @@ func authorize(ctx context.Context, db *pgxpool.Pool, named int64) (user int64, 
 		err = errForbidden
 	}
 	return user, err
+}
+
+// authorizePage checks the access again, because it may have ended while the device waited. Channels are public.
+func authorizePage(ctx context.Context, db *pgxpool.Pool, user int64, next page) error {
+	if len(next.Messages) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	err := db.QueryRow(ctx, `SELECT id FROM users WHERE id = $1 AND is_active`, user).Scan(&user)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return errForbidden
+	}
+	return err
 }
 
 // store runs one statement, which commits by itself.
@@ -165,6 +195,8 @@ func recipientsOf(ctx context.Context, db *pgxpool.Pool, it draft) ([]int64, err
 
 // readMessages returns the user's first messages above after.
 func readMessages(ctx context.Context, db *pgxpool.Pool, user, after int64, limit int) ([]message, error) {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
 	rows, _ := db.Query(ctx, `SELECT id, sender, recipient, chat_group, '', body, is_deleted, seq, place, sent_at,
 			CASE WHEN read_up_to IS NOT NULL THEN json_build_object('upTo', read_up_to::text, 'early', read_early::text[]) END
 		FROM messages WHERE user_id = $1 AND seq > $2 ORDER BY seq LIMIT $3`, user, after, limit)

@@ -1,12 +1,12 @@
 """The connections and the tables."""
 
-from sqlalchemy import BigInteger, Connection, Index, func, inspect, text
+from sqlalchemy import BigInteger, Connection, Index, event, func, inspect, orm, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 QUERY_TIMEOUT_S = 8
 TIMEOUTS = {
-    "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
+    "prepare_threshold": None,  # PgBouncer before 1.21 has no prepared statements.
     "connect_timeout": QUERY_TIMEOUT_S,
     # psycopg has no timeout for a reply. These notice a machine that has vanished.
     "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,
@@ -21,6 +21,12 @@ engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)
 Session = async_sessionmaker(engine)
 # Writers cannot exhaust this pool, which serves the visibility check.
 check_engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)
+
+
+@event.listens_for(orm.Session, "after_begin")
+def limit_statements(session: orm.Session, transaction: object, connection: Connection) -> None:
+    """PgBouncer refuses a statement_timeout for the whole connection."""
+    connection.exec_driver_sql(f"SET LOCAL statement_timeout = '{QUERY_TIMEOUT_S}s'")
 
 
 class Base(DeclarativeBase):

@@ -95,7 +95,10 @@ async def request_session() -> AsyncIterator[AsyncSession]:
         yield session
 
 
-async def authorize(user: str, session: Annotated[AsyncSession, Depends(request_session)]) -> str:
+Db = Annotated[AsyncSession, Depends(request_session)]
+
+
+async def authorize(user: str, session: Db) -> str:
     """Returns the user's name as the database stores it."""
     if "\0" in user or len(user.encode()) > NAME_MAX_BYTES:
         raise HTTPException(400, f"a name must have at most {NAME_MAX_BYTES} bytes, and no NUL")
@@ -116,7 +119,7 @@ WaitSeconds = Annotated[float, Query(ge=0, le=WAIT_MAX_S)]
 
 @app.get("/inboxes/{user}/messages")
 async def sync(
-    request: Request, inbox: Inbox, after: str = "0", wait: WaitSeconds = 0
+    request: Request, inbox: Inbox, session: Db, after: str = "0", wait: WaitSeconds = 0
 ) -> dict[str, object]:
     poll = asyncio.create_task(feed.sync(inbox, after, wait))
     listener = asyncio.create_task(wait_for_disconnect(request))
@@ -124,6 +127,8 @@ async def sync(
         await asyncio.wait([poll, listener], return_when=asyncio.FIRST_COMPLETED)
         if not poll.done():
             raise HTTPException(408, "the device has gone")
+        if poll.result().rows:
+            await authorize(inbox, session)  # The access may have ended during the wait.
         return to_json(poll.result())
     finally:
         poll.cancel()
@@ -131,7 +136,7 @@ async def sync(
 
 
 @app.websocket("/inboxes/{user}/stream")
-async def stream(websocket: WebSocket, inbox: Inbox, after: str = "0") -> None:
+async def stream(websocket: WebSocket, inbox: Inbox, session: Db, after: str = "0") -> None:
     await websocket.accept()  # uvicorn sends the heartbeat, a ping every 20 s.
     pages = feed.follow(inbox, after)
 
@@ -143,7 +148,10 @@ async def stream(websocket: WebSocket, inbox: Inbox, after: str = "0") -> None:
     with suppress(WebSocketDisconnect):
         try:
             async for page in pages:
+                await authorize(inbox, session)  # The access may have ended during the wait.
                 await websocket.send_json(to_json(page))
+        except HTTPException:
+            await websocket.close(1008, "FORBIDDEN")
         except seqsvr.SeqError as error:
             await websocket.close(1012 if error.code == "CLOSED" else 1008, error.code)
         finally:

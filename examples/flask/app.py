@@ -72,6 +72,8 @@ def register(name: str) -> None:
 @app.get("/inboxes/<user>/messages")
 def sync(user: str) -> ResponseReturnValue:
     page = feed.sync(authorize(user), request.args.get("after"), parse_wait_s())
+    if page.rows:
+        authorize(user)  # The access may have ended during the wait.
     messages = [
         {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
         for row in page.rows

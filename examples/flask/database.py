@@ -3,9 +3,21 @@
 import os
 
 from flask_sqlalchemy import SQLAlchemy
-from sqlalchemy import BigInteger, Computed, Index, Insert, String, Text, func, make_url, text
+from sqlalchemy import (
+    BigInteger,
+    Computed,
+    Connection,
+    Index,
+    Insert,
+    String,
+    Text,
+    event,
+    func,
+    make_url,
+    text,
+)
 from sqlalchemy.dialects import mysql, postgresql
-from sqlalchemy.orm import Mapped, mapped_column
+from sqlalchemy.orm import Mapped, Session, mapped_column
 
 QUERY_TIMEOUT_S = 8
 NAME_MAX_CHARS = 100
@@ -27,12 +39,18 @@ else:
     DRIVER = "postgresql+psycopg"
     RAISE_MARKS = text("CALL seqsvr_mark.try_raise_inboxes(:batch)")
     TIMEOUTS = {
-        "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
+        "prepare_threshold": None,  # PgBouncer before 1.21 has no prepared statements.
         # psycopg has no timeout for a reply. These notice a machine that has vanished.
         "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,
         "keepalives_idle": 2,
         "keepalives_interval": 2,
     }
+
+    @event.listens_for(Session, "after_begin")
+    def limit_statements(session: Session, transaction: object, connection: Connection) -> None:
+        """PgBouncer refuses a statement_timeout for the whole connection."""
+        connection.exec_driver_sql(f"SET LOCAL statement_timeout = '{QUERY_TIMEOUT_S}s'")
+
 
 db = SQLAlchemy(
     engine_options={

@@ -74,6 +74,10 @@ async function serve({ endpoints, location, isPlain, hasMark, port = 0 }: Server
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
+const FORBIDDEN = 'this inbox may not be read';
+
+class Forbidden extends Error {}
+
 async function handle(
   request: IncomingMessage,
   response: ServerResponse,
@@ -105,16 +109,24 @@ async function handle(
   const { signal } = closed;
   response.on('close', () => closed.abort());
   const uid = await store.inboxOf(BigInt(named));
-  if (uid === undefined) return reply(response, 403, { error: 'this inbox may not be read' });
+  if (uid === undefined) return reply(response, 403, { error: FORBIDDEN });
+  // The access may end while the device waits.
+  const checked = async (page: Page): Promise<Page> => {
+    if (page.messages.length > 0 && (await store.inboxOf(uid)) === undefined) throw new Forbidden(FORBIDDEN);
+    return page;
+  };
+  const push = async function* (resume: string): AsyncIterable<Page> {
+    for await (const page of inboxes.push(uid, resume, signal)) yield await checked(page);
+  };
   if (resource === 'events' && request.headers.accept?.includes('text/event-stream') === true) {
     // EventSource reconnects to its original URL, so the header is newer than `after`.
     const lastId = String(request.headers['last-event-id'] ?? after);
-    return serveEventSource(response, { lastId, signal, push: (resume) => inboxes.push(uid, resume, signal) });
+    return serveEventSource(response, { lastId, signal, push });
   }
   const cursor = cursorIn(after);
   if (cursor === undefined) return reply(response, 400, { error: 'after must be the resume of a page' });
-  if (resource === 'messages') return reply(response, 200, await inboxes.sync(uid, after, signal));
-  return streamPages(response, inboxes.push(uid, after, signal), { cursor, resume: after, signal });
+  if (resource === 'messages') return reply(response, 200, await inboxes.sync(uid, after, signal).then(checked));
+  return streamPages(response, push(after), { cursor, resume: after, signal });
 }
 
 /** For clients that can read a status. The headers leave with the first page, so that a wrong cursor still gets one. */
@@ -138,6 +150,7 @@ async function streamPages(
 }
 
 function statusOf(error: unknown): number {
+  if (error instanceof Forbidden) return 403;
   if (error instanceof IdConflict) return 409;
   if (error instanceof UnknownMessage) return 404;
   if (!SeqError.is(error)) return 503;

@@ -1,4 +1,4 @@
-import type { PoolClient } from 'pg';
+import type { Pool, PoolClient } from 'pg';
 import { RolledBack } from 'seqsvr/client';
 import { installMark, raiseMarks } from './mark.js';
 
@@ -81,8 +81,8 @@ type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', strin
 export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Store> {
   const { Pool } = await import('pg');
   // The database ends a slow statement, and the driver gives up on a lost reply a second later.
-  const timeouts = { statement_timeout: QUERY_TIMEOUT_MS, query_timeout: QUERY_TIMEOUT_MS + 1_000 };
-  const pool = new Pool({ connectionString, connectionTimeoutMillis: QUERY_TIMEOUT_MS, ...timeouts });
+  const timeouts = { connectionTimeoutMillis: QUERY_TIMEOUT_MS, query_timeout: QUERY_TIMEOUT_MS + 1_000 };
+  const pool = new Pool({ connectionString, ...timeouts });
   const warn = (error: Error): void => console.error(`a connection to PostgreSQL failed: ${error.message}`);
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
@@ -91,37 +91,39 @@ export async function openPostgres(connectionString: string, { hasMark = false }
     ...(hasMark && { raiseMarks: (batch: string) => raiseMarks(pool, batch) }),
     async inboxOf(uid) {
       // This example registers and trusts everyone. Check the request's session here.
-      await pool.query('INSERT INTO inbox_users (uid) VALUES ($1) ON CONFLICT DO NOTHING', [uid]);
-      const { rows } = await pool.query('SELECT uid FROM inbox_users WHERE uid = $1 AND is_active', [uid]);
+      const { rows } = await inTransaction(pool, async (db) => {
+        await db.query('INSERT INTO inbox_users (uid) VALUES ($1) ON CONFLICT DO NOTHING', [uid]);
+        return db.query('SELECT uid FROM inbox_users WHERE uid = $1 AND is_active', [uid]);
+      });
       return rows[0] && BigInt(rows[0].uid);
     },
-    async put(draft, to) {
-      const db = await pool.connect();
-      let hasEnded = false;
-      try {
-        try {
-          await db.query('BEGIN');
-          await apply(db, draft, to);
-        } catch (cause) {
-          // Only a ROLLBACK that has succeeded frees the numbers.
-          await db.query('ROLLBACK');
-          hasEnded = true;
-          throw new RolledBack(cause);
-        }
-        // A COMMIT that fails may still take effect, so its error is never a RolledBack.
-        await db.query('COMMIT');
-        hasEnded = true;
-      } finally {
-        // After a timeout, the connection's transaction may still be open.
-        db.release(!hasEnded);
-      }
-    },
+    put: (draft, to) => inTransaction(pool, (db) => apply(db, draft, to)),
     async read(uid, { after, limit }) {
-      const { rows } = await pool.query<Row>(SELECT, [uid, after, limit]);
+      const { rows } = await inTransaction(pool, (db) => db.query<Row>(SELECT, [uid, after, limit]));
       return rows.map((row) => ({ ...row, seq: BigInt(row.seq), place: BigInt(row.place) }));
     },
     close: () => pool.end(),
   };
+}
+
+/** Each transaction sets its own timeout, because PgBouncer refuses one for the connection. */
+async function inTransaction<Result>(pool: Pool, work: (db: PoolClient) => Promise<Result>): Promise<Result> {
+  const db = await pool.connect();
+  let hasEnded = false;
+  try {
+    await db.query(`BEGIN; SET LOCAL statement_timeout = ${QUERY_TIMEOUT_MS}`).catch((cause: unknown) => {
+      throw new RolledBack(cause);
+    });
+    const [outcome] = await Promise.allSettled([work(db)]);
+    // Only a ROLLBACK that has succeeded frees the numbers. A COMMIT that fails may still take effect.
+    await db.query(outcome.status === 'fulfilled' ? 'COMMIT' : 'ROLLBACK');
+    hasEnded = true;
+    if (outcome.status === 'rejected') throw new RolledBack(outcome.reason);
+    return outcome.value;
+  } finally {
+    // After a timeout, the connection's transaction may still be open.
+    db.release(!hasEnded);
+  }
 }
 
 async function apply(db: PoolClient, { id, type, text }: Draft, { uids, seqs }: Recipients): Promise<void> {

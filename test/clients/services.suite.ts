@@ -5,12 +5,14 @@ import type { Browser } from 'playwright-core';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { readPage } from '../harness/interfaces/metrics-page.js';
 import { launchChromium } from '../harness/processes/chromium.js';
+import { startPgBouncer } from '../harness/processes/pgbouncer.js';
+import type { Product } from '../harness/processes/sql-pool.js';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
 import { skip } from '../harness/skip.js';
 import { until } from '../harness/until.js';
 import { fetchWebsocketClient } from './applications/streams.js';
 import { LANGUAGES } from './languages.js';
-import { prepare } from './languages/language.js';
+import { prepare, type Service } from './languages/language.js';
 import { RunningService } from './services/running-service.js';
 import { scenariosFor } from './services/scenarios.js';
 
@@ -19,8 +21,8 @@ const START_LIMIT_MS = 60_000;
 
 for (const language of LANGUAGES)
   for (const service of language.services ?? [])
-    for (const product of service.products)
-      describe(`the service in ${service.name} on ${product} (long)`, function () {
+    for (const { product, isPooled } of setupsOf(service))
+      describe(`the service in ${service.name} on ${isPooled ? 'PgBouncer' : product} (long)`, function () {
         this.timeout(LIMIT_MS);
         let folder: string;
         let port: number;
@@ -38,7 +40,10 @@ for (const language of LANGUAGES)
           await startSeqsvr();
           const redisPort = String(port + SERVE_OFFSETS.redis);
           const addresses = { SEQSVR_URL: `redis://127.0.0.1:${redisPort}`, SEQSVR_ENDPOINTS: `127.0.0.1:${port}` };
-          running = await RunningService.create(service, server);
+          const pooler = isPooled
+            ? ((await startPgBouncer(server.address)) ?? skip(this, 'PgBouncer is not installed'))
+            : undefined;
+          running = await RunningService.create(service, server, pooler);
           await running.start(addresses, join(folder, 'log'));
         });
 
@@ -54,7 +59,7 @@ for (const language of LANGUAGES)
           if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
         });
 
-        for (const [title, run] of Object.entries(scenariosFor({ hasStream: service.stream !== undefined })))
+        for (const [title, run] of Object.entries(scenariosFor({ hasStream: service.stream !== undefined, isPooled })))
           it(title, function () {
             const openBrowser = async () =>
               (browser ??= (await launchChromium()) ?? skip(this, 'chromium is not installed'));
@@ -78,3 +83,7 @@ for (const language of LANGUAGES)
           return count!;
         }
       });
+
+function setupsOf({ products }: Service): { product: Product; isPooled: boolean }[] {
+  return [...products.map((product) => ({ product, isPooled: false })), { product: 'PostgreSQL', isPooled: true }];
+}

@@ -1,8 +1,11 @@
 import redis
 from django.apps import AppConfig, apps
 from django.conf import settings
+from django.db.backends.signals import connection_created
 
 import seqsvr
+
+from .timeouts import limit_statements
 
 
 def is_visible(counter: str, seq: int) -> bool:
@@ -20,3 +23,6 @@ client = seqsvr.Client(
 
 class InboxConfig(AppConfig):
     name = "inbox"
+
+    def ready(self) -> None:
+        connection_created.connect(limit_statements)

@@ -54,6 +54,8 @@ def authorize(name: str) -> str:
 class MessagesView(View):
     def get(self, request: HttpRequest, user: str) -> JsonResponse:
         page = feed.sync(authorize(user), cursor_of(request), wait_s_of(request))
+        if page.rows:
+            authorize(user)  # The access may have ended during the wait.
         return JsonResponse(to_json(page))
 
     def post(self, request: HttpRequest, user: str) -> JsonResponse:
@@ -96,6 +98,10 @@ def events(inbox: str, after: str) -> Iterator[str]:
                 yield f"event: error\ndata: {json.dumps(str(item))}\n\n"
                 return
             page, sent = item
+            try:
+                authorize(inbox)
+            except PermissionDenied:
+                return
             yield f"id: {page.resume}\ndata: {json.dumps(to_json(page))}\n\n"
             sent.set_result(None)
 

@@ -6,14 +6,13 @@ MIDDLEWARE = ["inbox.middleware.NoStoreMiddleware", "inbox.middleware.SeqErrorMi
 ROOT_URLCONF = "mysite.urls"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
-QUERY_TIMEOUT_S = 8
+QUERY_TIMEOUT_S = 8  # inbox/timeouts.py gives it to each statement.
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.postgresql",
         "NAME": os.environ["PGDATABASE"],  # The driver reads PGHOST and the like.
         "OPTIONS": {
             "pool": {"max_size": 20, "timeout": QUERY_TIMEOUT_S},
-            "options": f"-c statement_timeout={QUERY_TIMEOUT_S}s",
             "connect_timeout": QUERY_TIMEOUT_S,
             # psycopg has no timeout for a reply. These notice a machine that has vanished.
             "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,

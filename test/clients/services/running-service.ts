@@ -9,6 +9,7 @@ import { messageOf } from '../../../src/base/errors.js';
 import { freePort } from '../../harness/ports.js';
 import { GuardedProcess } from '../../harness/processes/guarded-process.js';
 import { Database } from '../../harness/processes/mark-database.js';
+import type { PgBouncer } from '../../harness/processes/pgbouncer.js';
 import type { Env } from '../../harness/processes/run.js';
 import type { SqlServer } from '../../harness/processes/sql-server.js';
 import { until } from '../../harness/until.js';
@@ -38,17 +39,21 @@ export class RunningService {
   readonly #links = new Map<Socket, Socket>();
   /** They stay open, because closing one would tell the service. */
   readonly #vanished: Socket[] = [];
+  #counted = { text: '', count: 0 };
   #relay: Server | undefined;
   #process: GuardedProcess | undefined;
+  readonly #pooler: PgBouncer | undefined;
 
-  private constructor(service: Service, database: Database) {
+  private constructor(service: Service, database: Database, pooler: PgBouncer | undefined) {
+    this.#pooler = pooler;
     this.service = service;
     this.routes = service.routes;
     this.database = database;
   }
 
-  static async create(service: Service, server: SqlServer): Promise<RunningService> {
-    return new RunningService(service, await Database.create(server));
+  /** With a pooler, the service connects through it, and `dispose` stops it. */
+  static async create(service: Service, server: SqlServer, pooler?: PgBouncer): Promise<RunningService> {
+    return new RunningService(service, await Database.create(server), pooler);
   }
 
   get log(): string {
@@ -105,6 +110,12 @@ export class RunningService {
     return text;
   }
 
+  /** Counts the database's packets that contain a text, until the next call. */
+  countAnswersWith(text: string): { readonly count: number } {
+    this.#counted = { text, count: 0 };
+    return this.#counted;
+  }
+
   /** Returns the messages of the table, by id. */
   async messagesOf(user: string): Promise<Map<string, string>> {
     const rows = await this.database.admin.query(this.routes.select, user);
@@ -138,16 +149,18 @@ export class RunningService {
     await this.stop();
     this.#relay?.close();
     for (const socket of this.#vanished) socket.destroy();
+    await this.#pooler?.stop();
     await this.database[Symbol.asyncDispose]();
   }
 
   async #openRelay(): Promise<number> {
     this.#relay = createServer({ noDelay: true }, (near) => {
       this.connectionCount += 1;
-      const far = connect({ port: this.database.address.port, host: '127.0.0.1', noDelay: true });
+      const far = connect({ port: (this.#pooler ?? this.database.address).port, host: '127.0.0.1', noDelay: true });
       const end = () => this.#links.delete(near) && [near, far].forEach((socket) => socket.destroy());
       this.#links.set(near, far);
       near.on('data', () => (this.packetCount += 1));
+      far.on('data', (bytes) => (this.#counted.count += Number(bytes.includes(this.#counted.text))));
       for (const socket of [near, far]) socket.on('error', end).on('close', end);
       near.pipe(far).pipe(near);
     });

@@ -88,12 +88,18 @@ const READING: Scenarios = {
     const devices = times(CHANNEL_DEVICE_COUNT, () => new Device(running, user));
     await running.succeed(running.routes.send(user, 'first', 'hello'));
     await Promise.all(devices.map((device) => device.poll()));
+    await untilQuiet(running);
+    const beforePolls = running.packetCount;
     const polls = Promise.all(devices.map((device) => device.poll()));
     await untilQuiet(running);
     const before = running.packetCount;
+    // A poll that waits has cost only its access check, which it may repeat before it answers.
+    const checksMax = before - beforePolls;
+    const reads = running.countAnswersWith('second');
     await running.succeed(running.routes.send(user, 'second', 'hello'));
     await polls;
-    expect(running.packetCount - before, 'packets to the database').to.be.below(CHANNEL_DEVICE_COUNT / 2);
+    expect(running.packetCount - before - checksMax, 'packets to the database').to.be.below(CHANNEL_DEVICE_COUNT / 2);
+    expect(reads.count, 'reads that returned the message').to.be.within(1, CHANNEL_DEVICE_COUNT / 4);
     await expectEqual(running, user, devices);
   },
 
@@ -111,6 +117,27 @@ const READING: Scenarios = {
     const stream = other.connect();
     expect(await until('the stream is refused', PROMPT_MS, () => stream.status)).to.equal(403);
     stream.close();
+  },
+
+  async 'sends nothing to a device that lost its access while it waited'({ running, user }) {
+    const { routes, service, database } = running;
+    const { table } = routes.mark;
+    await running.succeed(routes.send(user, 'first', 'hello'));
+    const [polling, streaming] = [new Device(running, user), new Device(running, user)];
+    await Promise.all([polling, streaming].map((device) => device.poll()));
+    const [poll, stream] = [polling.poll(), service.stream && streaming.connect()];
+    await untilQuiet(running);
+    // The send passes its own access check, and then waits for the table until the access has ended.
+    const [sent] = await whileLocked(running, table, async () => {
+      const sending = running.succeed(routes.send(user, 'private', 'hello'));
+      await untilQuiet(running);
+      await database.admin.query(routes.block, user);
+      return [sending];
+    });
+    await sent;
+    expect(await poll).to.equal(403);
+    if (stream) await until('the stream ends', PROMPT_MS, () => stream.hasEnded || undefined).finally(stream.close);
+    expect([...polling.arrivals, ...streaming.arrivals]).to.deep.equal(['first', 'first']);
   },
 
   async "answers a device's mistakes with 4xx"({ running, user }) {
@@ -179,6 +206,14 @@ const READING: Scenarios = {
     expect(await status()).to.equal(200);
   },
 };
+
+/** These also run behind PgBouncer. Together they make every kind of query, on many connections. */
+const POOLED_TITLES = [
+  'delivers each message to a waiting long poll',
+  'keeps an edit and a deletion when the message is sent again',
+  'shares the reads of many devices',
+  'ends a query that the database blocks, and recovers',
+];
 
 const STREAMING: Scenarios = {
   async 'resumes a stream from its cursor'({ running, user }) {
@@ -335,7 +370,8 @@ const ENDING: Scenarios = {
 };
 
 /** The rules of docs/endpoints.md, in the order in which they must run. */
-export function scenariosFor({ hasStream }: { readonly hasStream: boolean }): Scenarios {
+export function scenariosFor({ hasStream, isPooled }: Readonly<Record<'hasStream' | 'isPooled', boolean>>): Scenarios {
+  if (isPooled) return Object.fromEntries(POOLED_TITLES.map((title) => [title, READING[title]!]));
   return { ...READING, ...(hasStream && STREAMING), ...FAILOVERS, ...ENDING };
 }
 

@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
+import java.util.function.Function;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.web.servlet.mvc.method.annotation.SseEmitter;
@@ -25,7 +26,13 @@ class EventStream {
   private static final Executor HEARTBEATS = Executors.newCachedThreadPool();
 
   private final SseEmitter emitter = new SseEmitter(NO_TIMEOUT);
+  private final Function<Feed.Page<Message>, Page> checked;
   private volatile boolean hasSent;
+
+  /** The stream ends if `checked` throws. */
+  EventStream(Function<Feed.Page<Message>, Page> checked) {
+    this.checked = checked;
+  }
 
   SseEmitter follow(Feed<String, Message> feed, String inbox, String cursor) {
     Feed.Subscription subscription = feed.follow(inbox, cursor, this::deliver, this::end);
@@ -35,7 +42,7 @@ class EventStream {
   }
 
   private void deliver(Feed.Page<Message> page) throws IOException {
-    send(SseEmitter.event().id(page.resume()).data(new Page(page)));
+    send(SseEmitter.event().id(page.resume()).data(checked.apply(page)));
   }
 
   private void end(RuntimeException error) {

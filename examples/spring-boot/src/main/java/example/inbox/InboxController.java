@@ -2,6 +2,8 @@ package example.inbox;
 
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Executors;
 import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.context.event.EventListener;
 import org.springframework.http.HttpStatus;
@@ -24,6 +26,9 @@ import seqsvr.Feed;
 class InboxController {
   /** Tomcat ends an asynchronous request after 30 s. */
   private static final int WAIT_MAX_SECONDS = 25;
+
+  /** A check queries the database, so it must not run on a thread of the feed. */
+  private static final Executor ACCESS_CHECKS = Executors.newCachedThreadPool();
 
   record Draft(String id, String body) {}
 
@@ -77,7 +82,8 @@ class InboxController {
       @RequestParam(defaultValue = "0") int wait) {
     require(wait >= 0, "wait must not be negative");
     Duration limit = Duration.ofSeconds(Math.min(wait, WAIT_MAX_SECONDS));
-    return feed.syncAsync(inboxes.authorize(user), after, limit).thenApply(Page::new);
+    return feed.syncAsync(inboxes.authorize(user), after, limit)
+        .thenApplyAsync(page -> checked(user, page), ACCESS_CHECKS);
   }
 
   @GetMapping("/stream")
@@ -87,13 +93,19 @@ class InboxController {
       @RequestHeader(name = "Last-Event-ID", defaultValue = "") String lastEventId) {
     // EventSource reconnects to its first URL, so the header is newer.
     String cursor = lastEventId.isEmpty() ? after : lastEventId;
-    return new EventStream().follow(feed, inboxes.authorize(user), cursor);
+    return new EventStream(page -> checked(user, page)).follow(feed, inboxes.authorize(user), cursor);
   }
 
   /** Spring sends this event BEFORE it waits for running requests, and closes the beans after. */
   @EventListener(ContextClosedEvent.class)
   void endWaitingRequests() {
     feed.close();
+  }
+
+  /** The access may have ended while the device waited. */
+  private Page checked(String user, Feed.Page<Message> page) {
+    if (!page.rows().isEmpty()) inboxes.authorize(user);
+    return new Page(page);
   }
 
   private static void require(boolean isValid, String rule) {
