@@ -23,6 +23,7 @@ const ATTEMPT_MS = 1_000;
 /** A put that was forwarded to a dead leader is never answered, so a long attempt would delay etcd's recovery. */
 const PUT_ATTEMPT_MS = 100;
 const PUT_LIMIT_MS = 30_000;
+const CREATE_LIMIT_MS = 60_000;
 const ALLOC_OFFSET = 20;
 /** The ports that `init --hosts` uses above the port of a host. */
 const HOST_OFFSETS = [7, 9, 10, ALLOC_OFFSET, 100, 120];
@@ -58,17 +59,24 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
     const client = library.SeqClient.lazy(options);
     return { next: () => client.next(42n), close: () => client.close() };
   };
+  const seqctl = (...args: string[]) => run([process.execPath, join(root, 'bin/seqctl'), ...args]);
+  const startCluster = async (units: readonly string[], flags: readonly string[]): Promise<UnitService[]> => {
+    const services = await startServices(units, site);
+    // The stores of a release create their cluster by themselves.
+    if (program === PROGRAM)
+      await until('the cluster is created', CREATE_LIMIT_MS, () => seqctl('cluster', 'create', '--yes', ...flags));
+    return services;
+  };
   if (layout === 'single') {
     const port = await freeServePort();
     const unit = unitOf('seqsvr-serve').replace('--data /var/lib/seqsvr', `--data ${folder}/data --port ${port}`);
     return {
-      services: await startServices([unit], site),
+      services: await startCluster([unit], ['--endpoints', at(port)]),
       arrange: () => request(port + SERVE_OFFSETS.admin, '/primary').then(() => 0),
       connect: connectWith({ endpoints: [at(port)] }),
     };
   }
 
-  const seqctl = (...args: string[]) => run([process.execPath, join(root, 'bin/seqctl'), ...args]);
   const ports: number[] = [];
   while (ports.length < 3) ports.push(await freeBasePort(HOST_OFFSETS));
   const endpoints = ports.map(at);
@@ -85,7 +93,7 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
   const statusAt = async (port: number) =>
     (await pool.to(at(port)).call(AdminServiceService.getStatus, {}, { timeoutMs: ATTEMPT_MS })).role;
   return {
-    services: await startServices(units, site),
+    services: await startCluster(units, ['--endpoints', endpoints.join(), ...flags]),
     async arrange(isLeader) {
       const allocs = await Promise.all(ports.map((port) => statusAt(port + ALLOC_OFFSET)));
       if (!allocs.every((role) => role?.$case === 'alloc' && role.value.isServing)) return undefined;
