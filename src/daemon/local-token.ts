@@ -45,10 +45,13 @@ export function withLocalToken(plain: Transport, { folder, addresses, token }: L
   };
 }
 
-/** Returns the token for `address`, if it belongs to the `serve` in SEQSVR_DATA and this user may read its data. */
-export function readLocalToken(address: string): string | undefined {
+/** Returns the token for `address`, if it belongs to the `serve` in `folder` and this user may read its data. */
+export function readLocalToken(
+  address: string,
+  folder = process.env['SEQSVR_DATA'] || DATA_DEFAULT,
+): string | undefined {
   if (!isLoopback(address)) return undefined;
-  const path = join(process.env['SEQSVR_DATA'] || DATA_DEFAULT, LOCAL_TOKEN_FILE);
+  const path = join(folder, LOCAL_TOKEN_FILE);
   const text = ignoreSystemErrors(() => readFileSync(path, 'utf8')) ?? '';
   return new RegExp(`^${splitAddress(address).port} (\\w+)$`, 'm').exec(text)?.[1];
 }

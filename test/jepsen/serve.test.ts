@@ -2,6 +2,7 @@ import {
   existsSync,
   mkdirSync,
   mkdtempSync,
+  renameSync,
   readdirSync,
   rmSync,
   writeFileSync,
@@ -251,6 +252,21 @@ describe('seqsvr serve', function () {
     await serve();
     expect(await exitOf(commands[1]!, folder), 'without TLS').to.equal(0);
     expect(existsSync(tokenFile)).to.equal(false);
+  });
+
+  it('with TLS, lets only a user who can read its data directory create its cluster', async () => {
+    const files = { ca: ca.cert, ...(await leaf({ role: 'gateway', name: 'node' })) };
+    for (const [name, pem] of Object.entries(files)) writeFileSync(join(folder, name), pem);
+    const tlsFlags = Object.keys(files).flatMap((name) => [`--tls-${name}`, join(folder, name)]);
+    const node = launch(tlsFlags, { staysEmpty: true });
+    await node.logged('noCluster');
+    const create = () => new ServedNode(['cluster', 'create', '--yes', '--endpoints', at(store)]).ended();
+    const [tokenFile, hidden] = [join(data, 'local-token'), join(folder, 'hidden')];
+    renameSync(tokenFile, hidden);
+    expect(await create()).to.equal(EXIT.denied);
+    renameSync(hidden, tokenFile);
+    expect(await create()).to.equal(0);
+    await node.logged('processReady');
   });
 
   it('records an import and saves a snapshot at its main port, which itself serves no administration', async () => {

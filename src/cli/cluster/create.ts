@@ -1,6 +1,10 @@
+import { dirname } from 'node:path';
+import { systemClock } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
+import { readLocalToken } from '../../daemon/local-token.js';
+import type { ChannelCallOptions } from '../../rpc/client/channel.js';
 import { AdminServiceService as Admin, type CreateClusterResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { leaderAddressIn } from '../../store/client/retry.js';
 import type { ConnectionArgs } from '../connect/connection.js';
@@ -44,7 +48,7 @@ export async function clusterCreate(
  * endpoint's error if waiting cannot help at any of them.
  */
 export async function createCluster(session: ClusterSession, timeoutMs: number): Promise<CreateClusterResponse> {
-  const { finder, pool, endpoints } = session;
+  const { finder, endpoints } = session;
   let leader: string | undefined;
   let mayHaveCreated = false;
   let why = 'no time was left';
@@ -54,7 +58,7 @@ export async function createCluster(session: ClusterSession, timeoutMs: number):
     const errors: SeqError[] = [];
     for (const address of new Set([...(leader === undefined ? [] : [leader]), ...endpoints])) {
       const limit = { timeoutMs: Math.max(1, Math.min(ATTEMPT_LIMIT_MS, finder.leftMs)) };
-      const reply = await pool.to(address).call(Admin.createCluster, {}, limit).catch(refusalOf);
+      const reply = await askToCreate(session, address, limit).catch(refusalOf);
       if (!(reply instanceof SeqError)) return { ...reply, isCreated: reply.isCreated || mayHaveCreated };
       mayHaveCreated ||= !reply.definite && reply.connectionFault === undefined;
       leader = leaderAddressIn(reply) ?? leader;
@@ -70,6 +74,24 @@ export async function createCluster(session: ClusterSession, timeoutMs: number):
   throw new SeqError('TIMEOUT', `no cluster was created within ${formatDuration(timeoutMs)}: ${why}`, {
     definite: !mayHaveCreated,
   });
+}
+
+/** A new `serve` names its directory, so that its first user gets the token of its loopback port without any setup. */
+async function askToCreate(
+  { finder, pool, wire }: ClusterSession,
+  address: string,
+  limit: ChannelCallOptions,
+): Promise<CreateClusterResponse> {
+  try {
+    return await pool.to(address).call(Admin.createCluster, {}, limit);
+  } catch (error) {
+    const role = SeqError.is(error, 'UNAUTHENTICATED') ? (await finder.answerAt(address)).status?.role : undefined;
+    const folder = role?.$case === 'store' ? role.value.emptyDir : undefined;
+    const token = folder && readLocalToken(address, dirname(folder));
+    if (!token) throw error;
+    const channel = wire.channel({ address, clock: systemClock, token: () => token });
+    return await channel.call(Admin.createCluster, {}, limit).finally(() => channel.close());
+  }
 }
 
 /** One endpoint that knows a cluster is enough, because an empty store beside it must not create a second one. */

@@ -1,14 +1,10 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { SeqError } from '../../base/errors.js';
 
-/**
- * These reveal no secret and change no existing cluster. A restore reads the status to learn whether the node still
- * runs.
- */
+/** These reveal no secret and change nothing. A restore reads the status to learn whether the node still runs. */
 const OPEN_METHODS = new Set([
   '/grpc.health.v1.Health/Check',
   '/grpc.health.v1.Health/Watch',
-  '/seqsvr.v1.AdminService/CreateCluster',
   '/seqsvr.v1.AdminService/GetStatus',
 ]);
 

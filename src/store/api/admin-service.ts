@@ -1,3 +1,4 @@
+import { resolve } from 'node:path';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError, show } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
@@ -308,6 +309,7 @@ export interface StatusParts {
   readonly peerAdvertise: string;
   readonly build: Build;
   readonly alarms: ActiveAlarms;
+  readonly dataDir?: string | undefined;
   /** Returns `undefined` while the usage is unknown. */
   readonly diskUse?: (() => DiskUse | undefined) | undefined;
   /** The daemon's part of the status, such as the admin port. */
@@ -364,7 +366,7 @@ function memberToWire(member: MemberView): StoreMember {
   };
 }
 
-function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: StatusParts): StoreStatus {
+function statusOf({ node, authority, advertise, peerAdvertise, diskUse, dataDir }: StatusParts): StoreStatus {
   const use = diskUse?.();
   const { raft, state, identity, stateHash, level } = node;
   const members = node.members.list();
@@ -407,7 +409,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     }),
     members: members.map(memberToWire),
     quarantine: undefined,
-    ...(node.awaitsCreation === true && { awaitsCreation: true }),
+    ...(node.awaitsCreation === true && { awaitsCreation: true, emptyDir: dataDir && resolve(dataDir) }),
     standing: node.isRemoved ? 'removed' : (own?.role ?? 'joining'),
     // Prefer the committed addresses, because others dial those.
     peerAddress: own?.peerAddress ?? peerAdvertise,

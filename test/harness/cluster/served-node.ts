@@ -1,5 +1,4 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
-import { dirname } from 'node:path';
 import { freeBasePort } from '../ports.js';
 import { until } from '../until.js';
 import { PROGRAM } from './node-process.js';
@@ -43,10 +42,9 @@ export class ServedNode {
       const line = /^.*"event":"noCluster".*\n/m.exec(this.stderr)?.[0];
       if (line === undefined) return;
       this.#child.stderr?.off('data', onLog);
-      const { address, dataDir } = JSON.parse(line.slice(line.indexOf('{'))) as { address: string; dataDir: string };
+      const { address } = JSON.parse(line.slice(line.indexOf('{'))) as { address: string };
       const args = [...words, 'cluster', 'create', '--yes', '--endpoints', address];
-      const env = { ...process.env, SEQSVR_DATA: dirname(dataDir) };
-      const seqctl = execFile(command, args, { env }, (error) => (this.stderr += error ? `${error.message}\n` : ''));
+      const seqctl = execFile(command, args, (error) => (this.stderr += error ? `${error.message}\n` : ''));
       this.#child.once('close', () => seqctl.kill('SIGKILL'));
     };
     this.#child.stderr?.on('data', onLog);

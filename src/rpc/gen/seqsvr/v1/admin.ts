@@ -317,6 +317,10 @@ export interface StoreStatus {
   awaitsCreation?:
     | boolean
     | undefined;
+  /** Set only while it waits for CreateCluster: the absolute path of its empty directory. */
+  emptyDir?:
+    | string
+    | undefined;
   /** Leader only: set while it does not serve, because an administrator must agree to a jump. */
   waitingJump?: WaitingJump | undefined;
 }
@@ -1860,6 +1864,7 @@ function createBaseStoreStatus(): StoreStatus {
     expiredCount: undefined,
     diskWaitMs: undefined,
     awaitsCreation: undefined,
+    emptyDir: undefined,
     waitingJump: undefined,
   };
 }
@@ -1997,6 +2002,9 @@ export const StoreStatus: MessageFns<StoreStatus> = {
     }
     if (message.awaitsCreation !== undefined) {
       writer.uint32(272).bool(message.awaitsCreation);
+    }
+    if (message.emptyDir !== undefined) {
+      writer.uint32(282).string(message.emptyDir);
     }
     if (message.waitingJump !== undefined) {
       WaitingJump.encode(message.waitingJump, writer.uint32(322).fork()).join();
@@ -2287,6 +2295,14 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             }
 
             message.awaitsCreation = reader.bool();
+            continue;
+          }
+          case 35: {
+            if (tag !== 282) {
+              break;
+            }
+
+            message.emptyDir = reader.string();
             continue;
           }
           case 40: {
