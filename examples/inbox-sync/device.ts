@@ -37,6 +37,11 @@ export class Device {
     return { messages: [...this.#messages.values()], cursor: this.#cursor, resume: this.#resume };
   }
 
+  /** Also finds a deleted message. */
+  find(id: string): Message | undefined {
+    return this.#messages.get(id);
+  }
+
   /** Fetches one page by a long poll. */
   async sync(inboxUrl: string, signal: AbortSignal): Promise<void> {
     const response = await this.#get(`${inboxUrl}/messages`, signal);

@@ -11,18 +11,22 @@ export const PING_EVERY_MS = 15_000;
 interface Stream {
   /** The `resume` as the browser sent it. */
   readonly lastId: string;
+  readonly storeId: string;
   readonly push: (after: string) => AsyncIterable<Page>;
   /** Aborted when the connection closes. */
   readonly signal: AbortSignal;
 }
 
 /** Streams pages to a browser's EventSource. It cannot read a status, so resets and failures are events too. */
-export async function serveEventSource(response: ServerResponse, { lastId, push, signal }: Stream): Promise<void> {
+export async function serveEventSource(
+  response: ServerResponse,
+  { lastId, storeId, push, signal }: Stream,
+): Promise<void> {
   const isWellFormed = cursorIn(lastId) !== undefined;
   let resume = isWellFormed ? lastId : '0';
 
   /** The browser resumes from the id, so that is the page's `resume` and NEVER the number of a message. */
-  function send(event: 'message' | 'reset' | 'ping' | 'failure', data: object = {}): boolean {
+  function send(event: 'store' | 'message' | 'reset' | 'ping' | 'failure', data: object = {}): boolean {
     return response.write(`event: ${event}\nid: ${resume}\ndata: ${toJson(data)}\n\n`);
   }
 
@@ -35,7 +39,8 @@ export async function serveEventSource(response: ServerResponse, { lastId, push,
 
   response.writeHead(200, { 'content-type': 'text/event-stream', 'cache-control': 'no-store' });
   response.write(`retry: ${RECONNECT_AFTER_MS}\n`);
-  send(isWellFormed ? 'ping' : 'reset');
+  send('store', { storeId });
+  if (!isWellFormed) send('reset');
   const pings = setInterval(() => send('ping'), PING_EVERY_MS);
   try {
     await sendPages().catch((error: unknown) => {

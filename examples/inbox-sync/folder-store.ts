@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { existsSync, linkSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { RolledBack } from 'seqsvr/client';
 import { type Draft, IdConflict, type Message, type Store, UnknownMessage } from './store.js';
 
@@ -9,7 +9,7 @@ interface Commit extends Draft {
   readonly seqs: Readonly<Record<string, string>>;
 }
 
-type Content = Pick<Message, 'type' | 'text'>;
+type Content = Pick<Message, 'type' | 'text' | 'version'>;
 
 /**
  * Lets the demo run without a database. A transaction is one file, which a rename commits. A hard link for each
@@ -23,6 +23,7 @@ export function openFolder(root: string): Store {
     return commit;
   };
   return {
+    id: basename(root),
     inboxOf: (uid) => Promise.resolve(uid),
     put(draft, { uids, seqs }) {
       const firsts = uids.map((uid) => `${uid}.${draft.id}.first`);
@@ -49,7 +50,7 @@ export function openFolder(root: string): Store {
       for (const commit of history.sort((one, other) => Number(seqIn(one) - seqIn(other)))) {
         const { id } = commit;
         const first = load(`${uid}.${id}.first`);
-        const content = contentAfter(commit, messages.get(id) ?? (first as Content));
+        const content = contentAfter(commit, messages.get(id) ?? ({ type: first.type, text: first.text } as Content));
         messages.set(id, { id, ...content, seq: seqIn(commit), place: seqIn(first) });
       }
       return Promise.resolve([...messages.values()].sort((one, other) => Number(one.seq - other.seq)).slice(0, limit));
@@ -69,9 +70,10 @@ function refusalOf({ id, type, text }: Draft, stored: readonly Draft[], recipien
 }
 
 /** A resend keeps an edit, and a deletion is final. */
-function contentAfter(change: Draft, { type, text }: Content): Content {
+function contentAfter(change: Draft, { type, text, version = 0 }: Content): Content {
   if (type === 'tombstone' || change.type === 'tombstone') return { type: 'tombstone', text: '' };
-  return { type, text: change.type === 'edit' ? change.text : text };
+  const isNewer = change.type === 'edit' && (change.version === undefined || change.version > version);
+  return isNewer ? { type, text: change.text, version: change.version ?? version } : { type, text, version };
 }
 
 function linkUnlessExists(path: string, link: string): void {

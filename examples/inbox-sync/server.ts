@@ -32,6 +32,7 @@ const PAGE = new URL('examples/inbox-sync/page/', import.meta.resolve('seqsvr/pa
 const FILES: Readonly<Record<string, { readonly url: URL; readonly type: string }>> = {
   'GET /': { url: new URL('index.html', PAGE), type: 'text/html' },
   'GET /page.mjs': { url: new URL('page.mjs', PAGE), type: 'text/javascript' },
+  'GET /outbox.mjs': { url: new URL('outbox.mjs', PAGE), type: 'text/javascript' },
   'GET /sync.mjs': { url: new URL('sync.mjs', PAGE), type: 'text/javascript' },
   'GET /device.js': { url: new URL('device.js', import.meta.url), type: 'text/javascript' },
 };
@@ -93,9 +94,13 @@ async function handle(
     const sizeBytes = hasText ? Number(request.headers['content-length'] ?? Number.POSITIVE_INFINITY) : 0;
     if (sizeBytes > TEXT_BYTES_MAX)
       return reply(response, 413, { error: `Content-Length must be at most ${TEXT_BYTES_MAX}` });
+    const named = request.headers['edit-version'];
+    const version = named === undefined ? undefined : Number(named);
+    if (version !== undefined && !Number.isSafeInteger(version))
+      return reply(response, 400, { error: `Edit-Version must be an integer, got ${JSON.stringify(named)}` });
     const uids = [...new Set(recipients.split(',').map(BigInt))];
     try {
-      const [seq] = await inboxes.send(uids, { id, type, text: hasText ? await readText(request) : '' });
+      const [seq] = await inboxes.send(uids, { id, type, version, text: hasText ? await readText(request) : '' });
       return reply(response, 200, { seq });
     } catch (error) {
       // The recipients are the only input of a send that seqsvr can reject.
@@ -121,7 +126,7 @@ async function handle(
   if (resource === 'events' && request.headers.accept?.includes('text/event-stream') === true) {
     // EventSource reconnects to its original URL, so the header is newer than `after`.
     const lastId = String(request.headers['last-event-id'] ?? after);
-    return serveEventSource(response, { lastId, signal, push });
+    return serveEventSource(response, { lastId, storeId: store.id, signal, push });
   }
   const cursor = cursorIn(after);
   if (cursor === undefined) return reply(response, 400, { error: 'after must be the resume of a page' });

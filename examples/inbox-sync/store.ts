@@ -11,6 +11,11 @@ export interface Draft {
    */
   readonly type: 'text' | 'receipt' | 'edit' | 'tombstone';
   readonly text: string;
+  /**
+   * An edit applies only if its version is above the message's, so that a delayed attempt cannot undo a later edit. One
+   * without a version always applies.
+   */
+  readonly version?: number | undefined;
 }
 
 /** The current state of a message. A deleted one remains as a tombstone, so that offline devices learn of it. */
@@ -29,6 +34,8 @@ interface Recipients {
 
 /** The messages of all users, shared by all servers. */
 export interface Store {
+  /** Differs between two stores, so that a device notices when the messages that it has are gone. */
+  readonly id: string;
   /** The access check. Returns the uid as the database stores it, or `undefined` if that inbox may not be read. */
   inboxOf(uid: bigint): Promise<bigint | undefined>;
   /**
@@ -52,11 +59,12 @@ export class UnknownMessage extends Error {}
 /** Shorter than the feed's timeout and the write timeout. */
 const QUERY_TIMEOUT_MS = 8_000;
 
-/** An edit has its own column, because a resend is compared with the original text. Older tables lack that column. */
+/** An edit has its own column, because a resend is compared with the original text. Older tables lack the added ones. */
 const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
   uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
   PRIMARY KEY (uid, id), UNIQUE (uid, seq));
-  ALTER TABLE inbox_entries ADD COLUMN IF NOT EXISTS edited_text text;
+  ALTER TABLE inbox_entries ADD COLUMN IF NOT EXISTS edited_text text, ADD COLUMN IF NOT EXISTS version bigint;
+  CREATE TABLE IF NOT EXISTS inbox_store AS SELECT gen_random_uuid() AS id;
   CREATE TABLE IF NOT EXISTS inbox_users (uid numeric(20) PRIMARY KEY, is_active boolean NOT NULL DEFAULT true)`;
 /**
  * GREATEST keeps a delayed attempt from moving the message back behind a cursor. ORDER BY keeps two resends from
@@ -71,12 +79,13 @@ const LOCK = `SELECT FROM inbox_entries WHERE uid = ANY($1) AND id = $2 AND type
 const updateOf = (changes: string): string => `UPDATE inbox_entries AS old
   SET seq = GREATEST(old.seq, taken.seq), ${changes}
   FROM unnest($1::numeric[], $2::bigint[]) AS taken (uid, seq) WHERE old.uid = taken.uid AND id = $3`;
-const EDIT = updateOf(`edited_text = CASE WHEN type = 'text' THEN $4 END`);
+const EDIT = updateOf(`version = GREATEST(version, $5),
+  edited_text = CASE WHEN $5 <= version THEN edited_text WHEN type = 'text' THEN $4 END`);
 const DELETE = updateOf(`type = 'tombstone', text = '', edited_text = NULL`);
-const SELECT = `SELECT id, type, COALESCE(edited_text, text) AS text, seq, place FROM inbox_entries
+const SELECT = `SELECT id, type, COALESCE(edited_text, text) AS text, seq, place, version FROM inbox_entries
   WHERE uid = $1 AND seq > $2 ORDER BY seq LIMIT $3`;
 
-type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', string>;
+type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', string> & { version: string | null };
 
 export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Store> {
   const { Pool } = await import('pg');
@@ -87,7 +96,9 @@ export async function openPostgres(connectionString: string, { hasMark = false }
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
   if (hasMark) await installMark(pool);
+  const { rows: stores } = await pool.query('SELECT id FROM inbox_store');
   return {
+    id: stores[0].id,
     ...(hasMark && { raiseMarks: (batch: string) => raiseMarks(pool, batch) }),
     async inboxOf(uid) {
       // This example registers and trusts everyone. Check the request's session here.
@@ -100,7 +111,7 @@ export async function openPostgres(connectionString: string, { hasMark = false }
     put: (draft, to) => inTransaction(pool, (db) => apply(db, draft, to)),
     async read(uid, { after, limit }) {
       const { rows } = await inTransaction(pool, (db) => db.query<Row>(SELECT, [uid, after, limit]));
-      return rows.map((row) => ({ ...row, seq: BigInt(row.seq), place: BigInt(row.place) }));
+      return rows.map((row) => ({ ...row, seq: BigInt(row.seq), place: BigInt(row.place), version: Number(row.version) }));
     },
     close: () => pool.end(),
   };
@@ -126,7 +137,7 @@ async function inTransaction<Result>(pool: Pool, work: (db: PoolClient) => Promi
   }
 }
 
-async function apply(db: PoolClient, { id, type, text }: Draft, { uids, seqs }: Recipients): Promise<void> {
+async function apply(db: PoolClient, { id, type, text, version }: Draft, { uids, seqs }: Recipients): Promise<void> {
   if (type === 'text' || type === 'receipt') {
     const { rowCount } = await db.query(UPSERT, [uids, seqs, id, type, text]);
     if (rowCount !== uids.length) throw new IdConflict(`another message has the id ${id}`);
@@ -134,6 +145,6 @@ async function apply(db: PoolClient, { id, type, text }: Draft, { uids, seqs }: 
   }
   const { rowCount } = await db.query(LOCK, [uids, id]);
   if (rowCount !== uids.length) throw new UnknownMessage(`no message has the id ${id}`);
-  if (type === 'edit') await db.query(EDIT, [uids, seqs, id, text]);
+  if (type === 'edit') await db.query(EDIT, [uids, seqs, id, text, version]);
   else await db.query(DELETE, [uids, seqs, id]);
 }

@@ -89,11 +89,9 @@ for (const store of ['PostgreSQL', 'a folder']) {
       const [one, other] = [await openTab(), await openTab()];
       const untilShown = (texts: string[]) =>
         eventually('the other tab is updated', async () => expect(await textsOf(other)).to.deep.equal(texts));
-      await one.getByRole('textbox').fill('hello');
-      await one.keyboard.press('Enter');
+      await send(one, 'hello');
       await untilShown(['hello']);
-      one.once('dialog', (dialog) => void dialog.accept(MARKUP));
-      await one.getByRole('button', { name: 'Edit' }).click();
+      await edit(one, MARKUP);
       await untilShown([MARKUP]);
       await one.getByRole('button', { name: 'Delete' }).click();
       await untilShown([]);
@@ -122,7 +120,10 @@ for (const store of ['PostgreSQL', 'a folder']) {
       it(`discards its messages and starts over from the wrong cursor ${cursor}`, async () => {
         await change('PUT', 'a', 'real');
         const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
-        const state = toJson({ cursor, resume: `r${cursor}`, messages });
+        const first = await openTab();
+        await expectTexts(first, ['real']);
+        const { storeId } = JSON.parse(await first.evaluate<string>(`sessionStorage.getItem('/inboxes/${uid}')`));
+        const state = toJson({ cursor, resume: `r${cursor}`, messages, storeId });
         await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
         const tab = await openTab();
         await tab.getByText('real').waitFor();
@@ -130,6 +131,76 @@ for (const store of ['PostgreSQL', 'a folder']) {
         expect(await tab.locator('#cursor').textContent()).to.equal(String(lastSeq));
       });
     }
+
+    it('discards the messages of another store, although its cursor is valid', async () => {
+      await change('PUT', 'a', 'real');
+      const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
+      const state = toJson({ cursor: lastSeq, resume: `r${lastSeq}`, messages, storeId: 'an earlier run' });
+      await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
+      const tab = await openTab();
+      await tab.getByText('real').waitFor();
+      await expectTexts(tab, ['real']);
+    });
+
+    it('shows unsent changes as pending, keeps them through a reload, and sends them in order', async () => {
+      const tab = await openTab();
+      const stored: string[] = [];
+      let isDown = true;
+      await context.route(/messages/, (route) => {
+        if (isDown) return route.fulfill({ status: 502 });
+        stored.push(route.request().postData()!);
+        return route.continue();
+      });
+      await send(tab, 'one');
+      for (const text of ['older', 'newer']) await edit(tab, text);
+      await send(tab, 'two');
+      await tab.reload();
+      await tab.getByText('two').waitFor();
+      expect(await tab.locator('li.pending span, li small').allTextContents()).to.deep.equal([
+        'newer',
+        'Saving',
+        'two',
+        'Sending',
+      ]);
+      isDown = false;
+      await eventually('the changes are stored', async () =>
+        expect(await textsOf(tab)).to.deep.equal(['newer', 'two']),
+      );
+      expect(stored).to.deep.equal(['one', 'older', 'newer', 'two']);
+    });
+
+    it('keeps the newer text if an attempt of an older edit arrives last', async () => {
+      await change('PUT', 'a', 'first');
+      const tab = await openTab();
+      await expectTexts(tab, ['first']);
+      const [older] = await Promise.all([tab.waitForRequest(/messages/), edit(tab, 'older')]);
+      await edit(tab, 'newer');
+      await eventually('the edits are stored', async () => expect(await textsOf(tab)).to.deep.equal(['newer']));
+      await change('PATCH', 'a', 'older', { 'edit-version': (await older.headerValue('edit-version'))! });
+      await expectTexts(tab, ['newer']);
+    });
+
+    it('deletes one message for a double click, also if the rows move between the clicks', async () => {
+      for (const id of ['a', 'b', 'c']) await change('PUT', id, id);
+      const tab = await openTab();
+      await expectTexts(tab, ['a', 'b', 'c']);
+      await tab.getByRole('button', { name: 'Delete' }).last().click();
+      await tab.getByText('c', { exact: true }).waitFor({ state: 'detached' });
+      await tab.mouse.down({ clickCount: 2 });
+      await tab.mouse.up({ clickCount: 2 });
+      await send(tab, 'd');
+      await eventually('the send is stored', async () => expect(await textsOf(tab)).to.include('d'));
+      expect(await textsOf(tab)).to.deep.equal(['a', 'b', 'd']);
+    });
+
+    it('shows the text of a refused change, and goes on with the next', async () => {
+      const tab = await openTab();
+      await context.route(/messages/, (route) => route.fulfill({ status: 403, body: 'blocked' }), { times: 1 });
+      await send(tab, 'refused');
+      await tab.getByRole('alert').filter({ hasText: 'refused (blocked)' }).waitFor();
+      await send(tab, 'next');
+      await eventually('the send is stored', async () => expect(await textsOf(tab)).to.deep.equal(['next']));
+    });
 
     it('opens a new EventSource after a 502', async () => {
       await context.route(/events/, (route) => route.fulfill({ status: 502 }), { times: 1 });
@@ -202,9 +273,9 @@ for (const store of ['PostgreSQL', 'a folder']) {
       return tab;
     }
 
-    function change(method: string, id: string, body = ''): Promise<void> {
+    function change(method: string, id: string, body = '', headers = {}): Promise<void> {
       return eventually(`${method} of ${id} succeeds`, async () => {
-        const response = await fetch(`${origin}/inboxes/${uid}/messages/${id}`, { method, body });
+        const response = await fetch(`${origin}/inboxes/${uid}/messages/${id}`, { method, body, headers });
         const text = await response.text();
         expect(response.status, text).to.equal(200);
         const seq = BigInt((JSON.parse(text) as { seq: string }).seq);
@@ -230,8 +301,20 @@ for (const store of ['PostgreSQL', 'a folder']) {
   });
 }
 
+async function send(tab: Page, text: string): Promise<void> {
+  await tab.getByRole('textbox').fill(text);
+  await tab.keyboard.press('Enter');
+}
+
+/** Edits the only message. */
+async function edit(tab: Page, text: string): Promise<void> {
+  tab.once('dialog', (dialog) => void dialog.accept(text));
+  await tab.getByRole('button', { name: 'Edit' }).click();
+}
+
+/** Returns the texts that the tab shows as stored. */
 function textsOf(tab: Page): Promise<string[]> {
-  return tab.locator('li span').allTextContents();
+  return tab.locator('li:not(.pending) span').allTextContents();
 }
 
 /** Creates the table of release 0.5.0, and returns the database's URL. */

@@ -3,12 +3,11 @@ import { Device, parsePage, toJson } from '../device.js';
 const RETRY_AFTER_MS = 1_000;
 /** The server pings every 15 s. */
 const SILENCE_MAX_MS = 40_000;
-const ATTEMPTS_MAX = 30;
-const ATTEMPT_LIMIT_MS = 15_000;
 
-/** Keeps this tab's copy of an inbox up to date. Calls `onChange(device)` and `onStatus(text)`. */
+/** Returns this tab's copy of an inbox, and keeps it up to date. Calls `onChange()` and `onStatus(text)`. */
 export function follow(inboxUrl, { onChange, onStatus }) {
-  const device = restore(inboxUrl);
+  const device = new Device('tab');
+  let storeId = restore(inboxUrl, device);
   let source;
   let timer;
 
@@ -19,8 +18,19 @@ export function follow(inboxUrl, { onChange, onStatus }) {
 
   function changed() {
     reconnectIn(SILENCE_MAX_MS);
-    save(inboxUrl, device);
-    onChange(device);
+    save(inboxUrl, { ...device.state, storeId });
+    onChange();
+  }
+
+  /** A stream begins with the id of its store. A new store has no tombstones for the messages of the old one. */
+  function checkStore({ data }) {
+    const named = JSON.parse(data).storeId;
+    if (named === storeId) return;
+    const isStale = device.resume !== '0';
+    storeId = named;
+    device.reset();
+    changed();
+    if (isStale) connect();
   }
 
   function connect() {
@@ -28,6 +38,7 @@ export function follow(inboxUrl, { onChange, onStatus }) {
     source = new EventSource(`${inboxUrl}/events?after=${device.resume}`);
     reconnectIn(SILENCE_MAX_MS);
     source.addEventListener('open', () => onStatus('Connected'));
+    source.addEventListener('store', checkStore);
     source.addEventListener('ping', () => reconnectIn(SILENCE_MAX_MS));
     source.addEventListener('message', ({ data }) => {
       device.receive(parsePage(data));
@@ -49,38 +60,31 @@ export function follow(inboxUrl, { onChange, onStatus }) {
     });
   }
 
-  onChange(device);
   connect();
-}
-
-/** Repeats a request until a server answers it. The URL has the message's id, so a repeat adds no second message. */
-export async function write(url, request) {
-  for (let attempt = 1; ; attempt++) {
-    const signal = AbortSignal.timeout(ATTEMPT_LIMIT_MS);
-    const response = await fetch(url, { ...request, signal }).catch(() => undefined);
-    if (response?.ok) return;
-    if (response !== undefined && response.status < 500) throw new Error((await response.json()).error);
-    if (attempt === ATTEMPTS_MAX) throw new Error('no server confirmed the change, so it may not have been saved');
-    await new Promise((resolve) => setTimeout(resolve, RETRY_AFTER_MS));
-  }
-}
-
-/** Each tab has its own sessionStorage. A cursor shared in localStorage would skip what only another tab received. */
-function restore(key) {
-  const device = new Device('tab');
-  try {
-    const saved = sessionStorage.getItem(key);
-    if (saved !== null) device.receive(parsePage(saved));
-  } catch (error) {
-    console.warn('cannot restore the inbox, so it is synced from the start', error);
-    device.reset();
-  }
   return device;
 }
 
-function save(key, device) {
+/**
+ * Returns the id of the store that the saved copy is from. Each tab has its own sessionStorage, because a cursor shared
+ * in localStorage would skip what only another tab received.
+ */
+function restore(key, device) {
   try {
-    sessionStorage.setItem(key, toJson(device.state));
+    const json = sessionStorage.getItem(key);
+    if (json === null) return undefined;
+    const saved = parsePage(json);
+    device.receive(saved);
+    return saved.storeId;
+  } catch (error) {
+    console.warn('cannot restore the inbox, so it is synced from the start', error);
+    device.reset();
+    return undefined;
+  }
+}
+
+function save(key, state) {
+  try {
+    sessionStorage.setItem(key, toJson(state));
   } catch (error) {
     console.warn('cannot save the inbox, so a reload resumes from an older cursor', error);
   }
