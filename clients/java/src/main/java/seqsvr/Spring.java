@@ -5,8 +5,10 @@ import static org.springframework.transaction.support.TransactionSynchronization
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
 
 import java.lang.StackWalker.StackFrame;
+import java.lang.reflect.Method;
 import java.util.List;
 import java.util.Set;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 
 /**
@@ -58,9 +60,30 @@ final class Spring {
 
   /** Returns whether this thread has a session of JPA or Hibernate, as with open-in-view. */
   static boolean hasSession() {
-    if (!IS_PRESENT) return false;
+    return sessionHolders().findAny().isPresent();
+  }
+
+  /** Returns whether a hook or listener runs in a JPA session whose transaction has ended. */
+  static boolean isInFinishedSession() {
+    return sessionHolders().anyMatch(it -> !isJoined(it))
+        && callers().stream().anyMatch(it -> it.startsWith("invokeAfterCom"));
+  }
+
+  private static Stream<Object> sessionHolders() {
+    if (!IS_PRESENT) return Stream.empty();
     return getResourceMap().values().stream()
-        .anyMatch(it -> SESSION_HOLDERS.contains(it.getClass().getSimpleName()));
+        .filter(it -> SESSION_HOLDERS.contains(it.getClass().getSimpleName()));
+  }
+
+  /** It uses reflection, because JPA is no dependency of this library. */
+  private static boolean isJoined(Object holder) {
+    try {
+      Method getter = holder.getClass().getMethod("getEntityManager");
+      Method check = getter.getReturnType().getMethod("isJoinedToTransaction");
+      return (boolean) check.invoke(getter.invoke(holder));
+    } catch (ReflectiveOperationException closed) {
+      return false;
+    }
   }
 
   /** An outer transaction of another manager keeps its connection bound, and is counted too. */

@@ -25,7 +25,7 @@ import seqsvr.SeqClient.Numbered;
 final class SpringTransaction implements TransactionSynchronization {
   private static final String UNOBSERVED =
       "Spring does not report the commit of a write in an after-commit hook or listener without"
-          + " REQUIRES_NEW (where JPA saves nothing), or inside transactions of two databases";
+          + " REQUIRES_NEW, or inside transactions of two databases";
 
   private final List<Pending> writes = new ArrayList<>();
 

@@ -53,6 +53,10 @@ final class Write<Failure extends Exception> {
   }
 
   private void runRounds(Function<List<Long>, ?> resultOf) throws Failure, InterruptedException {
+    if (client.waitsForSpring() && Spring.isInFinishedSession())
+      throw Errors.invalid(
+          "a write in an after-commit hook or listener needs REQUIRES_NEW around it, because JPA"
+              + " would save nothing: if its callback commits by itself, use independent()");
     if (scope != null) scope.admit(counters.size());
     Reservation first = reserveAndStore(counters, false);
     List<Counter> late = settle(first);

@@ -119,7 +119,7 @@ class SpringApplicationTest extends ClientFixture {
             after(
                 hook,
                 () -> {
-                  service.required(this::write);
+                  service.required(() -> refusedUnderJpa(this::write));
                   service.required(this::reserveAndSettle);
                 }));
     assertEnded(0, 0);
@@ -132,9 +132,9 @@ class SpringApplicationTest extends ClientFixture {
     service.required(
         () -> {
           after(hook, () -> service.requiresNew(() -> {}));
-          after(hook, () -> client.write(A, this::insert));
+          after(hook, () -> refusedUnderJpa(this::write));
           after(hook, () -> service.required(() -> {}));
-          after(hook, () -> client.scope(() -> client.write(A, this::insert)));
+          after(hook, () -> refusedUnderJpa(() -> client.scope(() -> client.write(A, this::save))));
         });
     assertEnded(0, 0);
     client.write(A, this::insert);
@@ -185,8 +185,8 @@ class SpringApplicationTest extends ClientFixture {
   @Test
   void scopeSettlesTheWritesOfItsListeners() throws Exception {
     client = client.withVisibilityCheck(this::isVisible);
-    scoped(() -> service.required(() -> after(Hook.LISTENER, () -> client.write(A, this::insert))));
-    assertEnded(1, 0);
+    scoped(() -> service.required(() -> after(Hook.LISTENER, () -> refusedUnderJpa(this::write))));
+    assertEnded(entities == null ? 1 : 0, 0);
   }
 
   @Test
@@ -302,6 +302,16 @@ class SpringApplicationTest extends ClientFixture {
   private void after(Hook hook, Executable work) {
     if (hook == Hook.LISTENER) context.publishEvent(new AfterCommit(tracked(work)));
     else SpringTransactionTest.onCommit(tracked(work));
+  }
+
+  /**
+   * JDBC commits the statements of a hook when Spring resets the connection, but JPA drops them.
+   */
+  private void refusedUnderJpa(Executable write) throws Throwable {
+    if (entities == null) write.execute();
+    else
+      assertEquals(
+          "INVALID_ARGUMENT", SeqError.codeOf(assertThrows(IllegalArgumentException.class, write)));
   }
 
   private Runnable tracked(Executable work) {
