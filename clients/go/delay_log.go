@@ -3,8 +3,10 @@ package seqsvr
 import (
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
+	"unicode/utf16"
 )
 
 const (
@@ -21,7 +23,7 @@ type delayLog struct {
 }
 
 func (l *delayLog) noteLateRecord(counter Counter) {
-	l.log("a record of %s %q was late, so it is stored again under a new number. Look for locks and a full "+
+	l.log("a record of %s %+q was late, so it is stored again under a new number. Look for locks and a full "+
 		"connection pool in its database, or allow more time with 'seqctl lease set --write-timeout'",
 		counter.kind, counter.name)
 }
@@ -30,16 +32,40 @@ func (l *delayLog) noteLateRecord(counter Counter) {
 func (l *delayLog) noteHeldMark(key string, mark int64, since time.Time) {
 	if held := time.Since(since); held >= heldMarkAfter {
 		l.log("the mark of %s has stayed at %d for %d s, because an open transaction has written to that counter. "+
-			`Its devices wait until you end that transaction; the page "A message is late or missing" has a query `+
-			"that finds it", key, mark, held/time.Second)
+			"Its devices wait until you end that transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and "+
+			"seqsvr_mark_holders(id) in MySQL", showID(key), mark, held/time.Second)
 	}
 }
 
 func (l *delayLog) noteSlotWait(key string, since time.Time) {
 	if waited := time.Since(since); waited >= slowSlotAfter {
 		l.log("a read of %s waited %d s for a slot of its feed. Make the feed's query faster, or raise its Concurrency",
-			key, waited/time.Second)
+			showID(key), waited/time.Second)
 	}
+}
+
+func (l *delayLog) noteFrequentGaps(key string, haveRowsAppeared bool) {
+	const waits = "the cursor of %s often waits for numbers whose rows "
+	if haveRowsAppeared {
+		l.log(waits+"appear late. Probably a write runs inside a transaction that the client does not know, or the "+
+			"feed reads a replica: use Transaction, and read the primary", showID(key))
+	} else {
+		l.log(waits+"never appear. Probably rows are filtered, edited or deleted, or several ids share its counter: "+
+			"keep early rows on and give devices a Resume, or consider TrustSettles", showID(key))
+	}
+}
+
+// showID returns the JSON of a feed's id in printable ASCII, so that different ids look different and take one line.
+func showID(key string) string {
+	var shown strings.Builder
+	for _, unit := range utf16.Encode([]rune(key)) {
+		if unit > '~' {
+			fmt.Fprintf(&shown, `\u%04x`, unit)
+		} else {
+			shown.WriteByte(byte(unit))
+		}
+	}
+	return shown.String()
 }
 
 // log takes each format for one cause.

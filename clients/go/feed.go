@@ -186,7 +186,7 @@ func (f *Feed[ID, Row]) read(ctx context.Context, id ID, request rowsRequest) (r
 	}
 	err = f.reads.run(ctx, request.key, func(ctx context.Context) error {
 		// The caller gets the callback's own error, if any, so only the log can name the remedy.
-		advise := func() { f.warn(fmt.Sprintf("the feed of %v waits", id), timedOut("Read", f.options.Timeout)) }
+		advise := func() { f.warn("the feed of "+showID(request.key)+" waits", timedOut("Read", f.options.Timeout)) }
 		defer time.AfterFunc(f.options.Timeout, advise).Stop()
 		rows, err = call(ctx)
 		return err
@@ -228,14 +228,14 @@ func checkCaller(ctx context.Context) error {
 	return nil
 }
 
-func (f *Feed[ID, Row]) report(id ID, err error) {
+func (f *Feed[ID, Row]) report(id ID, key string, err error) {
 	if f.open.Err() != nil {
 		return
 	}
 	if f.options.OnError != nil {
 		f.options.OnError(id, err)
 	} else {
-		f.warn(fmt.Sprintf("the feed of %v is retrying", id), err)
+		f.warn("the feed of "+showID(key)+" is retrying", err)
 	}
 }
 

@@ -14,10 +14,10 @@ const (
 )
 
 // rowAboveError blames no argument, because the device has done nothing wrong.
-func rowAboveError(id any, counter Counter, seq int64) error {
-	const text = "seqsvr: the feed of %v read a row with the number %d, but the counter of %s %q is below it: " +
+func rowAboveError(key string, counter Counter, seq int64) error {
+	const text = "seqsvr: the feed of %s read a row with the number %d, but the counter of %s %+q is below it: " +
 		"give the feed the writers' counter, or advance this one to the highest number of its rows"
-	return withCode("UNAVAILABLE", fmt.Errorf(text, id, seq, counter.kind, counter.name))
+	return withCode("UNAVAILABLE", fmt.Errorf(text, showID(key), seq, counter.kind, counter.name))
 }
 
 // pace lets something happen at most once in an interval.

@@ -3,6 +3,7 @@ package seqsvr
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -143,7 +144,7 @@ func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 			return page, err
 		}
 		if d.mustRead = true; d.ctx.Err() == nil {
-			d.feed.report(d.id, err)
+			d.feed.report(d.id, d.key, err)
 		}
 		sleep(d.ctx, rand.N(backoff))
 	}
@@ -238,9 +239,19 @@ func (d *deviceReader[ID, Row]) awaitRaise(queued *raise) error {
 		d.safe = d.upTo
 		return nil
 	}
-	mark, changed, err := d.feed.marks.await(d.ctx, queued, d.upTo, func(err error) { d.feed.report(d.id, err) })
+	report := func(err error) { d.feed.report(d.id, d.key, err) }
+	mark, changed, err := d.feed.marks.await(d.ctx, queued, d.upTo, report)
 	d.safe, d.markChanged = max(d.safe, mark), changed
-	return err
+	return d.naming(err)
+}
+
+// naming adds the id to the errors of the feed's own rules and limits. A database's error passes unchanged.
+func (d *deviceReader[ID, Row]) naming(err error) error {
+	code := Code(err)
+	if d.ctx.Err() != nil || (code != "INVALID_ARGUMENT" && code != "RESOURCE_EXHAUSTED" && code != "TIMEOUT") {
+		return err
+	}
+	return fmt.Errorf("%w (in the feed of %s)", err, showID(d.key))
 }
 
 // read returns the next page. isWaiting says that the caller will read again if that has nothing new.
@@ -255,8 +266,12 @@ func (d *deviceReader[ID, Row]) read(isWaiting bool) (page Page[Row], err error)
 			page, isCut, err = d.cut(found)
 		}
 		if err != nil {
-			return Page[Row]{}, err
+			return Page[Row]{}, d.naming(err)
 		}
+	}
+	hasNextRow := len(found.groups) > 0 && found.groups[0].seq == found.cursor+1
+	if d.cursor > found.cursor && d.feed.gaps.notePassed(d.counter, found.cursor, hasNextRow) {
+		d.feed.client.delays.noteFrequentGaps(d.key, hasNextRow)
 	}
 	d.gapDueAt = time.Time{}
 	// The numbers beyond a full page are missing only because they were not read.
@@ -295,7 +310,7 @@ func (d *deviceReader[ID, Row]) requireAllocated(seq int64) error {
 	}
 	reply := d.feed.owners.ask(d.ctx, d.counter, seq)
 	if errors.Is(reply.err, ErrCursorAhead) {
-		return rowAboveError(d.id, d.counter, seq)
+		return rowAboveError(d.key, d.counter, seq)
 	}
 	if reply.err == nil {
 		d.latest = max(seq, reply.latest) // reply.upTo may be only that cursor, and is then NOT stable.

@@ -18,6 +18,9 @@ const (
 	gapCountersMax = 100_000
 	// ageingMax limits the waits of one counter. Above it, one number waits together with its closest successor.
 	ageingMax = 128
+	// A cursor waits often if it has passed oftenCount gaps of one kind within oftenWindow.
+	oftenCount  = 5
+	oftenWindow = time.Minute
 )
 
 // gaps remembers the gaps of a feed's counters from one call to the next. Without that, a device that polls would never
@@ -34,6 +37,9 @@ type counterGaps struct {
 	first, last int64
 	lastFoundAt time.Time
 	place       *list.Element
+	// passed counts the gaps that were passed since passedSince, by whether their rows had appeared.
+	passed      map[bool]int
+	passedSince time.Time
 }
 
 // recent returns the numbers that are recent now, in order. A feed that trusts settles has no gaps, and gets none.
@@ -69,6 +75,25 @@ func (g *gaps) hasStopped(counter Counter, cursor int64) bool {
 	defer g.lock.Unlock()
 	known := g.counters[counter]
 	return known != nil && known.first == cursor+1
+}
+
+// notePassed takes a cursor from which a read has moved on. It reports whether such gaps often stop the counter.
+func (g *gaps) notePassed(counter Counter, cursor int64, hasRow bool) bool {
+	if g == nil {
+		return false
+	}
+	g.lock.Lock()
+	defer g.lock.Unlock()
+	known := g.counters[counter]
+	if known == nil || known.first != cursor+1 {
+		return false
+	}
+	known.first = 0 // Other devices that pass the same gap do not count.
+	if time.Since(known.passedSince) > oftenWindow {
+		known.passed, known.passedSince = map[bool]int{}, time.Now()
+	}
+	known.passed[hasRow]++
+	return known.passed[hasRow] >= oftenCount
 }
 
 // note takes the gap that a read has found, and returns when to read again.

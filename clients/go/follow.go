@@ -422,7 +422,7 @@ func (f *follower) receive(name, text string) {
 		channel.place, f.refusal = f.refused.PushBack(channel), text
 		return
 	case !isValid:
-		next.err = withCode(code, fmt.Errorf("seqsvr: %s: %s", name, text))
+		next.err = withCode(code, fmt.Errorf("seqsvr: %+q: %s", name, text))
 		f.remove(channel)
 	case channel.isRetried:
 		channel.isRetried = false

@@ -142,7 +142,7 @@ func (c *Client) checkGroup(counters []Counter) error {
 			return err
 		}
 		if counter.kind != counters[0].kind {
-			return invalid("a write must have only keys or only uids, got %v and %v", counters[0], counter)
+			return invalid("a write must have only keys or only uids, got %+q and %+q", counters[0].name, counter.name)
 		}
 	}
 	return nil

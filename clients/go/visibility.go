@@ -25,7 +25,7 @@ func checkVisible(reservations ...*Reservation) error {
 		for counter, seq := range r.numbers {
 			checks = append(checks, func() {
 				if err := r.client.findRecord(ctx, counter, seq); err != nil {
-					fail(fmt.Errorf("%w: number %d of %s %q: %w", ErrNotVisible, seq, counter.kind, counter.name, err))
+					fail(fmt.Errorf("%w: number %d of %s %+q: %w", ErrNotVisible, seq, counter.kind, counter.name, err))
 				}
 			})
 		}

@@ -37,7 +37,7 @@ async def end_all(
                 late += ticket.numbers(await run_on(io, ticket.settle(committed[ticket])))
         except SeqError as failure:
             late += ticket.numbers()
-            log.warning("the settle of %s failed: %s", ticket.names, failure)
+            log.warning("the settle of %a failed: %s", ticket.names, failure)
         is_overdue = ticket.was_refused or time.monotonic() >= end
     if late:
         raise late_commit_error("transaction", late, result)

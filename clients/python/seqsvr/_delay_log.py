@@ -10,6 +10,14 @@ LOG_EVERY_S = 60
 HELD_MARK_S = 15
 """Ordinary transactions end within the write timeout, which is 10 s by default."""
 SLOW_SLOT_S = 2
+LATE_ROWS = (
+    "appear late. Probably a write runs inside a transaction that the client does not know, or "
+    "the feed reads a replica: use transaction(), and read the primary"
+)
+MISSING_ROWS = (
+    "never appear. Probably rows are filtered, edited or deleted, or several ids share its "
+    "counter: keep early rows on and give devices a resume, or consider trust_settles"
+)
 
 
 class DelayLog:
@@ -18,7 +26,7 @@ class DelayLog:
 
     def note_late_record(self, name: str) -> None:
         self._log(
-            "a record of %r was late, so it is stored again under a new number. Look for locks "
+            "a record of %a was late, so it is stored again under a new number. Look for locks "
             "and a full connection pool in its database, or allow more time with "
             "'seqctl lease set --write-timeout'",
             name,
@@ -28,9 +36,9 @@ class DelayLog:
         """A device waits for a mark that has not moved for `held_s`."""
         if held_s >= HELD_MARK_S:
             self._log(
-                "the mark of %r has stayed at %d for %d s, because an open transaction has written "
-                "to that counter. Its devices wait until you end that transaction; the page "
-                '"A message is late or missing" has a query that finds it',
+                "the mark of %a has stayed at %d for %d s, because an open transaction has written "
+                "to that counter. Its devices wait until you end that transaction, which "
+                "seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
                 id,
                 mark,
                 held_s,
@@ -39,11 +47,15 @@ class DelayLog:
     def note_slot_wait(self, id: object, waited_s: float) -> None:
         if waited_s >= SLOW_SLOT_S:
             self._log(
-                "a read of %r waited %d s for a slot of its feed. Make the feed's query faster, "
+                "a read of %a waited %d s for a slot of its feed. Make the feed's query faster, "
                 "or raise its concurrency",
                 id,
                 waited_s,
             )
+
+    def note_frequent_gaps(self, id: object, *, have_rows_appeared: bool) -> None:
+        cause = LATE_ROWS if have_rows_appeared else MISSING_ROWS
+        self._log(f"the cursor of %a often waits for numbers whose rows {cause}", id)
 
     def _log(self, text: str, *values: object) -> None:
         now = time.monotonic()

@@ -1,6 +1,7 @@
 """Each error has a code, and is also an instance of the matching class of redis-py or Python."""
 
 import contextlib
+import copy
 import functools
 import logging
 import re
@@ -195,6 +196,19 @@ def checking(argument: FeedArgument) -> Iterator[None]:
     except SeqError as error:
         name_argument(error, argument)
         raise
+
+
+@contextlib.contextmanager
+def naming(id: object) -> Iterator[None]:
+    """Adds the id to the errors of a feed's own rules and limits, but not to a database's."""
+    try:
+        yield
+    except SeqError as error:
+        if error.code not in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED", "TIMEOUT"):
+            raise
+        named = copy.copy(error)  # Devices share the error of a shared read or a raise.
+        named.args = (f"{error} (in the feed of {id!a})",)
+        raise named.with_traceback(error.__traceback__) from error.__cause__
 
 
 def with_code(cause: Exception) -> SeqError:

@@ -180,7 +180,7 @@ class _ReaderPool:
         except UsageError as error:
             self._subscriptions.end(subscriber, error)
         except BaseException:  # SystemExit and CancelledError must not end a shared thread.
-            log.exception("a read of %r failed, and is repeated", reader.counter)
+            log.exception("a read of %a failed, and is repeated", reader.counter)
             self._subscriptions.wake_later(subscriber)
         if subscriber.error:
             self.remove(reader)
@@ -202,7 +202,7 @@ def _report(reader: Reader, error: SeqError) -> None:
     try:
         run(finish(resolve_blocking, reader.on_error(error), FUTURE_WAIT_MAX_S))
     except BaseException:
-        log.exception("the on_error of %r failed for: %s", reader.counter, error)
+        log.exception("the on_error of %a failed for: %s", reader.counter, error)
 
 
 def _end_inherited_readers() -> None:
@@ -215,7 +215,7 @@ def _end_inherited_readers() -> None:
 
     def report_all() -> None:
         for reader in readers:
-            text = f"the reader of {reader.counter!r} stays in the parent: add it after the fork"
+            text = f"the reader of {reader.counter!a} stays in the parent: add it after the fork"
             _report(reader, ClosedError(text))
 
     if readers:

@@ -86,7 +86,7 @@ class BaseScope:
                 (self._tickets if is_certain else self._doubtful).append(ticket)
                 return
         log.warning(
-            "the write of %s outlived its scope, so readers wait for the write timeout: "
+            "the write of %a outlived its scope, so readers wait for the write timeout: "
             "give background work its own scope, or pass independent=True",
             ticket.names,
         )

@@ -158,7 +158,7 @@ class Subscriptions:
                 await self._commands.stable(subscriber.counter, int(cursor))
             except SeqError as error:
                 if error.code in RETRYABLE_CODES:
-                    log.warning("the cursor of %r is checked again: %s", subscriber.counter, error)
+                    log.warning("the cursor of %a is checked again: %s", subscriber.counter, error)
                     self.wake_later(subscriber)
                 else:
                     self.end(subscriber, error)
@@ -295,7 +295,7 @@ class Subscriptions:
                 for subscriber in list(channel.subscribers):
                     subscriber.wake()
             elif second == "UNAVAILABLE":
-                log.warning("%s waits: %s", name, text)
+                log.warning("%a waits: %s", name, text)
             elif second in RETRYABLE_CODES:
                 self._refused[name] = text
             else:

@@ -47,7 +47,7 @@ class VisibilityCheck:
                 if not await self._read(answers[counter, seq]):
                     raise UsageError(_CAUSES)
         except Exception as error:
-            text = f"the visibility check of number {seq} of {counter!r} failed: {error}"
+            text = f"the visibility check of number {seq} of {counter!a} failed: {error}"
             failure = NotVisibleError(text)
             failure.code = error.code if isinstance(error, SeqError) else "UNAVAILABLE"
             raise failure from error

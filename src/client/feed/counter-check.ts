@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
-import { SeqError, show } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
+import { showId } from '../delay-warnings.js';
 import { showTarget, type Target } from '../routing/table.js';
 
 /** How often a feed reads for an idle poll, although the owner says that there is nothing new. */
@@ -32,7 +33,7 @@ export function rowAboveError(
 ): SeqError {
   return new SeqError(
     'UNAVAILABLE',
-    `the feed of ${show(id)} read a row with the number ${seq}, but the counter of ${showTarget(target)} stands at ` +
+    `the feed of ${showId(id)} read a row with the number ${seq}, but the counter of ${showTarget(target)} stands at ` +
       `${latest}: give the feed the writers' counter, or advance this one to the highest number of its rows`,
     { definite: true },
   );

@@ -3,6 +3,7 @@ import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { noRecentError, type RecentRange } from '../../model/recent.js';
+import { type DelayWarnings, showId } from '../delay-warnings.js';
 import { abortedError, closedError } from '../errors.js';
 import type { Reader } from '../reading/reader.js';
 import type { HeardAnswer, SharedWatches, WatchReader } from '../reading/shared-watches.js';
@@ -22,6 +23,7 @@ const HOLD_BACK_MS = 1_000;
 const FULL_SCAN_EVERY_MS = 1_000;
 /** The backoff of a follow after a failed callback. */
 const RETRY_BACKOFF = { baseMs: 200, maxMs: 5_000 };
+const NAMED_CODES: ReadonlySet<string> = new Set(['INVALID_ARGUMENT', 'RESOURCE_EXHAUSTED', 'TIMEOUT']);
 
 /** What the readers of one feed share. */
 export interface FeedParts<Row, Id> extends PagingOptions<Row> {
@@ -30,6 +32,7 @@ export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly reader: Reader;
   readonly watches: SharedWatches;
   readonly check: CounterCheck;
+  readonly delays: DelayWarnings;
   /** `undefined` if the feed trusts settles. */
   readonly gaps: Gaps | undefined;
   readonly clientClosing: CancelSignal;
@@ -315,7 +318,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
     this.#isDue = false;
     // `safe` begins at the device's own cursor, so that is never raised. It could lock timely writers out.
     if (marks === undefined || upTo <= this.#safe) this.#safe = upTo;
-    else this.#safe = higherOf(this.#safe, await marks.raise({ id, key, upTo }, this.#ended, this.#wake));
+    else this.#safe = higherOf(this.#safe, await this.#naming(marks.raise({ id, key, upTo }, this.#ended, this.#wake)));
   }
 
   /** A new device reads anyway, in case its rows are above the counter. */
@@ -325,7 +328,19 @@ export class DeviceReader<Row, Id> implements WatchReader {
   }
 
   /** `isWaiting` says that the caller will read again if the page has nothing new. */
-  async read({ isWaiting = false } = {}): Promise<Page<Row>> {
+  read({ isWaiting = false } = {}): Promise<Page<Row>> {
+    return this.#naming(this.#read(isWaiting));
+  }
+
+  /** Adds the id to the errors of the feed's own rules and limits. A database's error passes unchanged. */
+  #naming<Result>(step: Promise<Result>): Promise<Result> {
+    return step.catch((error: unknown) => {
+      if (!SeqError.is(error) || !NAMED_CODES.has(error.code)) throw error;
+      throw error.with({ message: `${error.message} (in the feed of ${showId(this.id)})` });
+    });
+  }
+
+  async #read(isWaiting: boolean): Promise<Page<Row>> {
     const { clock, gaps } = this.#feed;
     this.#hasHint = false;
     this.#mustRead = false;
@@ -335,6 +350,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
       if (this.#ended.aborted) throw this.#ended.reason;
       const page = this.#paging.cut(scan);
       if (page === undefined) continue;
+      if (this.#paging.cursor > scan.terms.cursor) this.#notePassed(scan);
       const [gap, heard, now] = [scan.gap, this.#heard, clock.now()];
       // The numbers beyond a full page are missing only because they were not read.
       const isStopped = gap !== undefined && heard !== undefined && gap.first === this.#paging.cursor + 1n;
@@ -342,6 +358,13 @@ export class DeviceReader<Row, Id> implements WatchReader {
       this.#gapDueAtMs = now.monoMs + (pauseMs ?? Number.POSITIVE_INFINITY);
       return page;
     }
+  }
+
+  #notePassed({ groups, terms: { cursor } }: Scan<Row>): void {
+    const { clock, gaps, delays } = this.#feed;
+    const row = groups[0]?.seq === cursor + 1n ? 'late' : 'never';
+    if (gaps?.notePassed(this.#device.target, cursor, { row, nowMs: clock.nowMs() }))
+      delays.noteFrequentGaps(this.id, row);
   }
 
   async #scan(isWaiting: boolean): Promise<Scan<Row>> {

@@ -2,9 +2,11 @@ import { AsyncResource } from 'node:async_hooks';
 import { isUint8Array } from 'node:util/types';
 import { Canceller, eitherOf } from '../../base/cancellation.js';
 import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../base/errors.js';
+import { quote } from '../../base/quote.js';
 import { parseKey } from '../../model/keys.js';
 import type { ClientCore } from '../core.js';
 import { CounterHandle, targetOf } from '../counter.js';
+import { showId } from '../delay-warnings.js';
 import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import { BatchPoll, type SyncManyResult } from './batch-poll.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
@@ -104,6 +106,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       reader,
       watches: reader.newSharedWatches(early),
       check: new CounterCheck(clock),
+      delays,
       gaps: trustSettles ? undefined : new Gaps(),
       clientClosing: core.closing,
       feedClosing: this.#closing,
@@ -214,11 +217,12 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
   async #report(error: unknown, id: Id): Promise<void> {
     const { onError } = this.#options;
     if (this.#core.isClosed || this.#closing.aborted) return;
-    if (onError === undefined) return this.#warn(`the feed of ${show(id)} is retrying after: ${messageOf(error)}`);
+    if (onError === undefined)
+      return this.#warn(`the feed of ${showId(id)} is retrying after: ${quote(messageOf(error))}`);
     try {
       await onError(error, id);
     } catch (thrown) {
-      this.#warn(`the onError of a feed threw: ${messageOf(thrown)}`);
+      this.#warn(`the onError of a feed threw: ${quote(messageOf(thrown))}`);
     }
   }
 

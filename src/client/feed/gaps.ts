@@ -2,6 +2,7 @@ import type { Instant } from '../../base/clock.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { shortestMs } from '../../model/lease.js';
 import { noRecentError, recentAfter, type RecentRange } from '../../model/recent.js';
+import type { MissingRow } from '../delay-warnings.js';
 import type { HeardAnswer } from '../reading/shared-watches.js';
 import { higherOf, StableTracker } from '../reading/stable-tracker.js';
 import type { Target } from '../routing/table.js';
@@ -12,6 +13,9 @@ const PAUSE_MIN_MS = 100;
 const PAUSE_MAX_MS = 4_000;
 /** How many counters with gaps a feed remembers. Above it, the least recently read one starts its waits anew. */
 const COUNTERS_MAX = 100_000;
+/** A cursor waits often if it has passed this many gaps of one kind within the window. */
+export const OFTEN_COUNT = 5;
+const OFTEN_WINDOW_MS = 60_000;
 
 /** The lowest and the highest of the recent numbers for which a read has returned no row. */
 export interface Gap {
@@ -27,6 +31,8 @@ interface CounterGaps {
   first: bigint;
   last: bigint;
   lastFoundAtMs: number;
+  /** The gaps that were passed since `sinceMs`, with their rows and without. */
+  passed?: { readonly sinceMs: number; late: number; never: number };
 }
 
 /** Returns the gap among the numbers (cursor, safe], or `undefined` if `seqs` has all that are recent. */
@@ -73,6 +79,21 @@ export class Gaps {
   /** Whether the last read of this counter that found a gap was stopped right after this cursor. */
   hasStopped(target: Target, cursor: bigint): boolean {
     return this.#counters.get(target)?.first === cursor + 1n;
+  }
+
+  /** Notes that a read has moved on from this cursor. Returns true if such gaps have often stopped the counter. */
+  notePassed(
+    target: Target,
+    cursor: bigint,
+    { row, nowMs }: { readonly row: MissingRow; readonly nowMs: number },
+  ): boolean {
+    const counter = this.#counters.get(target);
+    if (counter?.first !== cursor + 1n) return false;
+    // Other devices that pass the same gap do not count.
+    counter.first = 0n;
+    if (counter.passed === undefined || nowMs - counter.passed.sinceMs > OFTEN_WINDOW_MS)
+      counter.passed = { sinceMs: nowMs, late: 0, never: 0 };
+    return ++counter.passed[row] >= OFTEN_COUNT;
   }
 
   /** Notes the gap that a read has found. Returns the time after which to read again. */

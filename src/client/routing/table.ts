@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
-import { SeqError, show } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
+import { quote } from '../../base/quote.js';
 import { toBigInt } from '../../base/uint64.js';
 import {
   contains,
@@ -270,7 +271,7 @@ export class RoutingCache {
 
 /** Names a counter in a message. */
 export function showTarget(target: Target): string {
-  return typeof target === 'string' ? `key ${show(target)}` : `uid ${target}`;
+  return typeof target === 'string' ? `key ${quote(target)}` : `uid ${target}`;
 }
 
 /** Tracks which of a set's nodes failed their last request. */

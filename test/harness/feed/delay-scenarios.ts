@@ -1,11 +1,26 @@
 import { expect } from 'chai';
 import { HELD_MARK_MS, SLOW_SLOT_MS } from '../../../src/client/delay-warnings.js';
-import { Copy, type Scenarios, type TestedFeed } from './scene.js';
+import { OFTEN_COUNT } from '../../../src/client/feed/gaps.js';
+import { Copy, failDatabase, type Scenarios, type Scene, type TestedFeed } from './scene.js';
 
 /** An earlier scenario may have used up the client's warning of this minute. */
 const WARNING_LIMIT_MS = 90_000;
 
 const warningsOf = (feed: TestedFeed, text: string): string[] => feed.warnings.filter((line) => line.includes(text));
+
+/** It is longer than a truncated value, and ends with characters that a log could take for a line break or hide. */
+const awkwardIdOf = (scene: Scene): string => `${scene.a}#${'x'.repeat(100)}\u0085\u200b`;
+const shownIdOf = (scene: Scene): RegExp => new RegExp(`${scene.a}#x{100}\\\\(u00|x)85\\\\u200b['"]`);
+
+/** Repeats `stop`, which makes the cursor wait once, until the library has warned. Returns the warnings. */
+async function warningsAfterGaps(scene: Scene, feed: TestedFeed, stop: () => Promise<unknown>): Promise<string[]> {
+  const endMs = scene.nowMs() + WARNING_LIMIT_MS;
+  for (let count = 0; warningsOf(feed, 'often waits').length === 0 && scene.nowMs() < endMs; count++) {
+    await stop();
+    if (count < OFTEN_COUNT - 1) expect(warningsOf(feed, 'often waits')).to.deep.equal([]);
+  }
+  return warningsOf(feed, 'often waits');
+}
 
 /** What a library says about the delays that no server can see. */
 export const DELAY_SCENARIOS: Scenarios = {
@@ -25,7 +40,7 @@ export const DELAY_SCENARIOS: Scenarios = {
     expect(nowMs() - startMs).to.be.at.least(HELD_MARK_MS);
     await pause(1_000);
     const [warning, ...others] = warningsOf(feed, 'the mark of');
-    expect(warning).to.match(new RegExp(`(${a}|${b}).* end that transaction`));
+    expect(warning).to.match(new RegExp(`(${a}|${b}).* end that transaction.*seqsvr_mark\\.holders`));
     expect([others, feed.reported]).to.deep.equal([[], []]);
   },
 
@@ -43,5 +58,56 @@ export const DELAY_SCENARIOS: Scenarios = {
     const [warning, ...others] = warningsOf(feed, 'for a slot');
     expect(warning).to.match(new RegExp(`${b}.* waited \\d+ s .* raise its concurrency`, 'i'));
     expect([others, feed.reported]).to.deep.equal([[], []]);
+  },
+
+  async 'warns once of a cursor that often waits for late rows, with its whole id (long)'(scene) {
+    const [feed, id] = [await scene.open({ hasMark: false, mapsIds: true }), awkwardIdOf(scene)];
+    const copy = Copy.following(feed.follow(id, '0'));
+    const [warning, ...others] = await warningsAfterGaps(scene, feed, async () => {
+      const [{ seq, settle }, readCount] = [await scene.reserve(id), scene.table.reads.length];
+      await settle();
+      await scene.until(() => scene.table.reads.length > readCount);
+      (await scene.table.begin(id, seq, [`${seq}`]))!();
+      await scene.until(() => copy.cursor === `${seq}`);
+      await scene.pause(200);
+    });
+    expect(warning)
+      .to.match(shownIdOf(scene))
+      .and.match(/appear late.* transaction .* replica/);
+    expect(others).to.deep.equal([]);
+  },
+
+  async 'warns of a cursor that often waits for rows that never appear (long)'(scene) {
+    const feed = await scene.open({ hasMark: false });
+    Copy.following(feed.follow(scene.a, '0'));
+    const [warning] = await warningsAfterGaps(scene, feed, async () => {
+      await scene.write(scene.a, `${scene.nowMs()}`);
+      await (await scene.reserve(scene.a)).settle();
+      await scene.pause(1_500);
+    });
+    expect(warning).to.match(new RegExp(`${scene.a}.* never appear.* filtered`));
+  },
+
+  async "names the whole id in the errors of its own rules, and leaves a database's error alone"(scene) {
+    const [feed, id] = [await scene.open({ mapsIds: true, shared: true }), awkwardIdOf(scene)];
+    for (const name of 'ab') await scene.write(id, name);
+    const causeOfSync = () =>
+      feed.sync(id, '0').then(
+        () => 'none',
+        (error: Error) => `${error.message} ${String(error.cause)}`,
+      );
+    scene.table.onRaise = () => 'nonsense';
+    expect(await causeOfSync())
+      .to.match(/^INVALID_ARGUMENT /)
+      .and.match(shownIdOf(scene));
+    scene.table.onRaise = () => undefined;
+    scene.table.onRead = (rows) => rows.reverse();
+    expect(await causeOfSync())
+      .to.match(/^INVALID_ARGUMENT .* order/)
+      .and.match(shownIdOf(scene));
+    scene.table.onRead = failDatabase;
+    expect(await causeOfSync())
+      .to.match(/^database /)
+      .and.not.include(scene.a);
   },
 };

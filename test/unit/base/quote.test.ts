@@ -19,7 +19,15 @@ describe('quote', () => {
     it(`escapes ${what}`, () => expect([quote(text), quoteIfNeeded(text)]).to.deep.equal([shown, shown]));
 
   it('keeps ordinary words of any script readable, and long texts whole', () => {
-    for (const text of ["o'brien@example.com", 'inbox/josé', '收件箱/张三', 'inbox/иван', 'हिन्दी', '🙂', 'x'.repeat(600)])
+    for (const text of [
+      "o'brien@example.com",
+      'inbox/josé',
+      '收件箱/张三',
+      'inbox/иван',
+      'हिन्दी',
+      '🙂',
+      'x'.repeat(600),
+    ])
       expect([quote(text), quoteIfNeeded(text)]).to.deep.equal([`"${text}"`, text]);
   });
 

@@ -26,8 +26,8 @@ class CounterCheck:
 def row_above_error(id: object, counter: Counter, *, seq: int, latest: int) -> SeqError:
     """It blames no argument, because the device has done nothing wrong."""
     error = SeqError(
-        f"the feed of {id!r} read a row with the number {seq}, but the counter of "
-        f"{kind_of(counter)} {counter!r} stands at {latest}: give the feed the writers' counter, "
+        f"the feed of {id!a} read a row with the number {seq}, but the counter of "
+        f"{kind_of(counter)} {counter!a} stands at {latest}: give the feed the writers' counter, "
         "or advance this one to the highest number of its rows"
     )
     error.code = "UNAVAILABLE"

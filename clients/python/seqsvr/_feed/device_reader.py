@@ -20,6 +20,7 @@ from .._errors import (
     UsageError,
     checking,
     name_argument,
+    naming,
 )
 from .._scope import current_scope
 from .._subscriptions import Subscriber
@@ -224,7 +225,8 @@ class DeviceReader:
     async def raise_mark(self, wait: Wait) -> None:
         """It must run on the runtime's thread or loop, and only if `needs_raise`."""
         marks = cast(Marks, self._marks)
-        mark, self._mark_changed = await marks.raise_to(self.id, self._key, self._up_to, wait)
+        with naming(self.id):
+            mark, self._mark_changed = await marks.raise_to(self.id, self._key, self._up_to, wait)
         if mark > self._safe:
             self._safe, self._gap_due_at = mark, math.inf
 
@@ -258,13 +260,18 @@ class DeviceReader:
 
     async def read(self, *, is_waiting: bool = False) -> Page:
         """`is_waiting` says that the caller will read again if the page has nothing new."""
-        while True:
-            scan = await self._scan(is_waiting=is_waiting)
-            if scan.after > self._latest:
-                await self._require_allocated(scan.after)
-            self._table.check_open()
-            if page := self._paging.cut(scan):
-                break
+        with naming(self.id):
+            while True:
+                scan = await self._scan(is_waiting=is_waiting)
+                if scan.after > self._latest:
+                    await self._require_allocated(scan.after)
+                self._table.check_open()
+                if page := self._paging.cut(scan):
+                    break
+        if self._gaps and self._paging.cursor > scan.cursor:
+            has_row = scan.cursor + 1 in scan.groups
+            if self._gaps.note_passed(self._counter, scan.cursor, has_row=has_row):
+                self._table.commands.delays.note_frequent_gaps(self.id, have_rows_appeared=has_row)
         self._has_hint, self._gap_due_at = False, math.inf
         # The numbers beyond a full page are missing only because they were not read.
         gap = scan.gap

@@ -21,6 +21,9 @@ COUNTERS_MAX = 100_000
 """Above this many counters with gaps, the least recently read one starts its waits anew."""
 WAITING_MAX = 128
 """Above this many waits of a counter, one number waits together with its closest successor."""
+OFTEN_COUNT = 5
+"""A cursor waits often if it has passed this many gaps of one kind within the window."""
+OFTEN_WINDOW_S = 60
 
 
 class Gap(NamedTuple):
@@ -54,6 +57,9 @@ class _CounterGaps:
     old_up_to: int = 0  # No number up to this one is recent.
     waiting: list[tuple[int, float]] = field(default_factory=list)
     """Each number with the time at which `old_up_to` reaches it. Both ascend."""
+    passed: dict[bool, int] = field(default_factory=dict)
+    """The gaps that were passed since `passed_since`, by whether their rows had appeared."""
+    passed_since: float = -math.inf
 
     def observe(self, latest: int, named: list[RecentRange], now: float) -> None:
         waiting, ends_at = self.waiting, max(it.ends_at for it in named)
@@ -103,6 +109,17 @@ class Gaps:
         """Tells whether the last read that found a gap was stopped right after this cursor."""
         known = self._counters.get(counter)
         return known is not None and known.first == cursor + 1
+
+    def note_passed(self, counter: Counter, cursor: int, *, has_row: bool) -> bool:
+        """Notes that a read has moved on. Tells whether such gaps often stop the counter."""
+        known = self._counters.get(counter)
+        if known is None or known.first != cursor + 1:
+            return False
+        known.first = 0  # Other devices that pass the same gap do not count.
+        if time.monotonic() - known.passed_since > OFTEN_WINDOW_S:
+            known.passed, known.passed_since = {}, time.monotonic()
+        count = known.passed[has_row] = known.passed.get(has_row, 0) + 1
+        return count >= OFTEN_COUNT
 
     def note(self, counter: Counter, gap: Gap, answer: Answer) -> float:
         """Notes the gap that a read has found. Returns the monotonic time of the next read."""

@@ -106,7 +106,7 @@ class Table:
         if runtime.is_closed or self.closed.is_set:
             return
         if (on_error := self.on_error) is None:
-            return self.warn(f"the feed of {id!r} is retrying after: {error!r}")
+            return self.warn(f"the feed of {id!a} is retrying after: {error!r}")
 
         async def job() -> None:
             await finish(runtime.io.resolve, on_error(error, id), self.timeout_s)

@@ -358,8 +358,8 @@ describe('client/feed', () => {
     }
     await pause(900);
     expect(owner.warnings).to.have.members([
-      `the feed of '${a}' is retrying after: database`,
-      'the onError of a feed threw: handler',
+      `the feed of "${a}" is retrying after: "database"`,
+      'the onError of a feed threw: "handler"',
     ]);
   });
 });

@@ -42,6 +42,11 @@ public record Counter(boolean isUid, String name) {
     return false;
   }
 
+  /** Returns the kind and the name for a log or an error message. */
+  String shown() {
+    return kind() + " " + (isUid ? name : Texts.quote(name));
+  }
+
   String kind() {
     return isUid ? "uid" : "key";
   }

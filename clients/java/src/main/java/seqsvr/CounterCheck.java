@@ -9,7 +9,7 @@ final class CounterCheck {
   static final long FOLLOW_IDLE_AFTER_MS = 1_000;
 
   private static final String ROW_ABOVE =
-      "the feed of %s read a row with the number %d, but the counter of %s %s stands at %d: give"
+      "the feed of %s read a row with the number %d, but the counter of %s stands at %d: give"
           + " the feed the writers' counter, or advance this one to the highest number of its rows";
 
   private Deadline nextSample = Deadline.inMs(0);
@@ -23,9 +23,8 @@ final class CounterCheck {
 
   /** The error blames no argument, because the device has done nothing wrong. */
   static RuntimeException rowAbove(DeviceReader<?, ?> device, long seq) {
-    Counter counter = device.counter;
-    String text =
-        ROW_ABOVE.formatted(device.key, seq, counter.kind(), counter.name(), device.latest);
+    String id = Texts.printable(device.key);
+    String text = ROW_ABOVE.formatted(id, seq, device.counter.shown(), device.latest);
     return new Errors.Failed("UNAVAILABLE", text, null);
   }
 }

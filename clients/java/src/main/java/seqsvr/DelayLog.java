@@ -25,10 +25,10 @@ final class DelayLog {
 
   void noteLateRecord(Counter counter) {
     log(
-        "a record of %s '%s' was late, so it is stored again under a new number. Look for locks"
+        "a record of %s was late, so it is stored again under a new number. Look for locks"
             + " and a full connection pool in its database, or allow more time with"
             + " 'seqctl lease set --write-timeout'",
-        counter.isUid() ? "uid" : "key", counter.name());
+        counter.shown());
   }
 
   /** A device waits for a mark that has not moved for {@code heldMs}. */
@@ -36,9 +36,9 @@ final class DelayLog {
     if (heldMs < HELD_MARK_MS) return;
     log(
         "the mark of %s has stayed at %d for %d s, because an open transaction has written to that"
-            + " counter. Its devices wait until you end that transaction; the page \"A message is"
-            + " late or missing\" has a query that finds it",
-        id, mark, heldMs / 1_000);
+            + " counter. Its devices wait until you end that transaction, which"
+            + " seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
+        Texts.printable(id), mark, heldMs / 1_000);
   }
 
   void noteSlotWait(String id, long waitedMs) {
@@ -46,7 +46,18 @@ final class DelayLog {
     log(
         "a read of %s waited %d s for a slot of its feed. Make the feed's query faster, or raise"
             + " its concurrency",
-        id, waitedMs / 1_000);
+        Texts.printable(id), waitedMs / 1_000);
+  }
+
+  void noteFrequentGaps(String id, boolean haveRowsAppeared) {
+    String cause =
+        haveRowsAppeared
+            ? "appear late. Probably a write runs inside a transaction that the client does not"
+                + " know, or the feed reads a replica: use transaction(), and read the primary"
+            : "never appear. Probably rows are filtered, edited or deleted, or several ids share"
+                + " its counter: keep early rows on and give devices a resume, or consider"
+                + " trustSettles";
+    log("the cursor of %s often waits for numbers whose rows " + cause, Texts.printable(id));
   }
 
   private void log(String format, Object... values) {

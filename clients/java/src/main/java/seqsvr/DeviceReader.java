@@ -115,9 +115,9 @@ abstract class DeviceReader<Id, Row> {
           if (ended.isDone()) return;
           try {
             if (error == null) next.accept(value);
-            else onFailure(error);
+            else onFailure(Errors.naming(key, error));
           } catch (RuntimeException | Error thrown) {
-            onFailure(thrown);
+            onFailure(Errors.naming(key, thrown));
           }
         });
   }
@@ -225,12 +225,14 @@ abstract class DeviceReader<Id, Row> {
   final void read(boolean isWaiting, Consumer<Feed.Page<Row>> next) {
     hasHint = false;
     var scan = new Scan<>(paging, safe, recent(), latest);
+    long cursor = paging.cursor;
     Runnable cut =
         () -> {
           Feed.Page<Row> page = paging.cut(scan);
           if (page == null) {
             read(isWaiting, next);
           } else {
+            if (paging.cursor > cursor) notePassed(cursor, scan.groups.containsKey(cursor + 1));
             noteGap(scan.gap());
             next.accept(page);
           }
@@ -272,6 +274,11 @@ abstract class DeviceReader<Id, Row> {
           latest = Math.max(latest, answer.latest());
           next.run();
         });
+  }
+
+  private void notePassed(long cursor, boolean hasRow) {
+    if (runtime.gaps.notePassed(counter, cursor, hasRow, nowMs()))
+      feed.client.delays.noteFrequentGaps(key, hasRow);
   }
 
   private void noteGap(Gap gap) {

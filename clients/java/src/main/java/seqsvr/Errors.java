@@ -21,6 +21,8 @@ final class Errors {
       Pattern.compile("(?i)not supported|unsupported|not implemented|unknown command");
   private static final Pattern OLD_SYNTAX =
       Pattern.compile("^\\w+ INVALID_ARGUMENT: (a channel must be |KEY or UID must .*WITHRECENT)");
+  private static final Set<String> NAMED_CODES =
+      Set.of("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED", "TIMEOUT");
   static final Set<String> TRANSIENT_CODES = Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
 
   private Errors() {}
@@ -83,6 +85,19 @@ final class Errors {
     if (error instanceof Refused refused) refused.argument = argument;
     if (error instanceof Invalid invalid) invalid.argument = argument;
     return error;
+  }
+
+  /**
+   * Adds the id to the errors of a feed's own rules and limits. It makes a copy, because devices
+   * share the error of a shared read or a raise.
+   */
+  static Throwable naming(String idJson, Throwable error) {
+    Throwable cause = FeedRuntime.causeOf(error);
+    if (!(cause instanceof SeqError coded) || !NAMED_CODES.contains(coded.code())) return error;
+    String message = cause.getMessage() + " (in the feed of " + Texts.printable(idJson) + ")";
+    if (cause instanceof Invalid invalid && invalid.argument == null)
+      return new Invalid(coded.code(), message, cause);
+    return cause.getClass() == Failed.class ? new Failed(coded.code(), message, cause) : error;
   }
 
   /** Looks through the causes, because Lettuce wraps an error reply to its handshake. */

@@ -347,7 +347,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   private void warn(Id id, Throwable error) {
-    if (takeWarning()) LOG.log(WARNING, "the feed of " + id + " is retrying", error);
+    if (takeWarning())
+      LOG.log(WARNING, "the feed of " + Texts.printable(toJson(id)) + " is retrying", error);
   }
 
   /** Limits the log, because one outage may fail thousands of devices. */
@@ -374,11 +375,6 @@ public final class Feed<Id, Row> implements AutoCloseable {
     if (!isInteger && !(id instanceof String) && !(id instanceof UUID))
       throw Errors.withArgument(
           "id", Errors.invalid("an id must be a String, an integer, a UUID or bytes, got " + id));
-    var json = new StringBuilder("\"");
-    for (char unit : id.toString().toCharArray()) {
-      if (unit >= ' ' && unit != '"' && unit != '\\') json.append(unit);
-      else json.append("\\u").append(HexFormat.of().toHexDigits(unit));
-    }
-    return json.append('"').toString();
+    return Texts.toJson(id.toString());
   }
 }

@@ -383,12 +383,12 @@ public final class Follower implements AutoCloseable {
       return;
     }
     switch (words[1]) {
-      case "UNAVAILABLE" -> LOG.log(WARNING, name + " waits for its owner: " + text);
+      case "UNAVAILABLE" -> LOG.log(WARNING, Texts.quote(name) + " waits for its owner: " + text);
       case "RESOURCE_EXHAUSTED", "TIMEOUT", "CLOSED" -> {
         refused.add(name);
         lastRefusal = text;
       }
-      default -> channel.fail(new Errors.Invalid(words[1], name + ": " + text, null));
+      default -> channel.fail(new Errors.Invalid(words[1], Texts.quote(name) + ": " + text, null));
     }
   }
 
@@ -451,7 +451,7 @@ public final class Follower implements AutoCloseable {
           || text.getBytes(UTF_8).length > NAME_MAX_BYTES
           || !UTF_8.newEncoder().canEncode(text)) {
         String rule = "INVALID_ARGUMENT: a name must be 1 to %d bytes of valid UTF-8, got %.40s";
-        fail(Errors.invalid(rule.formatted(NAME_MAX_BYTES, text)));
+        fail(Errors.invalid(rule.formatted(NAME_MAX_BYTES, Texts.quote(String.valueOf(text)))));
         return;
       }
       Channel channel = channels.computeIfAbsent(name, key -> new Channel());
@@ -493,7 +493,7 @@ public final class Follower implements AutoCloseable {
         post(() -> finish(isDue));
       } catch (Throwable error) {
         afterTick(() -> finish(true));
-        LOG.log(WARNING, "a read of " + counter.name() + " failed, and is repeated", error);
+        LOG.log(WARNING, "a read of " + counter.shown() + " failed, and is repeated", error);
       }
     }
 

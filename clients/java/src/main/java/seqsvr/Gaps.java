@@ -25,6 +25,11 @@ final class Gaps {
   /** Above this many waits of a counter, one number waits together with its closest successor. */
   private static final int WAITS_MAX = 128;
 
+  /** A cursor waits often if it has passed this many gaps of one kind within the window. */
+  private static final int OFTEN_COUNT = 5;
+
+  private static final long OFTEN_WINDOW_MS = 60_000;
+
   /**
    * The lowest and the highest of the recent numbers for which a read has returned no row, and the
    * time after which none of them is recent.
@@ -71,6 +76,19 @@ final class Gaps {
     return known != null && known.first == cursor + 1;
   }
 
+  /** Notes that a read has moved on. Returns whether such gaps often stop the counter. */
+  boolean notePassed(Counter counter, long cursor, boolean hasRow, long nowMs) {
+    if (!hasStopped(counter, cursor)) return false;
+    CounterGaps known = counters.get(counter);
+    known.first = 0; // Other devices that pass the same gap do not count.
+    if (known.lateCount + known.neverCount == 0 || nowMs - known.passedSinceMs > OFTEN_WINDOW_MS) {
+      known.passedSinceMs = nowMs;
+      known.lateCount = 0;
+      known.neverCount = 0;
+    }
+    return (hasRow ? ++known.lateCount : ++known.neverCount) >= OFTEN_COUNT;
+  }
+
   /** Notes the gap that a read has found. Returns the milliseconds after which to read again. */
   long note(Counter counter, Gap gap, Stability heard, long nowMs) {
     CounterGaps known = counters.remove(counter);
@@ -101,6 +119,12 @@ final class Gaps {
     long first;
     long last;
     long lastFoundAtMs;
+
+    /** The gaps that were passed since this time are counted, with their rows and without. */
+    long passedSinceMs;
+
+    int lateCount;
+    int neverCount;
 
     /** Each answer stays true whatever happens to its owner, so no later one restarts a wait. */
     void observe(List<Recent> named, long latest, long nowMs) {

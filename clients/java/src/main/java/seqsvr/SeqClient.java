@@ -105,7 +105,7 @@ public final class SeqClient implements AutoCloseable {
   public record Numbered(Counter counter, long seq) {
     @Override
     public String toString() {
-      return "number " + seq + " of " + counter.kind() + " " + counter.name();
+      return "number " + seq + " of " + counter.shown();
     }
   }
 
@@ -515,9 +515,9 @@ public final class SeqClient implements AutoCloseable {
     counter.requireWellFormed();
     if (options.contains(Option.CAPITAL_UUIDS) || !counter.hasCapitalUuid()) return;
     throw Errors.invalid(
-        "a UUID in a key must be in lower case, because each spelling has its own counter, got '"
-            + counter.name()
-            + "': convert it, or use allowCapitalUuids() if this key is always spelled the same");
+        "a UUID in a key must be in lower case, because each spelling has its own counter, got "
+            + Texts.quote(counter.name())
+            + ": convert it, or use allowCapitalUuids() if this key is always spelled the same");
   }
 
   /** Makes one attempt of {@link #stable}. */
