@@ -1,19 +1,14 @@
 import { expect } from 'chai';
-import { systemClock } from '../../src/base/clock.js';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
-import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
 import { type Backend, type Cursors, outcomeOf, Scene } from '../harness/feed/scene.js';
 import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.js';
 import { PREVIOUS_RELEASE, releasedOrSkip } from '../harness/releases/released.js';
-import { skip } from '../harness/skip.js';
 import { scaled } from '../harness/slowdown.js';
 import { until } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
-import { DrivenFeed } from './feed/driver.js';
-import { LANGUAGES } from './languages.js';
-import { Library } from './library.js';
+import { buildFeedDrivers, startBackends } from './feed/backends.js';
 
 const LIMIT_MS = 900_000;
 /** The takeover must take longer than a gateway and a client wait for an owner. */
@@ -30,10 +25,7 @@ describe('syncMany', function () {
   const cleanUps: (() => unknown)[] = [];
 
   before(async function () {
-    for (const language of LANGUAGES.filter(({ feeds }) => feeds !== undefined)) {
-      await language.fetch().catch((error: unknown) => skip(this, messageOf(error)));
-      await language.build?.();
-    }
+    await buildFeedDrivers(this);
   });
 
   afterEach(async () => {
@@ -110,39 +102,8 @@ describe('syncMany', function () {
         });
   }
 
-  /** Starts the driver of each library, which connects to the Redis port of `node`. */
   function backendsOf(started: TestCluster, node: string): Map<string, Backend> {
-    const warnings: string[] = [];
-    const own = SeqClient.lazy({ endpoints: started.endpoints, onWarning: (text) => warnings.push(text) });
-    const write = () => own.key('other').write(() => undefined);
-    const common = { clock: systemClock, scaled, awaitsSlowReads: false, reserve };
-    const backends = new Map<string, Backend>();
-    backends.set('Node', {
-      ...common,
-      open: async (table, it) => openNodeFeed(own, table, { ...it, warnings, write }),
-    });
-    cleanUps.push(() => own.close());
-    for (const [name, command] of LANGUAGES.flatMap(({ feeds = {} }) => Object.entries(feeds))) {
-      const library = new Library(command, `redis://${started.addressOf(node, 'redisListen')}`);
-      cleanUps.push(() => library.kill());
-      const open: Backend['open'] = async (table, settings) => {
-        const feed = await DrivenFeed.open(library, table, settings);
-        cleanUps.push(() => feed.dispose());
-        return feed;
-      };
-      backends.set(name, { ...common, open });
-    }
-    return backends;
-  }
-
-  async function reserve(id: string): ReturnType<Backend['reserve']> {
-    const counter = mappedCounterOf(client, id);
-    const { id: reservation, seq } = await counter.reserve();
-    return {
-      seq,
-      settle: () => counter.settle(reservation, { seq }),
-      cancel: () => counter.settle(reservation, { seq, cancel: true }),
-    };
+    return startBackends(started, { node, writer: client, cleanUps });
   }
 
   /** Returns the id of a uid that an AllocSvr owns. */

@@ -60,6 +60,8 @@ const STAGES: readonly Stage[] = [
       burst: 5,
       'feed-cost': 9,
       'feed-clusters': 4,
+      'feed-traffic': 8,
+      'forgotten-transactions': 3,
       'connections --only Python': 7,
       'connections --only Node': 0.8,
       'connections --only Java': 2.5,

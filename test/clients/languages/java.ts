@@ -5,6 +5,7 @@ import { projectRoot } from '../../harness/project-root.js';
 import { INBOX_ROUTES } from '../services/routes.js';
 import {
   type Application,
+  editFile,
   EXAMPLES,
   FETCH_LIMIT_MS,
   filesIn,
@@ -24,6 +25,7 @@ const MAVEN_LIMIT_MS = 600_000;
 const JAVA_VERSION_MIN = 17;
 const PROJECTS = join(WORK, 'maven');
 const SPRING_JAR = join(PROJECTS, 'spring-boot/target/spring-inbox-0.jar');
+const FORGETFUL_SPRING = 'forgetful-spring';
 const CLASS_PATH_FILE = join(WORK, 'java', 'class-path-arguments');
 
 export function java(): Language {
@@ -143,6 +145,22 @@ function springService(): Service {
     routes: INBOX_ROUTES,
     products: ['PostgreSQL', 'MariaDB'],
     editAnswersWithPage: true,
+    forgetful: {
+      build: async () => {
+        await installLibrary();
+        const project = copyProject(join(EXAMPLES, 'spring-boot'), FORGETFUL_SPRING);
+        editFile(
+          join(project, 'src/main/java/example/inbox/InboxService.java'),
+          /return client\.transaction\([^;]*;/,
+          `return template.execute(status -> {
+            try { return client.write(counterOf(inbox), store::accept); }
+            catch (InterruptedException error) { throw new IllegalStateException(error); }
+          });`,
+        );
+        await maven(project, ['package']);
+      },
+      launch: async () => ['java', ...QUICK_JVM, '-jar', SPRING_JAR.replace('spring-boot', FORGETFUL_SPRING)],
+    },
     launch: async (env) => {
       const { protocol, username, host, pathname } = new URL(env['DATABASE_URL']!);
       const mariadb = [

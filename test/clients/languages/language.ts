@@ -81,6 +81,8 @@ export interface Service extends Omit<Application, 'stream'> {
   readonly products: readonly Product[];
   /** Whether an edit with `?after=CURSOR` syncs in the same request. */
   readonly editAnswersWithPage?: boolean;
+  /** The same service, whose code leaves out the library's `transaction` around that of its framework. */
+  readonly forgetful?: Pick<Application, 'build' | 'launch'>;
 }
 
 /** Fetches and builds a language, or skips the test if that fetch fails. */
@@ -129,4 +131,12 @@ export function installNodePackages(folder: string, pinFile: string, limitMs = F
     const flags = ['--no-package-lock', '--no-audit', '--no-fund', '--ignore-scripts'];
     await run(['npm', 'install', '--prefix', folder, ...flags], { limitMs });
   });
+}
+
+/** Replaces a text that a file must contain. */
+export function editFile(file: string, text: string | RegExp, replacement: string): void {
+  const content = readFileSync(file, 'utf8');
+  const edited = content.replace(text, replacement);
+  if (edited === content) throw new Error(`${file} does not contain ${String(text)}`);
+  writeFileSync(file, edited);
 }

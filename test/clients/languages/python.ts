@@ -1,10 +1,11 @@
-import { readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { cpSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
 import { DJANGO_ROUTES, INBOX_ROUTES } from '../services/routes.js';
 import {
   type Application,
   type ConnectingLibrary,
+  editFile,
   EXAMPLES,
   FETCH_LIMIT_MS,
   filesIn,
@@ -12,6 +13,7 @@ import {
   installOnce,
   type Language,
   LIBRARIES,
+  type Service,
   WORK,
 } from './language.js';
 
@@ -29,13 +31,13 @@ export function python(): Language {
   ];
   const ruff = (...args: string[]) =>
     run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
-  const fastApi: Application = { name: 'FastAPI', stream: 'websocket', ...serverOf('fastapi/README.md') };
-  const django: Application = {
+  const fastApi = { name: 'FastAPI', stream: 'websocket', ...serversOf('fastapi/main.py') } as const;
+  const django = {
     name: 'Django',
     stream: 'events',
-    ...serverOf('django/README.md', ['manage.py', 'migrate']),
-  };
-  const flask = { name: 'Flask', ...serverOf('flask/README.md', ['-m', 'flask', 'create-tables']) };
+    ...serversOf('django/inbox/writes.py', ['manage.py', 'migrate']),
+  } as const;
+  const flask = { name: 'Flask', ...serversOf('flask/app.py', ['-m', 'flask', 'create-tables']) };
   return {
     name: 'Python',
     fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
@@ -104,22 +106,39 @@ function connectingLibraries(): ConnectingLibrary[] {
   ];
 }
 
-/** Starts an example with the last command of its README, after `setUp` has created its tables. */
-function serverOf(page: string, setUp?: readonly string[]): Pick<Application, 'build' | 'launch'> {
-  const { build, command } = exampleIn(dirname(page));
+/** Returns an example's server, and that of a copy without the `transaction` in the file `writer`. */
+function serversOf(writer: string, setUp?: readonly string[]): Pick<Service, 'build' | 'launch' | 'forgetful'> {
+  const [name = ''] = writer.split('/');
+  const copies = join(WORK, 'python-forgetful');
+  const { build } = exampleIn(name);
+  const buildCopy = async (): Promise<void> => {
+    await build();
+    cpSync(join(EXAMPLES, name), join(copies, name), { recursive: true });
+    editFile(join(copies, writer), 'with client.transaction(', 'with (');
+  };
   return {
     build,
-    launch: async (env) => {
-      if (setUp !== undefined) await run(command(...setUp), { env });
-      const [line] = /^.* \S*8000 .*(?=\n```)/m.exec(readFileSync(join(EXAMPLES, page), 'utf8'))!;
-      return command('-m', ...line.replace('8000', env['PORT']!).split(' '));
-    },
+    launch: launcherOf(name, EXAMPLES, setUp),
+    forgetful: { build: buildCopy, launch: launcherOf(name, copies, setUp) },
+  };
+}
+
+/** Starts an example with the last command of its README, after `setUp` has created its tables. */
+function launcherOf(name: string, parent: string, setUp?: readonly string[]): Application['launch'] {
+  const { command } = exampleIn(name, parent);
+  return async (env) => {
+    if (setUp !== undefined) await run(command(...setUp), { env });
+    const [line] = /^.* \S*8000 .*(?=\n```)/m.exec(readFileSync(join(EXAMPLES, name, 'README.md'), 'utf8'))!;
+    return command('-m', ...line.replace('8000', env['PORT']!).split(' '));
   };
 }
 
 /** Installs the packages of an example, and runs Python in its folder. */
-function exampleIn(name: string): { build: () => Promise<void>; command: (...args: string[]) => Command } {
-  const [source, packages] = [join(EXAMPLES, name), join(WORK, `python-${name}`)];
+function exampleIn(
+  name: string,
+  parent = EXAMPLES,
+): { build: () => Promise<void>; command: (...args: string[]) => Command } {
+  const [source, packages] = [join(parent, name), join(WORK, `python-${name}`)];
   const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
   return {
     build: () => installRequirements(packages, join(source, 'requirements.txt')),

@@ -61,13 +61,13 @@ export class RunningService {
   }
 
   /** The service creates its tables, and the test then protects them as its README says. */
-  async start(seqsvrEnv: Env, logFile: string): Promise<void> {
+  async start(seqsvrEnv: Env, logFile: string, { hasMark = true } = {}): Promise<void> {
     const { user, database } = this.database.address;
     const [port, databasePort] = [await freePort(), await this.#openRelay()];
     const env = {
       ...seqsvrEnv,
       PORT: String(port),
-      MARK: '1',
+      ...(hasMark && { MARK: '1' }),
       DATABASE_URL:
         (this.database.isPostgres ? 'postgresql' : 'mariadb') + `://${user}@127.0.0.1:${databasePort}/${database}`,
       ...(this.database.isPostgres && {
@@ -83,6 +83,7 @@ export class RunningService {
     await until(`${this.service.name} answers`, START_LIMIT_MS, () => this.get(this.routes.poll('1', 'x'))).catch(
       (error: unknown) => expect.fail(`${messageOf(error)}\n${this.log}`),
     );
+    if (!hasMark) return;
     await this.database.install();
     await this.database.protect(this.routes.mark);
   }

@@ -12,17 +12,28 @@ const SHARING_DEVICES_PER_INBOX = 8;
 /** The number of rows that concurrent edits and deletes are spread over. */
 const EDITED_COUNT = 5;
 const CATCH_UP_LIMIT_MS = 60_000;
+/** Beside faults, writers go on until those have ended, with pauses of up to this long. */
+const PACE_MAX_MS = 600;
+/** A writer that an outage has delayed for this long gives up, because its number could expire before it commits. */
+const WRITE_LIMIT_MS = 7_000;
+
+interface TrafficOptions {
+  readonly usesSyncMany?: boolean;
+  readonly trustSettles?: boolean;
+  /** Faults of the cluster that are under way. A device's call may then fail, and the library may warn. */
+  readonly faults?: Promise<unknown>;
+}
 
 /**
- * Runs random inserts, edits, deletes, rollbacks, slow writers, writers that settle before they commit, failing
- * callbacks and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The seed also
- * selects the mark, early rows, shared reads, a replica, a counter that all ids share, and a store that cuts its
- * results. With `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
+ * Runs random inserts, edits, deletes, rollbacks, filtered rows, slow writers, writers that settle before they commit,
+ * failing callbacks and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The
+ * seed also selects the mark, early rows, shared reads, a replica, a counter that all ids share, and a store that cuts
+ * its results. With `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
  */
 export async function runRandomTraffic(
   scene: Scene,
   seed: number,
-  { usesSyncMany = false, trustSettles = false } = {},
+  { usesSyncMany = false, trustSettles = false, faults }: TrafficOptions = {},
 ): Promise<void> {
   const { table, pause } = scene;
   const random = new SeededRandom(seed);
@@ -38,17 +49,25 @@ export async function runRandomTraffic(
   table.onRaise = disturb;
   table.onRead = (rows) => disturb().then(() => (isCut ? cut(rows, random) : rows));
 
+  let isDisturbed = faults !== undefined;
+  const calm = faults?.finally(() => (isDisturbed = false));
+  const passing = faults === undefined ? ['database'] : ['database', 'UNAVAILABLE', 'TIMEOUT'];
+  const tolerate = (error: Error): undefined => void expect(error.message, String(error.cause)).to.be.oneOf(passing);
+
   async function writeAll(): Promise<void> {
-    for (let count = 0; count < WRITES_EACH; count++) {
-      const id = random.pick(ids);
+    for (let count = 0; count < WRITES_EACH || isDisturbed; count++) {
+      if (isDisturbed) await pause(random.below(PACE_MAX_MS));
+      const [id, startMs] = [random.pick(ids), scene.nowMs()];
       const { seq, settle, cancel } = await scene.reserve(id);
-      if (random.chance(0.1)) {
-        await delay().then(cancel);
+      if (random.chance(0.15)) {
+        // To a feed, a row that its query filters out is a settled number without a row.
+        await delay().then(random.chance(0.3) ? settle : cancel);
         continue;
       }
       const isCareless = random.chance(0.3);
       if (isCareless) await settle();
       await delay();
+      if (scene.nowMs() - startMs > WRITE_LIMIT_MS) continue;
       const isInsert = random.chance(0.5);
       const names = isInsert ? times(1 + random.below(5), (at) => `${seq}-${at}`) : [`${random.below(EDITED_COUNT)}`];
       const commit = await table.begin(id, seq, names, isInsert || random.chance(0.7) ? `text-${seq}` : 'tombstone');
@@ -64,18 +83,17 @@ export async function runRandomTraffic(
 
   async function connectOnce(id: string, copy: Copy): Promise<unknown> {
     if (random.chance(0.7))
-      return feed.sync(id, positionOf(copy), { waitMs: random.pick([0, 50, 1_200]) }).then(
-        (page) => random.chance(0.9) && copy.receive(page),
-        (error: Error) => expect(error.message).to.equal('database'),
-      );
+      return feed
+        .sync(id, positionOf(copy), { waitMs: random.pick([0, 50, 1_200]) })
+        .then((page) => random.chance(0.9) && copy.receive(page), tolerate);
     const follow = feed.follow(id, positionOf(copy));
     return Promise.all([copy.follow(follow, delay), pause(random.below(800)).then(() => follow.hangUp())]);
   }
 
   async function syncAll(copies: ReadonlyMap<string, Copy>): Promise<void> {
     const cursors = Object.fromEntries([...copies].map(([id, copy]) => [id, positionOf(copy)]));
-    const { pages, errors, more } = await feed.syncMany(cursors);
-    expect(errors.filter(({ code }) => code !== 'UNAVAILABLE')).to.deep.equal([]);
+    const { pages = [], errors = [], more = false } = (await feed.syncMany(cursors).catch(tolerate)) ?? {};
+    expect(errors.filter(({ code }) => code !== 'UNAVAILABLE' && !passing.includes(code))).to.deep.equal([]);
     expect(
       !more || pages.some(({ id, cursor }) => cursor !== copies.get(id)!.cursor),
       'more needs a moved cursor',
@@ -102,8 +120,8 @@ export async function runRandomTraffic(
   const writing = Promise.all(times(WRITER_COUNT, writeAll))
     .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
-  await Promise.all([writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
-  expect(feed.warnings).to.deep.equal([]);
+  await Promise.all([calm, writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
+  if (faults === undefined) expect(feed.warnings.filter((text) => !text.includes('often waits'))).to.deep.equal([]);
 }
 
 /** Truncates a result at a random point, but never between rows with the same number. */
