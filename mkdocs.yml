@@ -1,6 +1,8 @@
 # The site of the manual. `npm run site` copies the pages into dist/site-source, and builds them there with Zensical.
 site_name: seqsvr
 site_description: Numbers that only grow for every user or key, and readers that miss nothing
+# Where the site is published. The page for a missing address needs it to find its styles and links below a path.
+site_url: !ENV [SITE_URL, null]
 docs_dir: pages
 site_dir: site
 theme:
@@ -10,6 +12,9 @@ theme:
   palette:
     - { media: '(prefers-color-scheme: light)', scheme: default }
     - { media: '(prefers-color-scheme: dark)', scheme: slate }
+plugins:
+  # The default also splits at an underscore, so that a search for OUT_OF_RANGE would find every page with "of".
+  - search: { separator: '[\s\-,:!=\[\]()\\"`/]+|\.(?!\d)' }
 extra_javascript: [assets/mermaid.js]
 extra_css: [assets/style.css]
 markdown_extensions:
@@ -98,6 +103,7 @@ nav:
       - Generated API references:
           - Node: api/index.html
           - Python: api/python/seqsvr.html
+          - Python's asyncio: api/python/seqsvr/asyncio.html
           - Go: api/go/README.md
           - Java: api/java/seqsvr/package-summary.html
       - Clients:

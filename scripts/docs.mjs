@@ -69,20 +69,17 @@ Generated from \`src/base/errors.ts\` by \`npm run docs\`. The same codes appear
 on the wire
 (in the trailer \`seqsvr-error-bin\`) and in the CLI.
 
-An error is *definite* if the operation certainly did not happen. The table gives each code's default, but an individual
+An error is *definite* if the operation certainly did not happen. This page gives each code's default, but an individual
 error may differ, so read \`error.definite\` (or its opposite, \`error.maybeAllocated\`). \
 A gRPC status without the trailer
 is never definite. Retrying \`next\` is safe after any error: a lost reply causes a gap, never a repeat.
 
-| code | definite by default | retryable | meaning |
-|---|---|---|---|
-${Object.entries(ERRORS)
-  .map(
-    ([code, { definite, retryable, doc }]) =>
-      `| \`${code}\` | ${definite ? 'yes' : 'no'} | ${retryable ? 'yes' : 'no'} | ${doc} |`,
-  )
-  .join('\n')}
-`;
+${Object.entries(ERRORS).map(errorSection).join('\n')}`;
+}
+
+function errorSection([code, { definite, retryable, doc }]) {
+  const traits = `${definite ? 'Definite' : 'Indefinite'}, ${retryable ? 'retryable' : 'not retryable'}`;
+  return `## ${code}\n\n*${traits}.* ${doc}\n`;
 }
 
 async function commandsPage() {

@@ -25,6 +25,16 @@ const MERMAID = { package: '@mermaid-js/tiny@12.4.0', file: '@mermaid-js/tiny/di
 const IMAGE = /\.(png|svg)$/;
 /** The changelog and the pages of source files would crowd out those of the manual. */
 const NOT_SEARCHED = '---\nsearch:\n  exclude: true\n---\n\n';
+/** The references exist only in the site, so the guides get their links here. */
+const API_LINKS = {
+  'docs/client.md': { 'API reference': 'api/index.html' },
+  'clients/python/README.md': {
+    'API reference': 'api/python/seqsvr.html',
+    'API reference for asyncio': 'api/python/seqsvr/asyncio.html',
+  },
+  'clients/go/README.md': { 'API reference': 'api/go/README.md' },
+  'clients/java/README.md': { 'API reference': 'api/java/seqsvr/package-summary.html' },
+};
 const BACK_LINK_STYLE =
   'position: fixed; right: 12px; bottom: 12px; z-index: 99; padding: 6px 12px; border-radius: 6px; ' +
   'background: #4051b5; color: #fff; font: 14px sans-serif; text-decoration: none';
@@ -63,7 +73,15 @@ function copyPage(page) {
       posix.relative(posix.dirname(page), target) + (anchor !== undefined && path.endsWith('.md') ? `#${anchor}` : '')
     );
   };
-  write(page, (page === 'CHANGELOG.md' ? NOT_SEARCHED : '') + adaptPage(readFileSync(page, 'utf8'), relink));
+  const text = withApiLinks(page, adaptPage(readFileSync(page, 'utf8'), relink));
+  write(page, (page === 'CHANGELOG.md' ? NOT_SEARCHED : '') + text);
+}
+
+function withApiLinks(page, text) {
+  const links = Object.entries(API_LINKS[page] ?? {}).map(
+    ([title, target]) => `[${title}](${posix.relative(posix.dirname(page), target)})`,
+  );
+  return links.length === 0 ? text : text.replace(/^# .*\n/m, (heading) => `${heading}\n${links.join(' · ')}\n`);
 }
 
 /** Returns where the site has what a link names. A source file or a folder gets a page that shows it. */

@@ -29,10 +29,13 @@ const SEARCHES = {
   'message arrived late': 'docs/late-messages/',
   backup: 'docs/operations/backups/',
   unread: 'docs/messenger/',
+  OUT_OF_RANGE: 'docs/reference/errors/',
+  sync_many: 'clients/python/',
 };
 const API_NAMES = {
   'api/classes/client.SeqClient.html': 'writeMany',
   'api/python/seqsvr.html': 'write_many',
+  'api/python/seqsvr/asyncio.html': 'sync_many',
   'api/go/': 'Client.WriteMany',
   'api/java/seqsvr/SeqClient.html': 'writeMany',
 };
@@ -48,15 +51,17 @@ describe('the site', function () {
   before(async function () {
     this.timeout(BUILD_LIMIT_MS);
     browser = (await launchChromium()) ?? skip(this, 'Chromium is not installed');
-    await run([process.execPath, 'scripts/boot.mjs', 'site'], { cwd: projectRoot, limitMs: BUILD_LIMIT_MS });
     server = createServer(({ url = '' }, response) => {
       const path = new URL(url, 'http://site').pathname.replace(/\/$/, '/index.html');
       const file = join(SITE, path.slice(BASE.length));
-      if (!path.startsWith(BASE) || !existsSync(file)) response.writeHead(404).end();
+      if (!path.startsWith(BASE) || !existsSync(file))
+        response.writeHead(404, { 'content-type': 'text/html' }).end(readFileSync(join(SITE, '404.html')));
       else response.writeHead(200, { 'content-type': TYPES[extname(file)] ?? 'text/plain' }).end(readFileSync(file));
     });
     await once(server.listen(0, '127.0.0.1'), 'listening');
     root = `http://127.0.0.1:${(server.address() as AddressInfo).port}${BASE}`;
+    const options = { cwd: projectRoot, env: { SITE_URL: root }, limitMs: BUILD_LIMIT_MS };
+    await run([process.execPath, 'scripts/boot.mjs', 'site'], options);
   });
 
   after(async () => {
@@ -136,6 +141,29 @@ describe('the site', function () {
         expect([...new Set(lineCounts)]).to.deep.equal([1]);
         await names.first().scrollIntoViewIfNeeded();
         await screenshot('table');
+      });
+
+      it('shows the meaning of every error within the screen', async () => {
+        await page.goto(`${root}docs/reference/errors/`);
+        const box = (await page.getByText('never wraps').boundingBox())!;
+        expect([box.width > 300, box.x + box.width <= width]).to.deep.equal([true, true]);
+        await screenshot('errors');
+      });
+
+      it('leads from a missing address below its path to the first page', async () => {
+        await page.goto(`${root}docs/gone/`);
+        expect(complaints.splice(0)).to.deep.equal([`${root}docs/gone/`]);
+        expect(await page.locator('.md-header a.md-logo').evaluate((link) => link.href)).to.equal(root);
+      });
+
+      it('links the guide of each library to its references', async () => {
+        const guides = { 'docs/client/': 1, 'clients/python/': 2, 'clients/go/': 1, 'clients/java/': 1 };
+        for (const [guide, count] of Object.entries(guides)) {
+          await page.goto(`${root}${guide}`);
+          expect(await page.locator('article').getByRole('link', { name: 'API reference' }).count(), guide).to.equal(
+            count,
+          );
+        }
       });
 
       it('has a reference for each library, which leads back to the manual', async () => {

@@ -10,7 +10,7 @@ GivenId = Any
 
 
 class IdPage(Page):
-    """The page of one id. Its `more` is true only if its cursor has moved."""
+    """The page of one id. It says that there is more only if its cursor has moved."""
 
     @property
     def id(self) -> GivenId:
