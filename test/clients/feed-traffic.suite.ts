@@ -47,8 +47,10 @@ describe('a feed in every language', function () {
       expect(outcomes.filter((outcome) => !outcome.endsWith(': ok'))).to.deep.equal([]);
     });
 
-  it('loses rows in the same traffic if it trusts settles', async () => {
-    const outcomes = await inEach((scene) => runRandomTraffic(scene, SEEDS.sync, { trustSettles: true }));
+  it('loses rows in the same traffic if it trusts settles (long)', async () => {
+    const faults = drainAndCrash();
+    const outcomes = await inEach((scene) => runRandomTraffic(scene, SEEDS.sync, { trustSettles: true, faults }));
+    await faults;
     expect(outcomes.filter((outcome) => !outcome.includes('a copy differs'))).to.deep.equal([]);
   });
 

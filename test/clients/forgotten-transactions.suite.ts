@@ -87,6 +87,7 @@ describe("an example without the mark and without the library's transaction (lon
     const stored = await running.messagesOf(user);
     expect(stored.size).to.equal(SENDER_COUNT * MESSAGES_EACH);
     for (const { messages } of devices) expect(messages, violation('a device missed a change')).to.deep.equal(stored);
-    console.log(`      ${running.log.includes('whose rows appear late') ? 'warned' : 'no warning'}`);
+    // The libraries notice the transactions of Django and Spring by themselves.
+    if (['Flask', 'FastAPI'].includes(service.name)) expect(running.log).to.include('whose rows appear late');
   }
 });
