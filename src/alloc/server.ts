@@ -11,6 +11,7 @@ import type { Cost } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { OpsServerStream } from '../rpc/codec/exchange.js';
 import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.js';
 import type { CallerEnd } from '../rpc/local-stream.js';
 import type { CallTarget } from '../rpc/misdirected.js';
@@ -194,6 +195,11 @@ export class AllocServer {
   /** Opens a Watch stream within the process if this AllocSvr is serving at `address`. */
   watchLocally(address: string): CallerEnd<WatchCountersRequest> | undefined {
     return address === this.address ? this.#service.watchLocally(this.#handlers) : undefined;
+  }
+
+  /** See AllocService.adoptExchange(). */
+  adoptExchange(stream: OpsServerStream, handlers: Handlers): boolean {
+    return this.#service.adoptExchange(stream, handlers);
   }
 
   /** Charges a call that arrived on another listener. See AllocService.charge(). */

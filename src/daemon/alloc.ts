@@ -118,6 +118,7 @@ export async function startBehindGateways(
   const local: Local = {
     tryServe: (operation, now, from) => server().local.tryServe(operation, now, from),
     explain: (target) => server().local.explain(target),
+    adoptExchange: (stream, handlers) => server().adoptExchange(stream, handlers),
     takeKey: (key, count, now) => server().local.takeKey(key, count, now),
   };
   const options = {

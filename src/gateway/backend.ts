@@ -13,8 +13,10 @@ import type { Reservations } from '../client/writing/writer.js';
 import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { SetMap } from '../model/sets.js';
+import type { OpsServerStream } from '../rpc/codec/exchange.js';
 import type { ExplainCounterResponse } from '../rpc/gen/seqsvr/v1/inspect.js';
 import { WATCHES_PER_GATEWAY_MAX } from '../rpc/limits.js';
+import type { Handlers } from '../rpc/server/service.js';
 import { CallSampler } from '../service/call-sampler.js';
 import type { Balancers } from './balancers.js';
 import { Budget, type BudgetHost } from './budget.js';
@@ -59,6 +61,8 @@ export interface Local {
     now?: Instant,
     from?: Pick<GatewayCall, 'caller'>,
   ): Results[Type] | undefined;
+  /** Takes over a stream if this AllocSvr owns every counter. Otherwise it returns false, and the port relays it. */
+  adoptExchange?(stream: OpsServerStream, handlers: Handlers): boolean;
   /** Says what holds a counter back. Throws a SeqError unless this AllocSvr serves it. */
   explain(target: Target): ExplainCounterResponse;
   /**

@@ -31,7 +31,7 @@ import { familyOf } from '../harness/processes/process-figures.js';
 import { run } from '../harness/processes/run.js';
 import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
-import { untilTrue } from '../harness/until.js';
+import { until, untilTrue } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { expectSeq } from '../harness/expect-seq.js';
 import { scaled } from '../harness/slowdown.js';
@@ -267,6 +267,27 @@ describe('seqsvr serve', function () {
     renameSync(hidden, tokenFile);
     expect(await create()).to.equal(0);
     await node.logged('processReady');
+  });
+
+  it("serves the frames of its main port on the AllocSvr's own path, and shows no other address", async () => {
+    await serve();
+    const client = await clientOf(at(0));
+    const frameCount = async () => {
+      const page = await (await fetch(`http://${at(admin)}/metrics`)).text();
+      return Number(/^seqsvr_alloc_frames_total (\d+)/m.exec(page)![1]);
+    };
+    await client.next(42);
+    const before = await frameCount();
+    for (let count = 0; count < 10; count++) await client.next(42);
+    expect(await frameCount()).to.equal(before + 10);
+    // A newer routing table must not reach the client with a reply.
+    await seqctl('lease', 'set', '--write-timeout', '20s', '--endpoints', at(store));
+    await until(
+      'the new timeout applies',
+      20_000,
+      async () => (await client.key('k').reserve()).lastsMs > 15_000 || undefined,
+    );
+    expect(client.owner(42)?.address).to.equal(at(0));
   });
 
   it('records an import and saves a snapshot at its main port, which itself serves no administration', async () => {

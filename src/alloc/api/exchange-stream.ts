@@ -12,8 +12,8 @@ import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js'
 import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
 import type { Handlers } from '../../rpc/server/service.js';
 import type { CallSampler } from '../../service/call-sampler.js';
+import type { RoutingUpdate } from '../../service/codec.js';
 import { type AllocNode } from '../node.js';
-import { routingUpdateFor } from '../routing-state.js';
 import type { Confirmed, WaitContext } from '../types.js';
 import type { FrameServer } from './frame.js';
 import type { Quota } from './limits.js';
@@ -76,6 +76,8 @@ interface ExchangeStreamOptions {
   readonly quota: Quota | undefined;
   /** Waits briefly for a table version. Returns `undefined` if no wait is needed or allowed. */
   readonly waitForTable: (version: Version, context: WaitContext) => Promise<void> | undefined;
+  /** Returns `undefined` if the caller needs no newer table. */
+  readonly routingUpdateFor: (known: Version) => RoutingUpdate | undefined;
   readonly onClosed: (exchange: ExchangeStream) => void;
 }
 
@@ -340,15 +342,12 @@ export class ExchangeStream {
 
   /** Sends the answers built so far, with a routing update if the caller's table is stale. */
   #sendReply(state: FrameState): void {
-    const { node, frames, stats, clock } = this.#options;
+    const { node, frames, stats, clock, routingUpdateFor } = this.#options;
     if (this.#isClosed) return;
     stats.answeredCount += frames.reply.answerCount;
     if (frames.reply.answerCount > 0) stats.replies.add(clock.nowMs() - state.startMs);
     const { id, opCount, routingVersion } = state;
-    const route = routingUpdateFor(
-      node.routing,
-      isNewer(this.#sentVersion, routingVersion) ? this.#sentVersion : routingVersion,
-    );
+    const route = routingUpdateFor(isNewer(this.#sentVersion, routingVersion) ? this.#sentVersion : routingVersion);
     if (route !== undefined && node.table !== undefined) this.#sentVersion = node.table.version;
     if (this.#stream.write(frames.reply.encode({ id, opCount, route }))) return;
     this.#isFull = true;

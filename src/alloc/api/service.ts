@@ -103,7 +103,7 @@ export class AllocService {
   readonly #unaryQueue: FairQueue;
   readonly #streams = new Set<ExchangeStream>();
   readonly #watchStreams = new Set<WatchStream>();
-  readonly #localStreams = new Set<WatchStream>();
+  readonly #localStreams = new Set<WatchStream | ExchangeStream>();
   readonly #watchers: Watchers;
   readonly #stats: ExchangeStats;
   #tableWaiterCount = 0;
@@ -205,6 +205,18 @@ export class AllocService {
     return stream;
   }
 
+  /**
+   * Serves an Exchange stream of this process's gateway like one of its own, but sends no routing table, which would
+   * lead the caller to a loopback port. Returns false, and leaves the stream alone, if another node may own a counter.
+   */
+  adoptExchange(stream: OpsServerStream, handlers: Handlers): boolean {
+    const { table, sets } = this.#node.routing;
+    const isAlone = table?.allocs.every(({ id }) => id === this.#node.id) === true && sets.sets.length <= 1;
+    if (this.#isClosed || !isAlone) return false;
+    this.#exchange(stream, handlers, { isAdopted: true });
+    return true;
+  }
+
   /** Ends every stream, so that clients retry on another AllocSvr. */
   closeStreams(): void {
     for (const stream of [...this.#streams, ...this.#watchStreams]) stream.refuse(closing());
@@ -279,7 +291,7 @@ export class AllocService {
     streams.add(watch);
   }
 
-  #exchange(stream: OpsServerStream, handlers: Handlers): void {
+  #exchange(stream: OpsServerStream, handlers: Handlers, { isAdopted = false } = {}): void {
     const quotaKey = quotaKeyOf(stream);
     const exchange = new ExchangeStream(stream, {
       node: this.#node,
@@ -295,9 +307,14 @@ export class AllocService {
       isStrict: this.#isStrict,
       quota: this.#quotaOf(quotaKey),
       waitForTable: (version, context) => this.#waitForTable(version, context),
-      onClosed: (closed) => this.#streams.delete(closed),
+      routingUpdateFor: (known) => (isAdopted ? undefined : routingUpdateFor(this.#node.routing, known)),
+      onClosed: (closed) => {
+        this.#streams.delete(closed);
+        this.#localStreams.delete(closed);
+      },
     });
     this.#streams.add(exchange);
+    if (isAdopted) this.#localStreams.add(exchange);
   }
 
   #serve(decoded: LocatedOperation, call: SeqCall): Result | Promise<Result> {

@@ -263,6 +263,7 @@ export class GrpcGateway implements Gateway {
 
   #exchange(stream: OpsServerStream): void {
     const backend = this.#requireOpen();
+    if (backend.local?.adoptExchange?.(stream, this.#handlers) === true) return;
     const [quotaKey, holder, caller] = [quotaKeyOf(stream), holderOfCall(stream), sourceOfCall(stream)];
     const admit = (operation: Operation<Target> | SeqError): Operation<Target> | SeqError => {
       try {
