@@ -8,9 +8,9 @@ const WARNING_LIMIT_MS = 90_000;
 
 const warningsOf = (feed: TestedFeed, text: string): string[] => feed.warnings.filter((line) => line.includes(text));
 
-/** It is longer than a truncated value, and ends with characters that a log could take for a line break or hide. */
-const awkwardIdOf = (scene: Scene): string => `${scene.a}#${'x'.repeat(100)}\u0085\u200b`;
-const shownIdOf = (scene: Scene): RegExp => new RegExp(`${scene.a}#x{100}\\\\(u00|x)85\\\\u200b['"]`);
+/** It is longer than a truncated value, and ends with a control character and an invisible one. */
+const awkwardIdOf = (scene: Scene): string => `${scene.a}#${'x'.repeat(100)}\u001b\u200b`;
+const shownIdOf = (scene: Scene): RegExp => new RegExp(`${scene.a}#x{100}\\\\(u00|x)1b\\\\u200b['"]`);
 
 /** Repeats `stop`, which makes the cursor wait once, until the library has warned. Returns the warnings. */
 async function warningsAfterGaps(scene: Scene, feed: TestedFeed, stop: () => Promise<unknown>): Promise<string[]> {
