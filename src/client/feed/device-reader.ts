@@ -42,7 +42,8 @@ export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly report: (error: unknown, id: Id) => void;
 }
 
-interface Device<Row, Id> {
+/** What one call reads, and from where. */
+export interface Device<Row, Id> {
   readonly id: Id;
   /** The id as JSON. */
   readonly key: string;

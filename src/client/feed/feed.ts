@@ -11,8 +11,9 @@ import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } 
 import { BatchPoll, type SyncManyResult } from './batch-poll.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
 import { CounterCheck } from './counter-check.js';
-import { DeviceReader, type FeedParts } from './device-reader.js';
+import { type Device, DeviceReader, type FeedParts } from './device-reader.js';
 import { Gaps } from './gaps.js';
+import { GroupedFollow, type OpenGroups } from './grouped-follow.js';
 import { Marks } from './marks.js';
 import {
   encodeId,
@@ -87,6 +88,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
   readonly #options: FeedOptions<Row, Id>;
   readonly #parts: FeedParts<Row, Id>;
   readonly #reads: CallbackQueue<QueuedRead<Id>, readonly Row[]>;
+  readonly #openGroups: OpenGroups<Row, Id> = new Map();
   readonly #closing = new Canceller();
   #warnedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -146,7 +148,10 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
   follow(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): AsyncIterableIterator<Page<Row>> {
     checkObject(options, 'options of follow', SIGNAL_KEYS);
     this.#checkCaller(options);
-    const reader = this.#readerOf(id, cursor, options);
+    const device = this.#deviceOf(id, cursor, options);
+    const reader = this.#options.shared
+      ? new GroupedFollow(this.#parts, device, this.#openGroups)
+      : new DeviceReader(this.#parts, device);
     let pending: Promise<Page<Row> | undefined> | undefined;
     const iterator: AsyncIterableIterator<Page<Row>> = {
       [Symbol.asyncIterator]: () => iterator,
@@ -178,7 +183,11 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
   }
 
-  #readerOf(id: Id, cursor: unknown, { signal }: SyncOptions): DeviceReader<Row, Id> {
+  #readerOf(id: Id, cursor: unknown, options: SyncOptions): DeviceReader<Row, Id> {
+    return new DeviceReader(this.#parts, this.#deviceOf(id, cursor, options));
+  }
+
+  #deviceOf(id: Id, cursor: unknown, { signal }: SyncOptions): Device<Row, Id> {
     const { counter, read, shared } = this.#options;
     const key = parse('id', () => encodeId(id));
     if (counter === undefined && typeof id !== 'string')
@@ -190,14 +199,14 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     parse('id', () => this.#core.writer.checkSpelling(target));
     const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
     const ownId = shared ? copyOf(id) : id;
-    return new DeviceReader(this.#parts, {
+    return {
       id: ownId,
       key,
       signal,
       target,
       position: parse('cursor', () => parsePosition(cursor ?? 0n)),
       read: (after, limit, ended) => this.#reads.run({ id: ownId, key, after, limit, context }, ended),
-    });
+    };
   }
 
   async #read(reads: readonly QueuedRead<Id>[]): Promise<readonly (readonly Row[])[]> {

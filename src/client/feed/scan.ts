@@ -36,6 +36,8 @@ export class Scan<Row> {
   readonly #seqs = new Set<bigint>();
   /** The first number that a further read has returned, but could not add. */
   #unsafeSeq: bigint | undefined;
+  /** Kept until the next result is added. */
+  #found: { readonly gap: Gap | undefined } | undefined;
 
   constructor(terms: ScanTerms<Row>) {
     this.terms = terms;
@@ -53,7 +55,8 @@ export class Scan<Row> {
 
   /** The recent numbers up to `safe` for which no row was returned, or `undefined` if there are none. */
   get gap(): Gap | undefined {
-    return gapIn(this.#seqs, this.terms);
+    this.#found ??= { gap: gapIn(this.#seqs, this.terms) };
+    return this.#found.gap;
   }
 
   /** How far the cursor may go, if the scan has come that far. */
@@ -68,6 +71,7 @@ export class Scan<Row> {
     const isFurtherRead = this.groups.length > 0;
     const seqs = this.#seqsOf(result);
     if (seqs.length === 0) return 'complete';
+    this.#found = undefined;
     for (const [at, seq] of seqs.entries()) {
       const [row, last] = [result[at] as Row, this.groups.at(-1)];
       if (seq <= after) throw invalid(`a read must return only rows above \`after\`, which is ${after}, got ${seq}`);

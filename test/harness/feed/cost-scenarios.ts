@@ -134,6 +134,24 @@ const SHARING: Scenarios = {
     expect([namesOf(await follows[2]!.page), table.reads.length, feed.reported]).to.deep.equal([['row'], 2, []]);
   },
 
+  async 'lets a busy device of a shared feed fall behind the others, and catch up with every row once'(scene) {
+    const { a, write, until, pause } = scene;
+    const feed = await scene.open({ shared: true });
+    const [quick, slow, gate] = [Copy.following(feed.follow(a, '0')), new Copy(), new Gate()];
+    void slow.follow(feed.follow(a, '0'), () => gate.opened);
+    await pause(QUIET_MS);
+    const commit = await scene.begin(a, 'first');
+    for (const name of ['second', 'third']) await write(a, name).then(() => until(() => quick.rows.has(name)));
+    expect(slow.arrivals).to.deep.equal(['second']);
+    gate.open();
+    await until(() => slow.rows.has('third'));
+    expect([quick.arrivals, slow.arrivals]).to.deep.equal(times(2, () => ['second', 'third']));
+    await commit();
+    const last = await write(a, 'fourth');
+    await until(() => quick.cursor === last && slow.cursor === last);
+    expect([quick.rows.size, slow.rows.size]).to.deep.equal([4, 4]);
+  },
+
   async 'fails every device of a shared read that fails, and no later one'({ a, table, open, write, pause }) {
     await write(a, 'row');
     table.onRead = () => pause(100).then(failDatabase);
