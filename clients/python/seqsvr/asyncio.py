@@ -14,6 +14,7 @@ import redis.asyncio
 from ._callbacks import check_callback
 from ._errors import LateCommitError, SeqError, UsageError, or_valkey
 from ._feed.batch_poll import BatchPoll, Cursors
+from ._feed.grouped_follow import Group, GroupedFollow
 from ._feed.paging import Page
 from ._feed.poll import Poll
 from ._feed.position import Cursor
@@ -338,6 +339,7 @@ class Feed:
 
     def __init__(self, table: Table) -> None:
         self._table = table
+        self._open_groups: dict[object, Group] = {}
 
     async def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Does `seqsvr.Feed.sync`, and also raises TIMEOUT if `read` runs too long."""
@@ -353,7 +355,7 @@ class Feed:
         It reads only when the next page is asked for, and outlasts outages of seqsvr and of the
         database. It ends with `break`, or with `aclose` of the follow or the client.
         """
-        return Follow(self._table, id, cursor)
+        return Follow(self._table, id, cursor, self._open_groups)
 
     def close(self) -> None:
         """Does `seqsvr.Feed.close`, for all event loops. The loop of each follow raises CLOSED."""
@@ -363,11 +365,12 @@ class Feed:
 class Follow:
     """The iterator of `Feed.follow`. Unlike a generator, it survives a cancelled `anext`."""
 
-    def __init__(self, table: Table, id: Id, cursor: Cursor) -> None:
+    def __init__(self, table: Table, id: Id, cursor: Cursor, groups: dict[object, Group]) -> None:
         self._lock = asyncio.Lock()
         self._device: Push | SeqError
         try:
-            self._device = device = Push(table, id, cursor, copy_context())
+            terms = table, id, cursor, copy_context()
+            self._device = device = GroupedFollow(*terms, groups) if table.shared else Push(*terms)
             _call_when_dropped(self, device.end)
         except SeqError as error:
             self._device = error  # The loop raises it, as that of a Reader does.

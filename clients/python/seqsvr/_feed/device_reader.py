@@ -104,6 +104,10 @@ class DeviceReader:
         return self._counter, self._start
 
     @property
+    def is_shared(self) -> bool:
+        return self._read_mode is ReadMode.SHARED
+
+    @property
     def is_idle(self) -> bool:
         """No row is above a cursor at which the counter stands."""
         return self._latest == self._start
