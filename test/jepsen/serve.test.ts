@@ -281,7 +281,7 @@ describe('seqsvr serve', function () {
     for (let count = 0; count < 10; count++) await client.next(42);
     expect(await frameCount()).to.equal(before + 10);
     // A newer routing table must not reach the client with a reply.
-    await seqctl('lease', 'set', '--write-timeout', '20s', '--endpoints', at(store));
+    await seqctl('lease', 'set', '--write-timeout', '20s', '--yes', '--endpoints', at(store));
     await until(
       'the new timeout applies',
       20_000,
