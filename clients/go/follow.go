@@ -96,7 +96,7 @@ func (c *Client) follow(
 		}
 		if err != nil {
 			if sleep(ctx, rereadAfter) {
-				warn("a read of "+counter.name+" failed, and is repeated", err)
+				warn(fmt.Sprintf("a read of %+q failed, and is repeated", counter.name), err)
 			}
 			continue
 		}
@@ -415,7 +415,7 @@ func (f *follower) receive(name, text string) {
 	case channel == nil:
 		return
 	case code == "UNAVAILABLE":
-		f.warnOfChannel(name+" waits for its owner", text)
+		f.warnOfChannel(fmt.Sprintf("%+q waits for its owner", name), text)
 		return
 	case code == "RESOURCE_EXHAUSTED":
 		f.stopWaiting(channel)

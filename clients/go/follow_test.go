@@ -172,6 +172,18 @@ func TestFollowLogsABurstOfChannelErrorsOnce(t *testing.T) {
 	equal(t, strings.Count(log.String(), "waits for its owner"), 1)
 }
 
+func TestFollowLogsAKeyWithALineBreakOnOneLine(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewJSONHandler(&log, nil)))
+	test(t, func(t *testing.T, g *gateway) {
+		g.stable = 3
+		fail := func(seqsvr.Range) error { return fmt.Errorf("failed") }
+		g.client.Follow(within(t, time.Second), seqsvr.Key("a\nb"), 0, fail)
+	})
+	equal(t, strings.Contains(log.String(), `a read of \"a\\nb\" failed`), true)
+}
+
 func TestFollowReportsARefusedCursorCheck(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.STABLE", wrongToken)

@@ -103,7 +103,7 @@ func (c *Client) writeInScope(
 		err = ErrExpired
 	}
 	if !chain[0].add(&scopedWrite{reservation: reservation, isStored: err == nil, isRolledBack: isNewRollback(err)}) {
-		warn("a write to "+counters[0].name+" is not settled, so its readers wait for the write timeout",
+		warn(fmt.Sprintf("a write to %+q is not settled, so its readers wait for the write timeout", counters[0].name),
 			"its scope has ended; give background work its own Scope, or an Independent context")
 	}
 	if err != nil {

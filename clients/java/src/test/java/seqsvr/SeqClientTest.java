@@ -361,7 +361,7 @@ class SeqClientTest extends ClientFixture {
       counts.add(warnings.size());
     }
     assertEquals(List.of(1, 1, 2), counts);
-    assertTrue(warnings.get(0).startsWith("a record of key 'b' was late, so it is stored again"));
+    assertTrue(warnings.get(0).startsWith("a record of key \"b\" was late, so it is stored again"));
   }
 
   @Test

@@ -32,7 +32,8 @@ class VisibilityTest extends ClientFixture {
                       checked.write(B, stored::add);
                     }))) {
       String message = assertThrows(IllegalArgumentException.class, call).getMessage();
-      assertTrue(message.matches("number \\d of key b .*outside client.transaction.*"), message);
+      assertTrue(
+          message.matches("number \\d of key \"b\" .*outside client.transaction.*"), message);
     }
     assertEnded(0, 0);
   }
