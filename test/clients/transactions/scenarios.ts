@@ -105,7 +105,8 @@ const SLOWNESS: Scenarios = {
 
   async 'waits for a store that hangs only until its number expires'({ tx, a }) {
     const write = await tx.startStore(a);
-    await tx.play('ok', 'rollback');
+    tx.call.reply('ok');
+    await tx.call.expect('rollback', undefined, 2 * WRITE_TIMEOUT_MS);
     await play(write, 'ok', 'error expired retryable');
     await tx.play('ok', 'error expired retryable');
   },

@@ -1,6 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { systemClock } from '../../../src/base/clock.js';
@@ -59,7 +59,7 @@ export class TlsCluster {
       gateways: 1,
     });
     const made = new TlsCluster(cluster);
-    const cert = (...args: string[]) => run([process.execPath, join(projectRoot, 'bin', 'seqctl'), 'cert', ...args]);
+    const cert = (...args: string[]) => seqctl('cert', ...args);
     const issue = async (root: string, role: string, name: string) => {
       const [out, ca] = [cluster.path(root), cluster.path(`${root}/ca.crt`)];
       await cert(
@@ -99,7 +99,8 @@ export class TlsCluster {
   }
 
   async start(): Promise<void> {
-    await Promise.all(['store-1', 'alloc-1', 'gateway-1'].map((name) => this.cluster.start(name)));
+    const started = ['store-1', 'alloc-1', 'gateway-1'].map((name) => this.cluster.start(name));
+    await Promise.all([...started, this.#create()]);
     const endpoints = [this.cluster.addressOf('gateway-1')];
     await using client = SeqClient.lazy({
       endpoints,
@@ -107,6 +108,16 @@ export class TlsCluster {
       token: this.token,
     });
     await client.key('started').next({ timeoutMs: START_LIMIT_MS });
+  }
+
+  /** The test cluster cannot do this itself, because it has no certificate from these roots. */
+  async #create(): Promise<void> {
+    const file = (name: string): string => this.cluster.path(`callers/${name}`);
+    const ca = ['--ca-cert', this.caFile, '--ca-key', file('ca.key'), '--out', file('')];
+    if (!existsSync(file('founder.crt')))
+      await seqctl('cert', 'create-client', '--role', 'admin', '--name', 'founder', ...ca);
+    const credentials = ['--ca', this.caFile, '--cert', file('founder.crt'), '--key', file('founder.key')];
+    await seqctl('cluster', 'create', '--yes', '--endpoints', this.cluster.addressOf('store-1'), ...credentials);
   }
 
   urlOf(node: string, token = this.token): string {
@@ -142,4 +153,8 @@ export async function untilReady(address: string): Promise<void> {
     );
     return String(reply).startsWith('+PONG') || undefined;
   });
+}
+
+function seqctl(...args: string[]): Promise<string> {
+  return run([process.execPath, join(projectRoot, 'bin', 'seqctl'), ...args]);
 }
