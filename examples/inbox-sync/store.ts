@@ -111,7 +111,12 @@ export async function openPostgres(connectionString: string, { hasMark = false }
     put: (draft, to) => inTransaction(pool, (db) => apply(db, draft, to)),
     async read(uid, { after, limit }) {
       const { rows } = await inTransaction(pool, (db) => db.query<Row>(SELECT, [uid, after, limit]));
-      return rows.map((row) => ({ ...row, seq: BigInt(row.seq), place: BigInt(row.place), version: Number(row.version) }));
+      return rows.map((row) => ({
+        ...row,
+        seq: BigInt(row.seq),
+        place: BigInt(row.place),
+        version: Number(row.version),
+      }));
     },
     close: () => pool.end(),
   };
