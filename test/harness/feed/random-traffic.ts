@@ -49,14 +49,14 @@ export async function runRandomTraffic(
   table.onRaise = disturb;
   table.onRead = (rows) => disturb().then(() => (isCut ? cut(rows, random) : rows));
 
-  let isDisturbed = faults !== undefined;
-  const calm = faults?.finally(() => (isDisturbed = false));
+  const cluster = { isDisturbed: faults !== undefined };
+  const calm = faults?.finally(() => (cluster.isDisturbed = false));
   const passing = faults === undefined ? ['database'] : ['database', 'UNAVAILABLE', 'TIMEOUT'];
   const tolerate = (error: Error): undefined => void expect(error.message, String(error.cause)).to.be.oneOf(passing);
 
   async function writeAll(): Promise<void> {
-    for (let count = 0; count < WRITES_EACH || isDisturbed; count++) {
-      if (isDisturbed) await pause(random.below(PACE_MAX_MS));
+    for (let count = 0; count < WRITES_EACH || cluster.isDisturbed; count++) {
+      if (cluster.isDisturbed) await pause(random.below(PACE_MAX_MS));
       const [id, startMs] = [random.pick(ids), scene.nowMs()];
       const { seq, settle, cancel } = await scene.reserve(id);
       if (random.chance(0.15)) {
