@@ -4,6 +4,7 @@
 
 -- A routine keeps the mode in which it was created. The templates below are strings in double quotes.
 -- Functions return a binary collation, because MariaDB mixes no other with that of a driver's connection.
+-- No argument of a CALL has a subquery, because two of them crash the parser of MariaDB 11.4.5.
 SET @seqsvr_mark_mode = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES';
 
 CREATE TABLE IF NOT EXISTS seqsvr_mark_tables (feed varchar(40), name varchar(64), PRIMARY KEY (feed, name))
@@ -144,6 +145,7 @@ CREATE PROCEDURE seqsvr_mark_move(
 ) SQL SECURITY INVOKER
 BEGIN
   DECLARE literal text CHARSET utf8mb4;
+  DECLARE is_outdated bool;
   DECLARE is_in_copy bool DEFAULT step IN ('receive', 'arrive');
   DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
   DECLARE form text CHARSET utf8mb4 DEFAULT CASE step
@@ -174,12 +176,13 @@ BEGIN
     -- New writers of the counter queue for this many seconds.
     SET innodb_lock_wait_timeout = 5;
     CALL _seqsvr_mark_literal(feed_name, id, literal);
-    CALL _seqsvr_mark_require(NOT EXISTS (
+    SET is_outdated = EXISTS (
         SELECT 1 FROM seqsvr_mark_tables JOIN information_schema.tables ON _seqsvr_mark_is_same_table(name, table_name)
         WHERE feed = feed_name AND table_schema = DATABASE() AND (counter_column IS NULL OR NOT EXISTS (
           SELECT 1 FROM information_schema.triggers
           WHERE trigger_schema = DATABASE() AND _seqsvr_mark_is_same_table(name, event_object_table)
-            AND LOCATE(CONCAT(' seqsvr_mark_writers_', feed_name, ' '), action_statement)))),
+            AND LOCATE(CONCAT(' seqsvr_mark_writers_', feed_name, ' '), action_statement))));
+    CALL _seqsvr_mark_require(NOT is_outdated,
       CONCAT('feed ', feed_name, ' has an older trigger: repeat protect for each of its tables'));
     CALL _seqsvr_mark_step(feed_name, literal, step, ticket);
     IF NOT is_in_copy THEN COMMIT; END IF;
@@ -310,9 +313,9 @@ CREATE PROCEDURE _seqsvr_mark_literal(feed_name text CHARSET utf8mb4, id blob, O
 BEGIN
   DECLARE counter_type text CHARSET utf8mb4;
   DECLARE counter_column text CHARSET utf8mb4 DEFAULT 'counter';
+  DECLARE is_known bool DEFAULT EXISTS (SELECT 1 FROM seqsvr_mark_tables WHERE feed = feed_name);
   CALL _seqsvr_mark_require_feed(feed_name);
-  CALL _seqsvr_mark_require(EXISTS (SELECT 1 FROM seqsvr_mark_tables WHERE feed = feed_name),
-    CONCAT('feed ', feed_name, ' does not exist in this database'));
+  CALL _seqsvr_mark_require(is_known, CONCAT('feed ', feed_name, ' does not exist in this database'));
   CALL _seqsvr_mark_require(id IS NOT NULL, 'the id must not be NULL');
   CALL _seqsvr_mark_column(CONCAT('seqsvr_marks_', feed_name), counter_column, counter_type);
   IF counter_type <> 'decimal(20)' THEN
@@ -598,7 +601,7 @@ CREATE PROCEDURE _seqsvr_mark_unprotect(feed_name text CHARSET utf8mb4, target t
   SQL SECURITY INVOKER
 BEGIN
   DECLARE drops text CHARSET utf8mb4;
-  DECLARE has_other_tables bool;
+  DECLARE has_other_tables, is_known bool;
   SET target = _seqsvr_mark_table(target);
   CALL _seqsvr_mark_require_feed(feed_name);
   CALL _seqsvr_mark_require_name(target);
@@ -614,11 +617,11 @@ BEGIN
         WHERE trigger_schema = DATABASE() AND _seqsvr_mark_is_of_feed(feed_name, trigger_name, action_statement)
     ) AS found_triggers;
   -- protect forgets a table that no longer exists.
-  CALL _seqsvr_mark_require(
+  SET is_known =
     drops IS NOT NULL OR EXISTS (SELECT 1 FROM seqsvr_mark_tables WHERE feed = feed_name AND name = target)
       OR (has_other_tables AND NOT EXISTS (
-        SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = target)),
-    CONCAT('feed ', feed_name, ' has no table ', target));
+        SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = target));
+  CALL _seqsvr_mark_require(is_known, CONCAT('feed ', feed_name, ' has no table ', target));
   SET has_other_tables = has_other_tables OR EXISTS (
     SELECT 1 FROM seqsvr_mark_tables JOIN information_schema.tables ON _seqsvr_mark_is_same_table(name, table_name)
       WHERE feed = feed_name AND name <> target AND table_schema = DATABASE());
@@ -993,10 +996,11 @@ IF is_met IS NOT TRUE THEN
 END IF//
 
 -- MySQL has no ADD IF NOT EXISTS. The column is invisible, because older files insert without a list.
-CALL _seqsvr_mark_execute(IF(
+SET @seqsvr_mark_statement = IF(
   EXISTS (SELECT 1 FROM information_schema.columns
     WHERE table_schema = DATABASE() AND table_name = 'seqsvr_mark_tables' AND column_name = 'counter_column'),
-  'DO 0', 'ALTER TABLE seqsvr_mark_tables ADD counter_column varchar(130) INVISIBLE'))//
+  'DO 0', 'ALTER TABLE seqsvr_mark_tables ADD counter_column varchar(130) INVISIBLE')//
+CALL _seqsvr_mark_execute(@seqsvr_mark_statement)//
 
 DELIMITER ;
 SET sql_mode = @seqsvr_mark_mode;

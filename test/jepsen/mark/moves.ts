@@ -168,10 +168,12 @@ export function describeMoves(product: Product, current: () => Database): void {
   async function expectClosed({ admin }: Database): Promise<void> {
     const rows = (table: string) => `(SELECT id, seq FROM ${table} WHERE inbox = ? AND seq > 500 ORDER BY seq LIMIT 9)`;
     const union = TABLES.map(rows).join(' UNION ALL ');
-    const sql = isPostgres
-      ? `SELECT * FROM (${union}) AS changes WHERE ${serves} ORDER BY seq`
-      : `${union} UNION ALL SELECT NULL, NULL FROM DUAL WHERE NOT ${serves} ORDER BY seq`;
-    const read = (id: string) => outcomeOf(admin.query(sql, id, id, id));
+    const read = (id: string) =>
+      outcomeOf(
+        isPostgres
+          ? admin.query(`SELECT * FROM (${union}) AS changes WHERE ${serves} ORDER BY seq`, id, id, id)
+          : admin.transaction((db) => db.query(union, id, id).then(() => db.query(`SELECT ${serves}`, id))),
+      );
     expect([await read('ada'), await read('bob')]).to.deep.equal([MOVED, 'ok']);
     for (const upTo of [50, 200]) {
       expect(await outcomeOf(insert(admin, upTo))).to.equal(MOVED);
