@@ -122,10 +122,10 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     const device = await openWorkspace('large', { commentCount: 99_998 });
     await openWorkspace('bystander', { commentCount: 0 });
     for (const [from, to] of Object.entries(OTHER_HOME)) {
-      let isMoving = true;
+      const moved = new AbortController();
       const longestWaitMs = async (workspace: string): Promise<number> => {
         let longestMs = 0;
-        for (; isMoving; await pause(20)) {
+        for (; !moved.signal.aborted; await pause(20)) {
           const startMs = performance.now();
           await eventually('a write succeeds', () => recipes.renameIssue(workspace, 'i0', `${startMs}`));
           longestMs = Math.max(longestMs, performance.now() - startMs);
@@ -133,7 +133,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
         return Math.round(longestMs);
       };
       const waits = Promise.all(['large', 'bystander'].map(longestWaitMs));
-      await recipes.move('large', from, to).finally(() => (isMoving = false));
+      await recipes.move('large', from, to).finally(() => moved.abort());
       const [ownMs, otherMs] = await waits;
       console.log(`      to ${to}: the workspace's writes stopped for ${ownMs} ms, and another's for ${otherMs} ms`);
       expect(otherMs).to.be.below(ownMs!);

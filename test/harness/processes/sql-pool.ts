@@ -58,7 +58,7 @@ export class SqlPool implements Sql {
     const connection = await this.#driver.connect();
     try {
       await connection.query('BEGIN');
-      await work({ product: this.product, query: connection.query });
+      await work({ product: this.product, query: (sql, ...values) => connection.query(sql, ...values) });
       await connection.query(lastSql === undefined ? 'COMMIT' : `${lastSql}; COMMIT`);
     } catch (error) {
       await connection.query('ROLLBACK');

@@ -2,10 +2,9 @@ import { expect } from 'chai';
 import { type Database, insert, markBlock, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
 import type { Product, SqlPool } from '../../harness/processes/sql-pool.js';
 
-const UNUSUAL_NAMES = [
-  ...['loop', 'new', 'state', 'a b', "o'brien", 'a"b', 'a`b', 'a,b', '100%s', 'a?', 'a;b', '--', '/*', '//', '$$', 'é'],
-  ...['{seq}', '{table}', 'a\\', 'a//\nb', '$body$', '(seqsvr_marks_shops)'],
-];
+const UNUSUAL_NAMES = 'loop|new|state|a b|o\'brien|a"b|a`b|a,b|100%s|a?|a;b|--|/*|//|$$|é'.split('|');
+const REFUSED_BY_POSTGRES = ['$body$'];
+const REFUSED_BY_INNODB = ['{seq}', '{table}', 'a\\', 'a//\nb', '(seqsvr_marks_shops)'];
 
 /** Tests that the mark covers or refuses each way in which a device could miss a change. */
 export function describeCoverage(product: Product, current: () => Database): void {
@@ -96,7 +95,7 @@ export function describeCoverage(product: Product, current: () => Database): voi
       const mark = isPostgres ? '"' : '`';
       const quote = (name: string) => `${mark}${name.replaceAll(mark, mark + mark)}${mark}`;
       const refused: string[] = [];
-      for (const [at, name] of UNUSUAL_NAMES.entries()) {
+      for (const [at, name] of [...UNUSUAL_NAMES, ...REFUSED_BY_POSTGRES, ...REFUSED_BY_INNODB].entries()) {
         const [feed, table, counter, seq] = [`odd_${at}`, quote(name), quote(name), quote(`${name}2`)];
         await admin.query(`CREATE TABLE ${table} (${counter} varchar(9), ${seq} int, ${quote(`${name}3`)} int)`);
         const output = await database.protect({ feed, table, counter, seq }).catch(String);
@@ -111,7 +110,7 @@ export function describeCoverage(product: Product, current: () => Database): voi
         await admin.query(`CALL seqsvr_mark${isPostgres ? '.' : '_'}purge(?, ?, 'ada', 'TRUE')`, feed, table);
         expect(await admin.query(`SELECT * FROM ${table}`), name).to.deep.equal([]);
       }
-      expect(refused).to.deep.equal(isPostgres ? ['$body$'] : UNUSUAL_NAMES.slice(-6).filter((it) => it !== '$body$'));
+      expect(refused).to.deep.equal(isPostgres ? REFUSED_BY_POSTGRES : REFUSED_BY_INNODB);
     });
   }
 

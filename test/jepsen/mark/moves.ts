@@ -213,6 +213,6 @@ async function copy(from: Database, to: Sql, tables = TABLES): Promise<void> {
 
 async function idsIn({ admin }: Database): Promise<string> {
   const rows = await admin.query('SELECT inbox, id FROM messages');
-  const ids = rows.map(({ inbox, id }) => `${inbox} ${id}`);
+  const ids = rows.map(({ inbox, id }) => [inbox, id].join(' '));
   return ids.sort().join(', ');
 }

@@ -15,11 +15,13 @@ export interface Reply {
 
 process.on('disconnect', () => process.exit());
 const loading = import(process.argv[2]!);
-process.on('message', async ({ id, name, args }: Request) => {
+process.on('message', (request: Request) => void answer(request));
+
+async function answer({ id, name, args }: Request): Promise<void> {
   const recipes = await loading;
   const reply: Reply = await recipes[name](...args).then(
     (result: unknown) => ({ id, result }),
     ({ message, code }: Error & { code?: unknown }) => ({ id, failure: { message, code } }),
   );
   process.send!(reply);
-});
+}

@@ -1,4 +1,4 @@
-"""Prints the tables that Alembic's autogenerate would drop, without and with the manual's filter."""
+"""Prints the tables that Alembic would drop, without and with the filter of the manual."""
 
 import os
 

@@ -93,7 +93,8 @@ class InboxController {
       @RequestHeader(name = "Last-Event-ID", defaultValue = "") String lastEventId) {
     // EventSource reconnects to its first URL, so the header is newer.
     String cursor = lastEventId.isEmpty() ? after : lastEventId;
-    return new EventStream(page -> checked(user, page)).follow(feed, inboxes.authorize(user), cursor);
+    return new EventStream(page -> checked(user, page))
+        .follow(feed, inboxes.authorize(user), cursor);
   }
 
   /** Spring sends this event BEFORE it waits for running requests, and closes the beans after. */
