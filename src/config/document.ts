@@ -1,4 +1,5 @@
 import {
+  CST,
   type Document,
   type ErrorCode,
   isAlias,
@@ -6,6 +7,7 @@ import {
   isNode,
   isScalar,
   isSeq,
+  Lexer,
   LineCounter,
   type Node,
   parseDocument,
@@ -51,12 +53,15 @@ const HINTS: Partial<Readonly<Record<ErrorCode, string>>> = {
   TAB_AS_INDENT: 'indent with spaces',
 };
 /** Matches an unquoted `[::1]:7091` at the start of a value, which YAML would read as a list. */
-const BARE_IPV6 = /(?<=[:,[{-][ \t]*)\[[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*\]:\d{1,5}(?=[\s,\]}]|$)/g;
+const BARE_IPV6 = /(?=\[)(?<=[:,[{-][ \t]*)\[[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*\]:\d{1,5}(?=[\s,\]}]|$)/g;
 
 /** The maximum number of syntax errors to report. A file with more is probably not a config file. */
 const SYNTAX_ERRORS_MAX = 10;
 /** The most characters of a config file, not counting comment lines. The parser needs up to 2 KB of memory for each. */
 export const SETTINGS_CHARS_MAX = 32_768;
+const LINES_MAX = 10_000;
+/** Resolving an alias searches the whole document. */
+const ALIASES_MAX = 100;
 
 /** A parsed config file that knows the line of each key. */
 export class ConfigDocument {
@@ -68,15 +73,11 @@ export class ConfigDocument {
 
   constructor(text: string, file: string) {
     this.#file = file;
-    const isTooLong = text.replaceAll(/^[ \t]*#.*\r?\n?/gm, '').length > SETTINGS_CHARS_MAX;
-    if (isTooLong)
-      this.#problems.push({
-        file,
-        line: undefined,
-        key: '',
-        rule: `has more than ${SETTINGS_CHARS_MAX} characters of settings: is it a config file?`,
-      });
-    const source = isTooLong ? '' : this.#quoteAddresses(normalizeSpaces(text));
+    const tooLarge = sizeProblemOf(text);
+    if (tooLarge !== undefined)
+      this.#problems.push({ file, line: undefined, key: '', rule: `${tooLarge}: is it a config file?` });
+    // The text of comment lines does not count towards the size, so nothing may spend time on it.
+    const source = tooLarge ? '' : this.#quoteAddresses(normalizeSpaces(text.replaceAll(/^[ \t]*#.*/gm, '#')));
     // logLevel 'error' stops the parser from printing warnings itself; they are reported below.
     this.#document = parseDocument(source, { lineCounter: this.#lines, logLevel: 'error' });
     this.#replaceUnresolvedAliases();
@@ -91,7 +92,7 @@ export class ConfigDocument {
       const hint = HINTS[code];
       this.#problems.push(this.#syntaxProblem(linePos?.[0].line, hint === undefined ? summary : `${summary}; ${hint}`));
     }
-    this.#isReadable = !isTooLong && yamlErrors.every(({ code }) => RECOVERABLE_ERRORS.has(code));
+    this.#isReadable = !tooLarge && yamlErrors.every(({ code }) => RECOVERABLE_ERRORS.has(code));
   }
 
   /** Returns the file's content and its syntax errors. `raw` is absent if the errors make the content unreadable. */
@@ -181,6 +182,15 @@ export class ConfigDocument {
     const offset = isNode(node) ? node.range?.[0] : undefined;
     return offset === undefined ? undefined : this.#lines.linePos(offset).line;
   }
+}
+
+/** Returns the limit that a file exceeds, if any. */
+function sizeProblemOf(text: string): string | undefined {
+  const settings = text.replaceAll(/^[ \t]*#.*\r?\n?/gm, '');
+  if (settings.length > SETTINGS_CHARS_MAX) return `has more than ${SETTINGS_CHARS_MAX} characters of settings`;
+  if (text.split('\n', LINES_MAX + 1).length > LINES_MAX) return `has more than ${LINES_MAX} lines`;
+  const aliases = [...new Lexer().lex(settings)].filter((token) => CST.tokenType(token) === 'alias');
+  return aliases.length > ALIASES_MAX ? `has more than ${ALIASES_MAX} aliases` : undefined;
 }
 
 /**

@@ -24,6 +24,8 @@ const FILES: Files = {
 /** The worst that the YAML parser is given: it keeps an object for every comment and every error. */
 const YAML_FILES: Files = {
   'half a million comments': (path) => writeFileSync(path, `${'#\n'.repeat(500_000)}]\n`),
+  'a million brackets after the key of contexts': (path) => writeFileSync(path, `contexts: ${'['.repeat(1_000_000)}`),
+  '32,000 opening brackets': (path) => writeFileSync(path, `contexts: ${'['.repeat(32_000)}`),
   '32,000 brackets': (path) => writeFileSync(path, `${']'.repeat(32_000)}\n`),
   '16,000 brackets': (path) => writeFileSync(path, `${']'.repeat(16_000)}\n`),
 };

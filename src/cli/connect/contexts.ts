@@ -2,7 +2,7 @@ import { mkdirSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, isAbsolute, join } from 'node:path';
 import { replaceFileSync } from '../../base/durable-file.js';
-import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
+import { hasCode, invalid, messageOf, SeqError, show } from '../../base/errors.js';
 import { decodeText, readSmallFile } from '../../base/text-file.js';
 import { parseName } from '../../model/ids.js';
 import { loadYaml } from '../print/output.js';
@@ -21,10 +21,8 @@ interface Contexts {
   readonly contexts: Readonly<Record<string, Context>>;
 }
 
-/** Contexts are small, so a larger file must be something else. */
-const FILE_BYTES_MAX = 1_048_576;
-/** The limit for text without a `contexts` key. The parser needs up to 2 KB of memory for each wrong character. */
-const OTHER_BYTES_MAX = 16_384;
+/** Room for about 100 contexts with TLS. The parser needs up to 2 KB of memory for each wrong character. */
+const FILE_CHARS_MAX = 32_768;
 
 /** Returns `$XDG_CONFIG_HOME/seqsvr/config.yaml`, or '' for a user without a home, such as a service account. */
 export function contextFile(environment: NodeJS.ProcessEnv = process.env): string {
@@ -74,19 +72,10 @@ function isInaccessible(path: string): boolean {
 
 /** Throws INVALID_ARGUMENT with the file, the key and the rule. */
 export function parseContexts(text: string, path: string): Contexts {
-  if (text.length > FILE_BYTES_MAX)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${path}: contexts must take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`,
-    );
-  if (text.length > OTHER_BYTES_MAX && !/\bcontexts["']? *:/.test(text))
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${path} has ${text.length} characters and no key 'contexts': is it the right file?`,
-    );
+  checkLength(text, path);
   let document: unknown;
   try {
-    document = loadYaml().parse(text, { maxAliasCount: 0 }) ?? {};
+    document = loadYaml().parse(text, { maxAliasCount: 0, logLevel: 'error' }) ?? {};
   } catch (error) {
     throw new SeqError('INVALID_ARGUMENT', `${path} is not YAML: ${messageOf(error)}`, { cause: error });
   }
@@ -103,6 +92,11 @@ export function parseContexts(text: string, path: string): Contexts {
   const name = textOf(current, `${path}: current`);
   if (!Object.hasOwn(found, name)) throw unknownContext(name, found, `${path}: current`);
   return { current: name, contexts: found };
+}
+
+function checkLength({ length }: string, path: string): void {
+  if (length > FILE_CHARS_MAX)
+    throw invalid(`${path}: contexts must take at most ${FILE_CHARS_MAX} characters, got ${length}`);
 }
 
 /** Validates by hand, because every command reads contexts and a schema library would dominate the startup time. */
@@ -135,6 +129,7 @@ export function writeContexts(path: string, { current, contexts }: Contexts): vo
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
     const text = loadYaml().stringify(current === undefined ? { contexts } : { current, contexts });
+    checkLength(text, path);
     replaceFileSync(path, text, { isDurable: true, mode: 0o600, temporary: `${path}.${process.pid}.tmp` });
   } catch (error) {
     throw new SeqError('INVALID_ARGUMENT', `the contexts cannot be written to '${path}': ${messageOf(error)}`, {

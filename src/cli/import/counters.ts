@@ -1,9 +1,14 @@
+import { getHeapStatistics } from 'node:v8';
 import { invalid, SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX, UID_MAX } from '../../model/ids.js';
 import { type CounterName, parseDecodedKey } from '../connect/connection.js';
 
 /** The initial capacity in counters. It doubles when it is reached. */
 const CAPACITY_MIN = 1_024;
+/** Beyond this, the arrays would take over 8 GB. */
+const COUNTERS_MAX = 100_000_000;
+/** The memory of a key apart from its characters, which take up to two bytes each. */
+const KEY_OVERHEAD_BYTES = 48;
 
 /** SQL NULL as database clients print it. */
 const NULL = /^(?:\\N|null)$/i;
@@ -37,6 +42,13 @@ export class SourceCounters {
   #buckets = new Uint32Array(2 * CAPACITY_MIN);
   #size = 0;
   #highest = 0n;
+  #keyBytes = 0;
+  readonly #keyBytesMax: number;
+
+  /** Keys live on the heap. By default they may take half of it, because Node aborts if it is full. */
+  constructor(keyBytesMax = getHeapStatistics().heap_size_limit / 2) {
+    this.#keyBytesMax = keyBytesMax;
+  }
 
   get size(): number {
     return this.#size;
@@ -47,10 +59,12 @@ export class SourceCounters {
     return this.#highest;
   }
 
+  /** Throws INVALID_ARGUMENT if a new counter does not fit. */
   add({ uid, key, seq, row }: SourceCounter): void {
     const bucket = this.#bucketOf(key === undefined ? uid : key);
     const position = this.#buckets[bucket] ?? 0;
     if (position === 0) {
+      this.#requireRoomFor(key);
       this.#buckets[bucket] = this.#size + 1;
       if (key === undefined) this.#uids[this.#size] = uid;
       else this.#keys[this.#size] = key;
@@ -65,6 +79,13 @@ export class SourceCounters {
       const [name, seq, row] = [this.#nameAt(at), this.#seqs[at] ?? 0n, this.#rows[at] ?? 0];
       yield typeof name === 'string' ? { key: name, seq, row } : { uid: name, seq, row };
     }
+  }
+
+  #requireRoomFor(key: string | undefined): void {
+    if (key !== undefined) this.#keyBytes += KEY_OVERHEAD_BYTES + 2 * key.length;
+    if (this.#size < COUNTERS_MAX && this.#keyBytes <= this.#keyBytesMax) return;
+    const moreHeap = this.#size < COUNTERS_MAX ? ', or raise --max-old-space-size in NODE_OPTIONS' : '';
+    throw invalid(`the source has more than the ${this.#size} counters that fit into one import: split it${moreHeap}`);
   }
 
   #nameAt(at: number): bigint | string {

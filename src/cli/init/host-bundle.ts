@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { join, sep } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { unpackTar } from 'modern-tar';
 import { messageOf, SeqError } from '../../base/errors.js';
+import { readSmallFile } from '../../base/text-file.js';
 import type { TlsFiles } from '../../config/tls.js';
 import { splitAddress } from '../../model/address.js';
 
@@ -11,6 +11,7 @@ import { splitAddress } from '../../model/address.js';
 const SYSTEMD = 'deploy/systemd/';
 /** A release unpacks to a tenth of this. */
 const UNPACKED_BYTES_MAX = 512 * 2 ** 20;
+const ARCHIVE_BYTES_MAX = 128 * 2 ** 20;
 
 /** A file to be written. Its path is relative to a directory that the context names. */
 export interface NewFile {
@@ -113,7 +114,7 @@ async function readRelease(
   let archive: Uint8Array;
   let entries: Awaited<ReturnType<typeof unpackTar>>;
   try {
-    archive = readFileSync(file);
+    archive = readSmallFile(file, ARCHIVE_BYTES_MAX);
     const filter = ({ name }: { readonly name: string }): boolean => name === 'SHA256SUMS' || name.startsWith(SYSTEMD);
     entries = await unpackTar(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }), { strip: 1, filter });
   } catch (cause) {

@@ -30,7 +30,7 @@ const FORMAT_OF_LEVEL_0 = 1;
 const SNAPSHOT_FORMAT = 2;
 const START_BYTES = 16;
 /** A generous bound, far above the size of any real header. */
-const HEADER_BYTES_MAX = 65_536;
+export const HEADER_BYTES_MAX = 65_536;
 const FILE_BYTES_MAX = START_BYTES + HEADER_BYTES_MAX + SNAPSHOT_BYTES_MAX + SHA256_BYTES;
 
 export interface SnapshotFile {
@@ -58,8 +58,6 @@ export async function readSnapshotFile(path: string): Promise<SnapshotFile> {
   const bytes = await readWhole(path);
   const corrupt = (what: string, cause?: unknown): SnapshotCorruptionError =>
     new SnapshotCorruptionError(`snapshot ${path} is damaged: ${what}`, { cause });
-  if (!bytes.subarray(0, MAGIC.length).equals(MAGIC))
-    throw new SeqError('INVALID_ARGUMENT', `${path} is not a seqsvr snapshot`);
   if (bytes.length < START_BYTES + SHA256_BYTES) throw corrupt(`only ${bytes.length} bytes are there`);
   const bodyEnd = bytes.length - SHA256_BYTES;
   const sha256 = createHash('sha256').update(bytes.subarray(0, bodyEnd)).digest();
@@ -215,6 +213,7 @@ export class SnapshotWriter {
   }
 }
 
+/** Refuses any other kind of file BEFORE it is loaded. */
 async function readWhole(path: string): Promise<Buffer> {
   const file = await openForReading(path);
   try {
@@ -225,6 +224,9 @@ async function readWhole(path: string): Promise<Buffer> {
         'INVALID_ARGUMENT',
         `${path} has ${stats.size} bytes, a snapshot must have at most ${FILE_BYTES_MAX}`,
       );
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(MAGIC.length), { position: 0 });
+    if (!buffer.subarray(0, bytesRead).equals(MAGIC))
+      throw new SeqError('INVALID_ARGUMENT', `${path} is not a seqsvr snapshot`);
     return await file.readFile();
   } finally {
     await file.close();

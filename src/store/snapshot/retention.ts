@@ -1,4 +1,6 @@
-import { readdir, readFile, rm } from 'node:fs/promises';
+import { createReadStream } from 'node:fs';
+import { text as readText } from 'node:stream/consumers';
+import { readdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { assert } from '../../base/assert.js';
 import { isoTime, wallMsOf } from '../../base/clock.js';
@@ -6,7 +8,7 @@ import { messageOf, SeqError } from '../../base/errors.js';
 import { type ClusterIdentity, foundingMismatch, isSameCluster } from '../../model/identity.js';
 import type { StoreState } from '../state/state.js';
 import { SnapshotCorruptionError } from '../storage/errors.js';
-import { readSnapshotFile, stateOf } from './file.js';
+import { HEADER_BYTES_MAX, readSnapshotFile, stateOf } from './file.js';
 import type { SnapshotHeader } from './metadata.js';
 
 /** Names are timestamps, so they sort in creation order. */
@@ -151,7 +153,7 @@ function continues(current: History, earlier: History): boolean {
 /** A newer release may be able to restore a bad file, so its header decides. An unreadable file may be anyone's. */
 async function isOfOtherHistory(backup: Backup, current: History): Promise<boolean> {
   if (backup.state === 'good') return !continues(current, backup.history);
-  const text = await readFile(backup.path, 'latin1').catch(() => undefined);
+  const text = await readText(createReadStream(backup.path, { end: HEADER_BYTES_MAX })).catch(() => undefined);
   return text === undefined || !isSameCluster(HEADER_CLUSTER.exec(text)?.[1] ?? current.clusterId, current);
 }
 

@@ -34,6 +34,14 @@ describe('config document', () => {
     expect(new ConfigDocument('a: &here\n  b: 1\nc: *here\n', 'x').lineOf(['c', 'b'])).to.equal(2);
   });
 
+  for (const [text, limit] of [
+    [`a: &a 1\nb: [${'*a,'.repeat(10_000)}]\n`, '100 aliases'],
+    ['#\n'.repeat(500_000), '10000 lines'],
+  ] as const)
+    it(`refuses a file with more than ${limit} without parsing it`, () => {
+      expect(problemsOf(text)).to.deep.equal([`s.yaml: has more than ${limit}: is it a config file?`]);
+    });
+
   const rows: readonly [string, string, readonly string[]][] = [
     [
       'a duration without a unit',

@@ -26,6 +26,13 @@ describe('SourceCounters', () => {
     });
   }
 
+  it('refuses more keys than fit into its memory, but still updates known ones', () => {
+    const counters = new SourceCounters(1_000);
+    const add = (at: number) => counters.add({ key: `key-${at}`, seq: 1n, row: at });
+    expect(() => Array.from({ length: 100 }, (_, at) => add(at))).to.throw(/more than the 17 counters.*split it/);
+    expect(() => add(0)).not.to.throw();
+  });
+
   it('stores the numbers 0 and 2^63-1', () => {
     const counters = new SourceCounters();
     counters.add({ uid: 0n, seq: 0n, row: 1 });
