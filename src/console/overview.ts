@@ -110,6 +110,8 @@ export interface Overview extends Pick<ClusterReport, 'clusterId' | 'health' | '
   /** The time until a newer overview is available. */
   readonly refreshMs: number;
   readonly summary: string;
+  /** Set if some AllocSvrs cannot take over: 'reduced' while a spare one is left, and otherwise 'none'. */
+  readonly allocRedundancy: 'reduced' | 'none' | undefined;
   readonly routingVersion: bigint;
   readonly geometry: Geometry;
   readonly uidRanges: readonly ShownRange[];
@@ -225,6 +227,10 @@ function* overviewOf(sample: Sample, moment: Moment): Steps<Overview> {
   const traffic = trafficOf({ answers, allocs: [...moment.intervals.values()], gateways, isPartial });
   const service = serviceCheck(ranges, store, moment);
   const quorum = quorumCheck(view, store);
+  const redundancy = redundancyCheck(view, allocs);
+  // A cluster with one AllocSvr never had a spare one.
+  const hasLostAllocs =
+    isCluster && redundancy.verdict === 'warn' && allocs.filter(({ condition }) => condition !== 'removed').length > 1;
   yield;
   return {
     scope: isCluster ? 'cluster' : 'alloc',
@@ -237,8 +243,9 @@ function* overviewOf(sample: Sample, moment: Moment): Steps<Overview> {
         ? 'unknown'
         : view.health,
     summary: isCluster
-      ? `${serviceText(service, view)} · ${quorum.value}`
+      ? [serviceText(service, view), quorum.value, ...(hasLostAllocs ? [redundancy.value] : [])].join(' · ')
       : `AllocSvr ${statuses[0]?.name} only. The console of a store shows the whole cluster.`,
+    allocRedundancy: hasLostAllocs ? (view.redundancy?.allocs ? 'reduced' : 'none') : undefined,
     problems: view.problems,
     warnings: [...view.warnings, ...gateways.flatMap(gatewayWarningOf)],
     next: nextStepOf(view, rows),
@@ -253,13 +260,7 @@ function* overviewOf(sample: Sample, moment: Moment): Steps<Overview> {
     gateways,
     checks: [
       ...(isCluster
-        ? [
-            service,
-            quorum,
-            redundancyCheck(view, allocs),
-            arbiterCheck(store, moment),
-            backupCheck(statuses, view, moment),
-          ]
+        ? [service, quorum, redundancy, arbiterCheck(store, moment), backupCheck(statuses, view, moment)]
         : []),
       certificateCheck(statuses),
       readerCheck(traffic, table),

@@ -90,7 +90,7 @@ describe('the console in a browser', function () {
       for (const key of ['Shift+Tab', 'k', 'Tab']) await page.keyboard.press(key);
       await page.keyboard.insertText(MARKUP);
       await page.keyboard.press('Enter');
-      await sees('#taken li', `1key ${MARKUP}`);
+      await sees('#taken li', `1key "${MARKUP}"`);
       expect(complaints).to.deep.equal([]);
       await page.selectOption('#take select', 'uid');
       await press('Next');
@@ -148,6 +148,48 @@ describe('the console in a browser', function () {
       expect(complaints).to.deep.equal([]);
     });
 
+    it('says in the header that no AllocSvr is spare, and hides the previous number while a call waits', async () => {
+      await open(cluster.consoleUrl);
+      await press('Next');
+      await sees('#taken b', /\d/);
+      await cluster.seqctl('alloc', 'drain', 'alloc-1', '--yes');
+      await sees('#health.warn', 'reduced redundancy');
+      await cluster.seqctl('alloc', 'drain', 'alloc-2', '--yes');
+      await sees('#health.warn', 'no redundancy');
+      await press('pause alloc-3');
+      await sees('#allocs tr', 'alloc-3paused');
+      await press('Next');
+      await sees('#taken li', /^Waiting for a number…$/);
+      await press('resume alloc-3');
+      for (const name of ['alloc-1', 'alloc-2']) await cluster.seqctl('alloc', 'resume', name);
+      await sees('#health.ok', 'healthy');
+    });
+
+    for (const width of [1280, 900, 360])
+      it(`keeps the buttons in place through a lost quorum, and spares the survivor, at ${width} pixels`, async () => {
+        await open(cluster.consoleUrl, { viewport: { width, height: 800 } });
+        await sees('#health', 'healthy');
+        await page.evaluate(`{
+          const topOf = (button) => Math.round(button.getBoundingClientRect().top + scrollY);
+          const note = () => layouts.add([...document.querySelectorAll('td button')].map(topOf).join());
+          window.layouts = new Set();
+          note();
+          new MutationObserver(note).observe(document.body, { subtree: true, childList: true, attributes: true });
+        }`);
+        for (const name of ['store-1', 'store-2']) await press(`pause ${name}`);
+        await sees('#health', 'unavailable');
+        await sees('#stores tr:has-text("store-3") .pill.none', 'no leader');
+        for (const name of ['store-1', 'store-2']) await press(`resume ${name}`);
+        await sees('#health', 'healthy');
+        const layouts = await page.evaluate<string[]>('[...layouts]');
+        expect(layouts, layouts.join('\n')).to.have.length(1);
+      });
+
+    it("names the manual's pages to which a runbook refers", async () => {
+      await open(`${cluster.consoleUrl}#seqsvrstoredown`);
+      await sees('#runbook p', 'a dead disk (docs/operations/recovery.md#a-dead-disk)');
+    });
+
     it('shows a paused arbiter with its reason and runbook on a phone, as seqctl top does', async () => {
       await cluster.seqctl('arbiter', 'pause', '--yes', '--reason', MARKUP);
       await open(cluster.consoleUrl, { viewport: { width: 360, height: 740 }, colorScheme: 'dark' });
@@ -179,7 +221,7 @@ describe('the console in a browser', function () {
       await open(`http://${server.address}/`);
       await sees('#allocs tr:nth-child(300)', MARKUP);
       sample = sampleOf({ allocCount: 300, owners, silent: ['a277'] });
-      await sees('#allocs tbody tr:first-child', 'a277unreachable');
+      await sees('#allocs tbody tr:nth-child(277)', 'a277unreachable');
       expect(await page.locator('*').count()).to.be.below(5_000);
       await page.getByLabel('Filter AllocSvrs').fill('a29');
       expect(await page.locator('#allocs tbody tr').count()).to.equal(11);

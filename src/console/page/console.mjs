@@ -20,6 +20,8 @@ const tiles = [
 ];
 const drawings = [...tiles, new OwnershipMap()];
 let overview;
+/** Counts the calls for a number, so that a slow answer cannot replace that of a later call. */
+let takeCount = 0;
 
 onSubmit('#sign-in', ({ token }) => {
   // A cookie would also be sent to every other port of this host.
@@ -28,7 +30,7 @@ onSubmit('#sign-in', ({ token }) => {
   find('#sign-in').hidden = true;
   void poll();
 });
-onSubmit('#take', (fields) => void takeNumber(fields).catch(showRefusal));
+onSubmit('#take', (fields) => void takeNumber(fields));
 find('#filter').addEventListener('input', () => showAllocs(overview));
 find('main').addEventListener('click', ({ target }) => {
   if (target.dataset.act !== undefined && target.ariaDisabled !== 'true')
@@ -113,11 +115,15 @@ function showNotice(text, ...more) {
 }
 
 async function takeNumber({ kind, name }) {
-  const { seq, tookMs } = await call('POST', `next?${kind}=${encodeURIComponent(name)}`);
-  showResult(
-    element('b', {}, numberText(seq)),
-    element('span', { class: 'soft small' }, `${kind} ${name} · ${numberText(tookMs)} ms`),
-  );
+  const count = ++takeCount;
+  showResult(element('span', { class: 'soft small' }, 'Waiting for a number…'));
+  try {
+    const { counter, seq, tookMs } = await call('POST', `next?${kind}=${encodeURIComponent(name)}`);
+    const facts = element('span', { class: 'soft small' }, `${counter} · ${numberText(tookMs)} ms`);
+    if (count === takeCount) showResult(element('b', {}, numberText(seq)), facts);
+  } catch (error) {
+    if (count === takeCount) showRefusal(error);
+  }
 }
 
 function showRefusal({ message }) {

@@ -2,7 +2,7 @@
 import { swatchOf } from './charts.mjs';
 import { element, find, numberText, percentText, render } from './dom.mjs';
 
-/** A longer table of AllocSvrs gets a filter, and lists those in trouble first. */
+/** A longer table of AllocSvrs gets a filter. Rows are never sorted by state, or they would move under a click. */
 const SHORT_TABLE_MAX = 16;
 /** More details of a check are folded away. */
 const OPEN_DETAILS_MAX = 2;
@@ -15,6 +15,7 @@ const TONES = {
   active: 'ok',
   standby: 'none',
   follower: 'none',
+  noLeader: 'none',
   learner: 'none',
   gone: 'none',
   removed: 'none',
@@ -29,6 +30,7 @@ const TONES = {
   down: 'bad',
   disconnected: 'bad',
 };
+const REDUNDANCY_WORDS = { reduced: 'reduced redundancy', none: 'no redundancy' };
 const toneOf = (word) => TONES[word] ?? 'warn';
 const REFUSED = {
   title: 'Refused/s',
@@ -45,7 +47,7 @@ export function showHealth(word) {
 
 export function showPanels(overview) {
   const { health, summary, clusterId, routingVersion, scope, decisions, checks, playground } = overview;
-  showHealth(health);
+  showHealth((health === 'healthy' && REDUNDANCY_WORDS[overview.allocRedundancy]) || health);
   render('#summary', overview.unservedShare > 0 ? element('b', { class: 'bad' }, summary) : summary);
   render(
     '#identity',
@@ -54,7 +56,7 @@ export function showPanels(overview) {
   showStores(overview);
   showAllocs(overview);
   showGateways(overview);
-  find('#partial').hidden = !overview.traffic.isPartial;
+  find('#partial').classList.toggle('unseen', !overview.traffic.isPartial);
   find('#history').hidden = scope !== 'cluster';
   render('#decisions', decisions.map(decisionOf));
   showProblems(overview);
@@ -74,7 +76,13 @@ function showStores({ scope, stores, playground }) {
     { title: 'Applied', class: 'minor', cell: ({ appliedIndex }) => numberText(appliedIndex) },
     { title: 'Behind', cell: ({ lag }) => numberText(lag) },
   ];
-  showTable('#stores', nodeColumns(name, figures, playground), stores);
+  // Without a leader, a store that answers is not the one to repair.
+  const isLeaderless = stores.every(({ state }) => state !== 'leader');
+  const isWaiting = ({ fault }) => isLeaderless && fault?.kind === 'disconnected';
+  const rows = stores.map((store) =>
+    isWaiting(store) ? { ...store, fault: { ...store.fault, kind: 'noLeader' } } : store,
+  );
+  showTable('#stores', nodeColumns(name, figures, playground), rows);
 }
 
 export function showAllocs({ allocs: nodes, playground }) {
@@ -91,10 +99,9 @@ export function showAllocs({ allocs: nodes, playground }) {
   ];
   const filter = find('#filter');
   filter.hidden = allocs.length <= SHORT_TABLE_MAX;
-  const rank = ({ state }) => ['serving', 'gone'].indexOf(state);
   const matches = (node) =>
     `${node.name} ${node.state} ${node.duty ?? ''}`.toLowerCase().includes(filter.value.toLowerCase());
-  const rows = filter.hidden ? allocs : allocs.filter(matches).sort((one, other) => rank(one) - rank(other));
+  const rows = filter.hidden ? allocs : allocs.filter(matches);
   showTable('#allocs', nodeColumns(name, figures, playground), rows);
 }
 
@@ -109,12 +116,7 @@ function showGateways({ gateways }) {
     WAITING,
   ];
   find('#gateway-card').hidden = gateways.length === 0;
-  const rank = ({ state }) => Number(state === 'up');
-  showTable(
-    '#gateways',
-    columns,
-    gateways.length > SHORT_TABLE_MAX ? gateways.toSorted((one, other) => rank(one) - rank(other)) : gateways,
-  );
+  showTable('#gateways', columns, gateways);
 }
 
 function nodeColumns(name, figures, playground) {
@@ -262,7 +264,10 @@ export function showRunbook(markdown, anchor) {
 function inlineOf(text) {
   if (text.startsWith('`')) return element('code', {}, text.slice(1, -1));
   if (text.startsWith('**')) return element('b', {}, text.slice(2, -2));
-  const [, label = text, href = ''] = /^\[(.+)\]\((.+)\)$/.exec(text) ?? [];
-  const [anchor] = /#seqsvr\w+$/.exec(href) ?? [];
-  return anchor === undefined ? label : element('a', { href: anchor }, label);
+  const [, label, href] = /^\[(.+)\]\((.+)\)$/.exec(text) ?? [];
+  if (href === undefined) return text;
+  if (href.startsWith('#')) return element('a', { href }, label);
+  // The console serves no other page of the manual, so it says where that page is.
+  const { pathname, hash } = new URL(href, 'file:///docs/');
+  return element('span', {}, label, ' (', element('code', {}, pathname.slice(1), hash), ')');
 }

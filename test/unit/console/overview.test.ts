@@ -82,6 +82,18 @@ describe('the console overview', () => {
     ]);
   });
 
+  it('reports lost redundancy of AllocSvrs, but not for a cluster that never had any', async () => {
+    const samples = [
+      { allocCount: 1, owners: [0] },
+      {},
+      { allocCount: 3, silent: ['a3'] },
+      { silent: ['a2'], owners: [0] },
+    ];
+    const overviews = await Promise.all(samples.map((sample) => overviewAfter(sample)));
+    expect(overviews.map((one) => one.allocRedundancy)).to.deep.equal([undefined, undefined, 'reduced', 'none']);
+    expect(overviews.at(-1)?.summary).to.include('no spare AllocSvr');
+  });
+
   it('reports in the summary that no AllocSvr responds', async () => {
     expect((await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n })).summary).to.include('none responds here');
   });
