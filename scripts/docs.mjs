@@ -221,7 +221,8 @@ function outputSection() {
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
   \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. \
 Within an
-  \`apiVersion\`, fields may be added but are never removed or redefined.
+  \`apiVersion\`, fields may be added but are never removed or redefined. If no answer comes (exit code 3), \
+the object may be an \`Outage\`.
 - **64-bit values** are decimal strings, because JSON numbers lose precision above 2^53. JSON numbers are used only for
   much smaller values: durations in ms, counts of objects in memory, snapshot sizes (at most 512 MiB) and estimated \
 rates.

@@ -12,10 +12,14 @@ interface Throttled {
   readonly leftOutCount: number;
 }
 
-/** A reservation that held readers back. A key and a reservation's id may be personal data, so they are left out. */
-interface OverdueReservation extends Throttled {
+/** An event of one counter. A key may be personal data, so only its slot is named. */
+interface OfCounter extends Throttled {
   readonly uid?: bigint;
   readonly keySlot?: number;
+}
+
+/** A reservation that held readers back. Its id may be personal data, so it is left out. */
+interface OverdueReservation extends OfCounter {
   readonly seq: bigint;
   readonly caller: string | undefined;
 }
@@ -67,7 +71,7 @@ export type AllocEvent =
   | (OverdueReservation & { readonly type: 'reservationExpired' })
   | (OverdueReservation & { readonly type: 'reservationLate'; readonly tookMs: number })
   /** An advance skipped many numbers. */
-  | (Throttled & AdvanceOrigin & { readonly type: 'largeAdvance'; readonly before: Seq; readonly after: Seq })
+  | (OfCounter & AdvanceOrigin & { readonly type: 'largeAdvance'; readonly before: Seq; readonly after: Seq })
   /** The exact counters of a section arrived from its previous owner, so no uid skips numbers. */
   | {
       readonly type: 'handoffInstalled';

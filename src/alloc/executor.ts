@@ -13,6 +13,7 @@ const LARGE_ADVANCE = 1_000_000n;
 
 /** `isHighest` says that the counter has passed all that share its section's ceiling. */
 export interface LargeAdvance extends AdvanceOrigin {
+  readonly counter: CounterLocation;
   readonly before: Seq;
   readonly after: Seq;
   readonly isHighest: boolean;
@@ -89,7 +90,13 @@ export class Executor {
         if (seq === undefined) return undefined;
         const { origin } = operation.counter;
         if (origin !== undefined && seq - before > LARGE_ADVANCE)
-          this.#onLargeAdvance?.({ ...origin, before, after: seq, isHighest: seq > sharedMax });
+          this.#onLargeAdvance?.({
+            ...origin,
+            counter: { section, slot },
+            before,
+            after: seq,
+            isHighest: seq > sharedMax,
+          });
         // An import may still be storing records under the numbers that it skipped.
         this.#stability.stamp(section, slot);
         return { type: 'current', seq, exact: true, epoch };

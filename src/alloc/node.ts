@@ -21,7 +21,7 @@ import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
 import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
-import type { Overdue } from './readers/overdue-log.js';
+import type { EndedReservation } from './readers/delay-log.js';
 import type { HoldExplanation, StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
 import type {
@@ -94,7 +94,7 @@ export class AllocNode implements Locator<CounterLocation> {
       clock: options.clock,
       stability: this.stability,
       limits: options.limits,
-      onLargeAdvance: advanceAuditor(options),
+      onLargeAdvance: advanceAuditor(options, () => this.table),
       onFloorAbove: ({ allocator, floor, current }) => {
         const { section, epoch } = allocator;
         this.#floorAlarms.emit((leftOutCount) =>
@@ -271,7 +271,8 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.executor.advanceLimiter.refusedCount;
   }
 
-  #reportOverdue(counter: CounterLocation, { reservation: { seq, caller }, settledAfterMs: tookMs }: Overdue): void {
+  #reportOverdue(counter: CounterLocation, { reservation, settledAfterMs: tookMs }: EndedReservation): void {
+    const { seq, caller } = reservation;
     (tookMs === undefined ? this.#expiries : this.#lateSettles).emit((leftOutCount) => {
       const fields = {
         ...(this.table && publicNameOf(this.table, counter)),
@@ -372,19 +373,20 @@ export class AllocNode implements Locator<CounterLocation> {
  * Reports large advances. An import makes millions below the highest counter, which lift no other, so those are
  * limited.
  */
-function advanceAuditor({
-  clock,
-  observe,
-}: Pick<OwnershipOptions, 'clock' | 'observe'>): (advance: LargeAdvance) => void {
+function advanceAuditor(
+  { clock, observe }: Pick<OwnershipOptions, 'clock' | 'observe'>,
+  tableOf: () => RoutingTable | undefined,
+): (advance: LargeAdvance) => void {
   const lines = new TokenBucket(LOWER_ADVANCE_LINES, clock.nowMs());
   let leftOutCount = 0;
-  return ({ isHighest, ...advance }) => {
+  return ({ isHighest, counter, ...advance }) => {
     if (!isHighest && lines.waitMs(clock.nowMs()) > 0) {
       leftOutCount += 1;
       return;
     }
     if (!isHighest) lines.take(1);
-    observe({ type: 'largeAdvance', ...advance, leftOutCount });
+    const table = tableOf();
+    observe({ type: 'largeAdvance', ...(table && publicNameOf(table, counter)), ...advance, leftOutCount });
     leftOutCount = 0;
   };
 }

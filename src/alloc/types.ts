@@ -14,9 +14,8 @@ export interface CounterLocation {
   readonly origin?: AdvanceOrigin;
 }
 
-/** Who asked for an advance and how they named its counter, for the audit line. */
+/** Who asked for an advance, for the audit line. */
 export interface AdvanceOrigin {
-  readonly counter: string;
   /** The authenticated name, if any, and the address. */
   readonly who: string;
   /** The caller of a gateway, or whoever else `who` names. Unverified. */

@@ -1,3 +1,5 @@
+import { quoteName } from './quote.js';
+
 /** Who made a call, for operators. Only what shows it turns it into text, with describeCaller(). */
 export interface CallSource {
   readonly host: string;
@@ -15,6 +17,6 @@ export interface CallSource {
 export function describeCaller({ host, port, name, clientName, forwarder }: CallSource): string {
   const address = port === undefined ? host : `${host}:${port}`;
   if (forwarder !== undefined) return `forwarded by ${forwarder} at ${address}`;
-  const names = [...(name ? [name] : []), ...(clientName ? [`named '${clientName}'`] : [])];
+  const names = [...(name ? [name] : []), ...(clientName ? [`named ${quoteName(clientName)}`] : [])];
   return names.length === 0 ? address : `${names.join(' ')} at ${address}`;
 }

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import yargs, { type Argv, type Options } from 'yargs';
+import { systemClock } from '../base/clock.js';
 import { unknownCommand, unknownFlag } from '../base/did-you-mean.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
@@ -8,10 +9,16 @@ import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
 import { packageFolder, programVersion } from '../daemon/version.js';
 import { indexOfNoun, LoadError, loadNoun, locate, NOUNS, seeAlso } from './command-tree.js';
 import { type CliCommand, declare, type Flags, type Located, type ParsedArgs, subcommandsOf } from './command.js';
-import { type CallLog, CONNECTION_OPTIONS, parseConnection, parseCounterArgs } from './connect/connection.js';
+import {
+  type CallLog,
+  CONNECTION_OPTIONS,
+  parseConnection,
+  parseCounterArgs,
+  parseFormat,
+} from './connect/connection.js';
 import { Settings } from './connect/contexts.js';
 import { flagsIn, helpPage, LINE_WIDTH_MAX } from './print/help-page.js';
-import { FORMATS, type Output, processOutput } from './print/output.js';
+import { FORMATS, type Output, printOutage, processOutput } from './print/output.js';
 import { processTerminal, type Terminal, type Streams } from './print/terminal.js';
 
 /** The length of a request ID in hex digits, short enough to read aloud. */
@@ -68,8 +75,15 @@ export async function runProgram(
   let located: Located = { path: [] };
   let mayNameContext = true;
   const warnings = new Set<string>();
+  let startMs: number | undefined;
+  const ask = (question: string): Promise<string> => terminal.ask(question).finally(() => (startMs = undefined));
   const calls: CallLog = {
     request,
+    spentMs() {
+      const nowMs = systemClock.nowMs();
+      startMs ??= nowMs;
+      return nowMs - startMs;
+    },
     log: args.includes('--verbose') ? (line) => output.talk(line) : undefined,
     onDefaultEndpoints: () => {
       // Only a checkout has the script of `npm start`.
@@ -92,7 +106,7 @@ export async function runProgram(
   let chosen: (() => number | Promise<number>) | undefined;
   try {
     located = await locate(args);
-    chosen = await chooseCommand(args, name, { output: commandOutput, terminal, calls });
+    chosen = await chooseCommand(args, name, { output: commandOutput, terminal: { ...terminal, ask }, calls });
   } catch (error) {
     if (error instanceof LoadError) {
       output.talk(`error: ${error.message}`);
@@ -149,7 +163,7 @@ export async function chooseCommand(
     if (shown !== '')
       streams.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, related, everyday));
     const run = chosen?.run;
-    return run && (() => checkContext(located, flags).then(() => run(flags, streams)));
+    return run && (() => runCommand(run, { located, flags, streams }));
   } catch (cause) {
     if (cause instanceof LoadError) throw cause;
     // yargs stores positionals under `_`, and throws a TypeError if a flag has that name.
@@ -157,6 +171,27 @@ export async function chooseCommand(
     const page = async (): Promise<string> =>
       helpPage((await parse([...path, '--help'], name, streams)).shown, related);
     throw new SeqError('INVALID_ARGUMENT', await usageMessage(messageOf(cause), args, page), { cause });
+  }
+}
+
+/** Runs a parsed command. If the cluster does not answer, a program gets that as the result. */
+async function runCommand(
+  run: NonNullable<CliCommand['run']>,
+  { located, flags, streams }: { readonly located: Located; readonly flags: ParsedArgs; readonly streams: Streams },
+): Promise<number> {
+  let hasResult = false;
+  const out = (text: string): void => {
+    hasResult = true;
+    streams.output.out(text);
+  };
+  try {
+    await checkContext(located, flags);
+    return await run(flags, { ...streams, output: { ...streams.output, out } });
+  } catch (error) {
+    const hasFormats = (located.command?.options?.['output'] ?? located.noun?.options?.['output']) !== undefined;
+    if (hasFormats && !hasResult && SeqError.is(error) && exitCodeOf(error) === EXIT.unreachable)
+      printOutage(streams.output, parseFormat(flags.output, flags.context), error);
+    throw error;
   }
 }
 

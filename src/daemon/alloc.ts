@@ -117,7 +117,7 @@ export async function startBehindGateways(
   const { server, sampler, ...running } = await startAlloc(config, context, security, telemetry);
   const local: Local = {
     tryServe: (operation, now, from) => server().local.tryServe(operation, now, from),
-    explain: (target) => server().local.explain(target),
+    explain: (request) => server().local.explain(request),
     adoptExchange: (stream, handlers) => server().adoptExchange(stream, handlers),
     takeKey: (key, count, now) => server().local.takeKey(key, count, now),
   };

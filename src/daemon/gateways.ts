@@ -1,5 +1,6 @@
 import { hostname } from 'node:os';
 import type { Clock } from '../base/clock.js';
+import type { MonotonicityViolation } from '../client/order-checker.js';
 import { EventThrottle } from '../base/observer.js';
 import type { Holder } from '../base/shares.js';
 import type { ClientCore } from '../client/core.js';
@@ -146,7 +147,9 @@ export function gatewayClient(
   const client = sharedCore({ ...options, clock, random, wire }, watchLocally);
   const violations = new EventThrottle({ clock });
   client.events.on('monotonicityViolation', (violation) =>
-    violations.emit((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),
+    violations.emit((leftOutCount) =>
+      log.write('error', 'monotonicityViolated', { ...withoutKey(violation), leftOutCount }),
+    ),
   );
   host.telemetry?.watchClient(client);
   return client;
@@ -154,4 +157,9 @@ export function gatewayClient(
 
 export function gatewayBackend(options: Omit<BackendOptions, keyof BudgetHost>, host: GatewayHost): Backend {
   return new Backend({ ...options, isCertificateExpired: host.security.callers?.hasExpired, ...budgetHostOf(host) });
+}
+
+/** A key may be personal data, so the log names its slot. */
+export function withoutKey({ key, uid, ...numbers }: MonotonicityViolation) {
+  return { uid: key === undefined ? uid : undefined, keySlot: key === undefined ? undefined : Number(uid), ...numbers };
 }

@@ -96,7 +96,7 @@ export const LINE_DOCS = {
       when:
         "The node's internal client received a duplicate number, or a number that is not above " +
         'the result of an already completed call (`earlier`). Investigate immediately.',
-      fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
+      fields: ['uid', 'keySlot', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
     },
     processNoteFailed: {
       level: 'warn',
@@ -503,12 +503,12 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['uid', 'keySlot', 'seq', 'caller', 'leftOutCount'],
   },
   reservationLate: {
-    when: 'A writer settled its number after the write timeout, so it must store its record again.',
+    when: 'A writer settled or cancelled its number after the write timeout, so its record is late or has failed.',
     fields: ['uid', 'keySlot', 'seq', 'caller', 'tookMs', 'leftOutCount'],
   },
   largeAdvance: {
     when: 'An advance skipped over a million numbers. The line has the component `audit`.',
-    fields: ['counter', 'who', 'requestedBy', 'before', 'after', 'leftOutCount'],
+    fields: ['uid', 'keySlot', 'who', 'requestedBy', 'before', 'after', 'leftOutCount'],
   },
   drainFailed: { when: 'The AllocSvr could not notify the stores that it is draining.', fields: ['error'] },
   releaseFailed: { when: 'Sections could not be released. The AllocSvr retries.', fields: ['error', 'leftOutCount'] },

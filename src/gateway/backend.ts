@@ -18,6 +18,7 @@ import type { ExplainCounterResponse } from '../rpc/gen/seqsvr/v1/inspect.js';
 import { WATCHES_PER_GATEWAY_MAX } from '../rpc/limits.js';
 import type { Handlers } from '../rpc/server/service.js';
 import { CallSampler } from '../service/call-sampler.js';
+import type { ExplainRequest } from '../service/inspect.js';
 import type { Balancers } from './balancers.js';
 import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
@@ -64,7 +65,7 @@ export interface Local {
   /** Takes over a stream if this AllocSvr owns every counter. Otherwise it returns false, and the port relays it. */
   adoptExchange?(stream: OpsServerStream, handlers: Handlers): boolean;
   /** Says what holds a counter back. Throws a SeqError unless this AllocSvr serves it. */
-  explain(target: Target): ExplainCounterResponse;
+  explain(request: ExplainRequest): ExplainCounterResponse;
   /**
    * Does tryServe() for a `next` of the valid key in [from, to), usually without allocating. Returns the last number.
    */

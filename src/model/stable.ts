@@ -5,6 +5,10 @@ import { DEFAULT_LEASE_TERMS, waitMsOf } from './lease.js';
 export const DEFAULT_WRITE_TIMEOUT_MS = 10_000;
 export const WRITE_TIMEOUT_MIN_MS = 100;
 export const WRITE_TIMEOUT_MAX_MS = 3_600_000;
+/** An owner can explain the delays of readers for this long afterwards. */
+export const DELAYS_KEPT_MS = 600_000;
+/** A reservation that stays open for this long counts as a delay of its readers. */
+export const SLOW_WRITE_MS = 1_000;
 
 /**
  * The timing on which writers and readers agree. A record becomes visible within the write timeout of the moment when

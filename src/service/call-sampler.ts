@@ -6,16 +6,20 @@ import { costOf, type OperationType } from '../model/operation.js';
 import type { OpsFrame } from '../rpc/codec/exchange.js';
 import type { SampledCaller, SampledCounter } from '../rpc/gen/seqsvr/v1/inspect.js';
 import { operationAt } from './codec.js';
+import { BusiestTallies } from './busiest-tallies.js';
 import { countersOf, type SeqCall } from './handlers.js';
 
 /** The longest sample. This limit and the next are documented in inspect.proto. */
 export const SAMPLE_MAX_MS = 60_000;
 const SAMPLES_MAX = 4;
 const COUNTERS_SHOWN_MAX = 100;
-/** When a sample has this many counters, it forgets the half with fewer calls. */
+/** The counters of a sample, and the callers of each. A sample of a single counter has room for more callers. */
 const COUNTERS_MAX = 4_096;
-/** Further callers of a counter count as one. A sample of a single counter has room for more. */
-const CALLERS_MAX = { ofEach: 16, ofOne: 1_024 };
+const CALLERS_MAX = { ofEach: 32, ofOne: 1_024 };
+/** The forwarding nodes for which a counter sums up its other callers. The calls of further ones are left out. */
+const FORWARDERS_MAX = 1_024;
+/** A sample ends at most this long after its caller has gone. */
+const CANCEL_CHECK_EVERY_MS = 100;
 
 /** A uid or a key. */
 type Name = bigint | string;
@@ -47,17 +51,24 @@ export class CallSampler {
   }
 
   /**
-   * Resolves with the busiest counters after `forMs`, or with just the counter `only`. Rejects with INVALID_ARGUMENT
-   * unless `forMs` is in [1, 60000], and with RESOURCE_EXHAUSTED while too many samples are running.
+   * Resolves with the busiest counters after `forMs`, or with just the counter `only`, and earlier once its caller has
+   * cancelled. Rejects with INVALID_ARGUMENT unless `forMs` is in [1, 60000], and with RESOURCE_EXHAUSTED while too
+   * many samples are running.
    */
-  async sample(forMs: number, only: Name | undefined): Promise<SampledCounter[]> {
+  async sample(
+    forMs: number,
+    { only, isCancelled }: { readonly only?: Name | undefined; readonly isCancelled: () => boolean },
+  ): Promise<SampledCounter[]> {
     if (forMs < 1 || forMs > SAMPLE_MAX_MS) throw invalid(`a sample must last 1 to ${SAMPLE_MAX_MS} ms, got ${forMs}`);
     if (this.#samples.size >= SAMPLES_MAX)
       throw new SeqError('RESOURCE_EXHAUSTED', `${SAMPLES_MAX} samples are already running`);
     const sample = new RunningSample(only);
     this.#samples.add(sample);
     this.isActive = true;
-    await sleep(this.#clock, forMs);
+    const clock = this.#clock;
+    const endMs = clock.nowMs() + forMs;
+    while (clock.nowMs() < endMs && !isCancelled())
+      await sleep(clock, Math.min(CANCEL_CHECK_EVERY_MS, endMs - clock.nowMs()));
     this.#samples.delete(sample);
     this.isActive = this.#samples.size > 0;
     return sample.result();
@@ -84,17 +95,12 @@ export class CallSampler {
   }
 }
 
-/** `caller` is `undefined` for the callers beyond the limit of a counter. */
+/** `caller` is `undefined` for the sum of the callers that were displaced. */
 type CallerTally = Omit<SampledCaller, 'caller'> & { caller: CallSource | undefined };
-
-interface CounterTally {
-  callCount: number;
-  readonly callers: Map<string, CallerTally>;
-}
 
 class RunningSample {
   readonly #only: Name | undefined;
-  #counters = new Map<Name, CounterTally>();
+  readonly #counters = new BusiestTallies<Name, CounterTally>(COUNTERS_MAX);
 
   constructor(only: Name | undefined) {
     this.#only = only;
@@ -102,54 +108,59 @@ class RunningSample {
 
   add(counter: Name, call: SampledCall, caller: CallSource | undefined): void {
     if (this.#only !== undefined && counter !== this.#only) return;
-    const tally = this.#tallyOf(counter);
-    const counts = this.#countsOf(tally, caller);
+    const callersMax = this.#only === undefined ? CALLERS_MAX.ofEach : CALLERS_MAX.ofOne;
+    this.#counters.tallyOf(counter, () => new CounterTally(callersMax)).add(call, caller);
+  }
+
+  result(): SampledCounter[] {
+    return this.#counters
+      .busiest()
+      .slice(0, COUNTERS_SHOWN_MAX)
+      .map(([name, tally]) => ({
+        counter: typeof name === 'string' ? { $case: 'key', value: name } : { $case: 'uid', value: name },
+        callers: tally.callers(),
+      }));
+  }
+}
+
+class CounterTally {
+  callCount = 0;
+  readonly #callers: BusiestTallies<string, CallerTally>;
+  /** Forwarded calls must stay apart even in a sum, or they would count twice. */
+  readonly #othersByForwarder = new Map<string, CallerTally>();
+
+  constructor(callersMax: number) {
+    this.#callers = new BusiestTallies(callersMax, (displaced) => this.#addToOthers(displaced));
+  }
+
+  add(call: SampledCall, caller: CallSource | undefined): void {
+    const { forwarder = '', name, clientName, host } = caller ?? {};
+    // The connections of one caller differ only in their ports, so they count together and show the latest.
+    const counts = this.#callers.tallyOf([forwarder, name, host, clientName].join('\n'), () => noCallsBy(forwarder));
     const numberCount = call.type === 'advance' ? 1 : costOf(call).numberCount;
-    tally.callCount += 1;
+    this.callCount += 1;
+    counts.caller = caller;
     counts.callCount += 1;
     counts.numberCount += numberCount;
     if (call.type !== 'reserve') counts.plainCount += numberCount;
     if (call.type === 'settle') counts.settleCount += 1;
   }
 
-  result(): SampledCounter[] {
-    return this.#busiest(COUNTERS_SHOWN_MAX).map(([name, { callers }]) => ({
-      counter: typeof name === 'string' ? { $case: 'key', value: name } : { $case: 'uid', value: name },
-      callers: [...callers.values()].map(({ caller, ...counts }) => ({
-        caller: caller ? describeCaller(caller) : '',
-        ...counts,
-      })),
-    }));
+  callers(): SampledCaller[] {
+    return [...this.#callers.busiest().map(([, counts]) => counts), ...this.#othersByForwarder.values()].map(
+      ({ caller, ...counts }) => ({ caller: caller ? describeCaller(caller) : '', ...counts }),
+    );
   }
 
-  #tallyOf(counter: Name): CounterTally {
-    let tally = this.#counters.get(counter);
-    if (tally === undefined) {
-      if (this.#counters.size >= COUNTERS_MAX) this.#counters = new Map(this.#busiest(COUNTERS_MAX / 2));
-      tally = { callCount: 0, callers: new Map() };
-      this.#counters.set(counter, tally);
-    }
-    return tally;
+  #addToOthers(displaced: CallerTally): void {
+    const { forwarder } = displaced;
+    const others = this.#othersByForwarder.get(forwarder) ?? noCallsBy(forwarder);
+    if (this.#othersByForwarder.size < FORWARDERS_MAX) this.#othersByForwarder.set(forwarder, others);
+    for (const count of ['callCount', 'numberCount', 'plainCount', 'settleCount'] as const)
+      others[count] += displaced[count];
   }
+}
 
-  /** The connections of one caller differ only in their ports, so they count together and show the latest. */
-  #countsOf({ callers }: CounterTally, caller: CallSource | undefined): CallerTally {
-    const { forwarder = '', name, clientName, host } = caller ?? {};
-    const group = [forwarder, name, host, clientName].join('\n');
-    const isFull = !callers.has(group) && callers.size >= CALLERS_MAX[this.#only === undefined ? 'ofEach' : 'ofOne'];
-    // Forwarded calls must stay apart even then, or they would count twice.
-    const key = isFull ? forwarder : group;
-    let counts = callers.get(key);
-    if (counts === undefined) {
-      counts = { caller: undefined, forwarder, callCount: 0, numberCount: 0, plainCount: 0, settleCount: 0 };
-      if (callers.size >= 2 * CALLERS_MAX.ofOne) return counts;
-      callers.set(key, counts);
-    }
-    if (!isFull) counts.caller = caller;
-    return counts;
-  }
-
-  #busiest(countMax: number): [Name, CounterTally][] {
-    return [...this.#counters].sort(([, one], [, other]) => other.callCount - one.callCount).slice(0, countMax);
-  }
+function noCallsBy(forwarder: string): CallerTally {
+  return { caller: undefined, forwarder, callCount: 0, numberCount: 0, plainCount: 0, settleCount: 0 };
 }

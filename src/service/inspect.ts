@@ -12,31 +12,45 @@ import {
 import type { CallContext, Handlers, Service } from '../rpc/server/service.js';
 import type { CallSampler } from './call-sampler.js';
 
+/** See ExplainCounterRequest. */
+export interface ExplainRequest {
+  readonly name: Uid | string;
+  readonly isPastOnly: boolean;
+}
+
 /** What differs between an AllocSvr and a gateway. Any function may throw a SeqError. */
 interface Inspected {
   readonly sampler: () => CallSampler;
   readonly isGateway: () => boolean;
   /** Returns the explanation with all names. */
-  readonly explain: (counter: Uid | string, context: CallContext) => ExplainCounterResponse;
+  readonly explain: (request: ExplainRequest, context: CallContext) => ExplainCounterResponse;
 }
 
 /** Serves InspectService, and hides the names from callers that may not see them. */
 export function inspectService({ sampler, isGateway, explain }: Inspected, handlers: Handlers): Service {
-  const explainCounter = handlers.unary<ExplainCounterRequest, ExplainCounterResponse>(({ counter }, context) => {
+  const explainCounter = handlers.unary<ExplainCounterRequest, ExplainCounterResponse>((request, context) => {
+    const { counter, isPastOnly = false } = request;
     if (counter === undefined) throw invalid('a request must have a uid or a key, got neither');
-    const answer = explain(counter.$case === 'key' ? parseKey(counter.value) : parseUid(counter.value), context);
+    const name = counter.$case === 'key' ? parseKey(counter.value) : parseUid(counter.value);
+    const answer = explain({ name, isPastOnly }, context);
     if (context.isAdmin === true) return answer;
-    const { reservation, overdue } = answer;
-    return { ...answer, reservation: reservation && withoutNames(reservation), overdue: overdue.map(withoutNames) };
+    const { reservation, overdue, slow } = answer;
+    return {
+      ...answer,
+      reservation: reservation && withoutNames(reservation),
+      overdue: overdue.map(withoutNames),
+      slow: slow && withoutNames(slow),
+    };
   });
-  const sampleCalls = handlers.unary<SampleCallsRequest, SampleCallsResponse>(async ({ forMs, counter }) => ({
+  const sampleCalls = handlers.unary<SampleCallsRequest, SampleCallsResponse>(async ({ forMs, counter }, call) => ({
     node: sampler().node,
     isGateway: isGateway(),
-    counters: await sampler().sample(forMs, counter?.value),
+    counters: await sampler().sample(forMs, { only: counter?.value, isCancelled: () => call.isCancelled() }),
   }));
   return { definition: InspectServiceService, implementation: { explainCounter, sampleCalls } };
 }
 
-function withoutNames({ seq, ageMs, settledAfterMs }: ExplainedReservation): ExplainedReservation {
-  return { seq, ageMs, settledAfterMs };
+function withoutNames(reservation: ExplainedReservation): ExplainedReservation {
+  const { seq, ageMs, settledAfterMs, isCancelled, endedAgoMs } = reservation;
+  return { seq, ageMs, settledAfterMs, isCancelled, endedAgoMs };
 }

@@ -1,4 +1,5 @@
 import { invalid, messageOf, SeqError, show } from '../base/errors.js';
+import { quote } from '../base/quote.js';
 import { parseSeq, parseUid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
 
@@ -74,7 +75,7 @@ export function counterOf(operation: AnyOperation): bigint | string {
 
 /** Summarizes a violation in one line. */
 export function headlineOf({ kind, uid, key, why }: Violation): string {
-  return `${kind}: ${key === undefined ? `uid ${uid}` : `key ${JSON.stringify(key)}`}: ${why}`;
+  return `${kind}: ${key === undefined ? `uid ${uid}` : `key ${quote(key)}`}: ${why}`;
 }
 
 /** Formats a line of a history file: one JSON object, with 64-bit numbers as strings. */

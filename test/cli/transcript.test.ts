@@ -113,7 +113,7 @@ const STEPS: readonly Step[] = [
   { line: 'route explain 99999999999', codes: [2], says: 'uid must be in' },
   { line: 'route explain --key inbox/ada', kind: 'KeyRouteExplanation' },
   { line: 'member list', kind: 'MemberList' },
-  { line: 'member add store-4 127.0.0.1:1 --timeout 2s', codes: [3], says: 'store-4 does not answer' },
+  { line: 'member add store-4 127.0.0.1:1 --timeout 2s', codes: [3], kind: 'Outage', says: 'store-4 does not answer' },
   { line: 'member promote store-2 --dry-run', codes: [2], says: 'store-2' },
   { line: 'member promote store-2', codes: [2], says: 'store-2' },
   {
@@ -129,7 +129,7 @@ const STEPS: readonly Step[] = [
   { line: 'member config store-4 127.0.0.1:7171 --out FOLDER/store-4.yaml', kind: 'MemberConfig' },
   { line: 'member config store-4 127.0.0.1:7171 --out FOLDER/store-4.yaml', codes: [5], says: 'nothing was written' },
   { line: 'host bundle 127.0.0.1:9 --out FOLDER --release none.tgz', codes: [2], says: "where 'init --release' wrote" },
-  { line: 'host add 127.0.0.1:9 --timeout 2s', codes: [3], says: 'install its bundle first' },
+  { line: 'host add 127.0.0.1:9 --timeout 2s', codes: [3], kind: 'Outage', says: 'install its bundle first' },
   { line: 'leader show', kind: 'Leader' },
   { line: 'leader transfer --dry-run', kind: 'DryRun' },
   { line: 'leader transfer store-9', codes: [2], says: 'store-9' },
@@ -176,7 +176,7 @@ const STEPS: readonly Step[] = [
   { line: 'keys show', kind: 'KeySlots' },
   { line: 'keys enable --yes', kind: 'KeySlots' },
   { line: 'set list', kind: 'SetMap', says: 'there is no set map yet' },
-  { line: 'set add west --seeds 127.0.0.1:1', codes: [3], says: '127.0.0.1:1' },
+  { line: 'set add west --seeds 127.0.0.1:1', codes: [3], kind: 'Outage', says: '127.0.0.1:1' },
   { line: 'snapshot save FOLDER/t.snap', kind: 'SnapshotSaved' },
   { line: 'snapshot save FOLDER/t.snap', codes: [5], says: 'already exists' },
   { line: 'snapshot status FOLDER/t.snap', kind: 'SnapshotStatus' },
@@ -243,7 +243,7 @@ const STEPS: readonly Step[] = [
   { line: 'config use-context elsewhere', codes: [2], says: 'there are here, nowhere' },
   { line: 'config use-context nowhere', kind: 'Context' },
   { line: 'config view', kind: 'Settings' },
-  { line: 'leader show', isByContext: true, codes: [3], says: '127.0.0.1:1' },
+  { line: 'leader show', isByContext: true, codes: [3], kind: 'Outage', says: '127.0.0.1:1' },
   { line: 'leader show --context here', isByContext: true, kind: 'Leader' },
   { line: 'config set-context old --endpoints 127.0.0.1:1', kind: 'Context' },
   { line: 'config delete-context old', kind: 'Context' },
@@ -420,7 +420,11 @@ describe('the transcript of the whole command tree', function () {
   it('prints the results of read-only commands with -o table, -o wide and -o yaml', async () => {
     for (const { line, kind, codes = [0] } of STEPS) {
       // Once more is the same again only for what changes nothing.
-      if (kind === undefined || !/ (list|show|status|info|health|hash|explain|history)\b|--dry-run/.test(line))
+      if (
+        kind === undefined ||
+        kind === 'Outage' ||
+        !/ (list|show|status|info|health|hash|explain|history)\b|--dry-run/.test(line)
+      )
         continue;
       const [table, wide, yaml] = await Promise.all(
         ['table', 'wide', 'yaml'].map((format) => run(line, ...at(line), '-o', format)),

@@ -34,6 +34,7 @@ interface ProgramEdit {
   readonly isRemoval?: boolean;
 }
 
+const PRINTS_JSON = `expected '{\\n  "apiVersion": "seqsvr/v1",\\n  "k…' to equal ''`;
 const FEED_TYPES = ['ClosableFeed is gone', 'SyncManyFeed is gone'];
 
 /** Every intended break since the previous release. Empty this list when a release is added to RELEASES. */
@@ -79,6 +80,21 @@ export const BREAKS: readonly Break[] = [
         'Previously present field "13" with name "founding_file" on message "GetStatusResponse" was deleted.',
       ],
     },
+  },
+  {
+    step: 'check the exit code instead of an empty stdout',
+    findings: {
+      transcript: [
+        'member add store-4 127.0.0.1:1 --timeout 2s',
+        'host add 127.0.0.1:9 --timeout 2s',
+        'set add west --seeds 127.0.0.1:1',
+        'leader show',
+      ].map((line) => `seqctl ${line} exits with 3 and prints no result: ${PRINTS_JSON}`),
+    },
+  },
+  {
+    step: 'replace the field `counter` with `uid` or `keySlot`',
+    findings: { events: ['alloc.largeAdvance.counter is gone'] },
   },
   {
     step: 'run their callback once',

@@ -1,27 +1,30 @@
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { expect } from 'chai';
-import type { Context } from 'mocha';
-import { SeqClient, type SeqClientOptions } from '../../src/client/client.js';
+import { messageOf } from '../../src/base/errors.js';
+import { RolledBack, SeqClient, type SeqClientOptions } from '../../src/client/client.js';
 import { blocksOf } from '../harness/blocks.js';
 import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
 import { RespClient } from '../harness/interfaces/resp.js';
 import { freePorts } from '../harness/ports.js';
-import { Database, insert, tryRaise } from '../harness/processes/mark-database.js';
-import type { Product } from '../harness/processes/sql-pool.js';
-import { startSqlServer } from '../harness/processes/sql-server.js';
+import { Database, insert, outcomeOf, tryRaise } from '../harness/processes/mark-database.js';
+import type { Product, SqlPool } from '../harness/processes/sql-pool.js';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
 import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
 import { pause, until } from '../harness/until.js';
 
 const PAGE = readFileSync(join(projectRoot, 'docs/late-messages.md'), 'utf8');
 const [STABLE = '', BUSIEST = ''] = blocksOf(PAGE).flatMap(({ text }) => (text.startsWith('seqctl') ? text : []));
-const QUERIES = blocksOf(PAGE).flatMap(({ text }) => (text.startsWith('SELECT') ? text : []));
+const HOLDERS = blocksOf(PAGE).flatMap(({ text }) =>
+  text.startsWith('SELECT') ? text.replaceAll(/ *--.*/g, '').split('\n') : [],
+);
 const PRODUCTS: readonly Product[] = ['PostgreSQL', 'MySQL', 'MariaDB'];
 const WRITE_TIMEOUT_MS = 3_000;
 const LIMIT_MS = 40_000;
@@ -34,6 +37,8 @@ interface Site {
   redis(): RespClient;
   log(): string;
   crashOwner(): Promise<void>;
+  /** Hands the counters to another process, as planned. */
+  moveOwner(): Promise<unknown>;
   stop(): Promise<unknown>;
 }
 
@@ -50,6 +55,12 @@ describe('the page "A message is late or missing"', function () {
       let key: string;
       let warnings: string[];
       let ended: AbortController;
+      let postgres: SqlServer | undefined;
+      /** The database of a case with the mark. */
+      let pool: SqlPool | undefined;
+      /** The numbers of the rows in a case without it. */
+      let rows: bigint[];
+      let cursor: bigint;
 
       const seqctl = (command: string): Promise<Ran> => {
         const words = command.trim().replace('inbox/ada', key).split(' ').slice(1);
@@ -63,27 +74,57 @@ describe('the page "A message is late or missing"', function () {
         expect(code, stderr).to.equal(0);
       }
 
-      /** Follows the three steps, and returns the causes that the first conclusive one gives, and all it has read. */
-      async function diagnose(): Promise<{ causes: string[]; text: string }> {
+      /** Checks the first section that the page leads to: that of the library's warning, or else the verdict's. */
+      async function expectSection(section: string, evidence: RegExp): Promise<void> {
         const { stderr } = await seqctl(STABLE);
-        const byOwner = causesIn(stderr, 1);
-        if (byOwner.length > 0) return { causes: byOwner, text: stderr };
-        expect(stderr).to.include('no reservation or plain number holds it back now');
-        const byLog = causesIn(warnings.join(), 2);
-        if (byLog.length > 0) return { causes: byLog, text: warnings.join() };
-        const { stdout } = await seqctl(BUSIEST);
-        const rows = [...stdout.matchAll(/^key (\S+) +(\d+)/gm)].map(([, name, calls]) => ({
-          name,
-          calls: Number(calls),
-        }));
-        const isHot = 2 * (rows[0]?.calls ?? 0) > rows.reduce((sum, { calls }) => sum + calls, 0);
-        return { causes: [isHot ? 'a-key-is-hot' : 'the-record-never-arrives'], text: stdout };
+        const text = [...warnings, stderr].join('\n');
+        expect(sectionInTable(warnings.join()) ?? sectionOfVerdict(stderr), text).to.equal(section);
+        expect(text).to.match(evidence);
       }
 
-      async function expectCause(cause: string, evidence: RegExp): Promise<void> {
-        const { causes, text } = await diagnose();
-        expect(causes, text).to.deep.equal([cause]);
-        expect(text).to.match(evidence);
+      const store = async (seq: bigint, db = pool): Promise<void> =>
+        void (db === undefined ? rows.push(seq) : await insert(db, seq, { inbox: key }));
+      const send = (): Promise<bigint> => client.key(key).write((seq) => store(seq));
+      const delivered = (seq: bigint) => until('the cursor has moved', LIMIT_MS, () => cursor >= seq || undefined);
+      const warned = () => until('the library has warned', LIMIT_MS, () => sectionInTable(warnings.join()));
+
+      /** Lets a device follow the inbox until the case ends, and waits until it has a first message. */
+      async function connectDevice(): Promise<void> {
+        const db = pool;
+        const query = 'SELECT seq FROM messages WHERE inbox = ? AND seq > ? ORDER BY seq LIMIT ?';
+        const feed = client.feed<{ seq: bigint }>({
+          read: async (id, after, limit) => {
+            const stored = await db?.query(query, id, after, limit);
+            const seqs = stored?.map(({ seq }) => BigInt(seq as string)) ?? rows.filter((seq) => seq > after);
+            return seqs.sort((one, other) => Number(one - other)).map((seq) => ({ seq }));
+          },
+          ...(db && { raiseMarks: (batch: string) => tryRaise(db, batch) }),
+        });
+        const { signal } = ended;
+        void (async () => {
+          for await (const page of feed.follow(key, 0, { signal })) cursor = BigInt(page.cursor);
+        })().catch((error: unknown) => signal.aborted || warnings.push(String(error)));
+        await delivered(await send());
+      }
+
+      /** Declares a case in which a device follows the inbox. */
+      function stage(title: string, act: () => Promise<void>): void {
+        it(title, () => connectDevice().then(act));
+      }
+
+      function stageWithMark(title: string, act: (database: Database) => Promise<void>): void {
+        it(`with the mark, ${title}`, async function () {
+          postgres ??= (await startSqlServer('PostgreSQL')) ?? skip(this, 'PostgreSQL is not installed');
+          await using database = await protectedDatabase(postgres);
+          pool = database.connect({ size: 4 });
+          try {
+            await connectDevice();
+            await act(database);
+          } finally {
+            ended.abort();
+            await client.close();
+          }
+        });
       }
 
       /** Repeats a command under a client's name until the case ends. */
@@ -101,30 +142,77 @@ describe('the page "A message is late or missing"', function () {
         site = await start();
         await setWriteTimeout(WRITE_TIMEOUT_MS);
       });
-      after(() => site?.stop());
+      after(() => Promise.all([site?.stop(), postgres?.stop()]));
 
       beforeEach(async () => {
         [key, warnings, ended] = [`inbox/${randomUUID()}`, [], new AbortController()];
-        client = await SeqClient.connect({ ...site.client, onWarning: (text) => warnings.push(text) });
-        const seq = await client.key(key).write(() => undefined);
-        await client.key(key).stability({ after: seq - 1n, waitMs: 30_000 });
+        [pool, rows, cursor] = [undefined, [], 0n];
+        const onWarning = (text: string) => void warnings.push(text);
+        client = await SeqClient.connect({ ...site.client, timeoutMs: 20_000, onWarning });
       });
       afterEach(async () => {
         ended.abort();
         await client.close();
       });
 
-      it('blames nothing in the service while all is well', () => expectCause('the-record-never-arrives', /no calls/));
+      stage('blames nothing in the service while all is well', () =>
+        expectSection('the-owner-sees-no-cause', /is not held back now/),
+      );
 
-      it('names a writer that has died, during the delay and after it', async () => {
+      it('names a misspelled key', () => expectSection('the-record-never-arrives', /no numbers yet/));
+
+      stage('names an unfinished writer during the delay, and logs no key when it expires', async () => {
         await client.key(key).reserve({ id: 'job-4711' });
-        await expectCause('a-writer-dies-or-never-settles', /id "job-4711", caller .*127\.0\.0\.1:\d+/);
+        await expectSection('a-writer-has-not-finished', /id "job-4711", caller .*127\.0\.0\.1:\d+/);
         await until('it has expired', LIMIT_MS, () => site.log().includes('reservationExpired') || undefined);
-        await expectCause('a-writer-dies-or-never-settles', /ago, .*"job-4711".* expired/);
         const [, keySlot] = /key slot (\d+)/.exec((await seqctl(STABLE)).stderr) ?? [];
         expect(site.log())
           .to.include(`"keySlot":${keySlot}`)
           .and.not.to.match(/inbox\/|job-4711/);
+      });
+
+      stage('names a writer that was slow but in time, afterwards', async () => {
+        await delivered(await client.key(key).write((seq) => pause(1_100).then(() => store(seq))));
+        await expectSection('a-writer-is-slow', /ago, .* was settled/);
+      });
+
+      stage('names a late writer afterwards, and so does its own log', async () => {
+        const late = (seq: bigint) => (rows.length === 1 ? delivered(seq) : pause(0)).then(() => store(seq));
+        await client.key(key).write(late, { repeatable: true });
+        await expectSection('a-writer-is-slow', /stored again[^]*settled late[^]*cause: a writer was slow/);
+        expect(site.log()).to.include('reservationLate');
+      });
+
+      stage('names the job that takes plain numbers', async () => {
+        await repeat('forgotten-job', `INCR ${key}`);
+        await expectSection('somebody-takes-plain-numbers', /held back .* by a plain number/);
+        const { stdout } = await seqctl('seqctl seq busiest --key inbox/ada --for 1s');
+        expect(stdout).to.match(/ (\d+) +\1 +\1 +0 +.*'forgotten-job'/);
+      });
+
+      stage('leads to a hot key and its caller, and counts each call once', async () => {
+        await repeat('tracker', 'INCR stats/views');
+        await expectSection('the-owner-sees-no-cause', /not held back/);
+        expect((await seqctl(BUSIEST)).stdout).to.match(/^COUNTER.*\nkey stats\/views .*'tracker'.*\n(?![^]*stats)/);
+      });
+
+      stage('names a feed whose rows are filtered out', async () => {
+        await until('the library has warned', LIMIT_MS, async () => {
+          await client.key(key).write(() => undefined);
+          await send();
+          return sectionInTable(warnings.join());
+        });
+        await expectSection('a-number-has-no-row', /rows never appear/);
+      });
+
+      it('names a read that waits for a slot', async () => {
+        for (const id of [key, 'other']) await client.key(id).write(() => undefined);
+        const read = (id: string) => pause(id === 'other' ? 3_000 : 0).then(() => []);
+        const feed = client.feed({ read, concurrency: 1 });
+        const slow = feed.sync('other', 0);
+        await pause(200);
+        await Promise.all([slow, feed.sync(key, 0)]);
+        await expectSection('reads-wait-for-a-slot', new RegExp(key));
       });
 
       it('tells a caller that never settles from one that does, also behind a forwarding node', async () => {
@@ -144,54 +232,89 @@ describe('the page "A message is late or missing"', function () {
           .and.to.match(/ 0 +[01] +.*'chat'/);
       });
 
-      it('names a slow writer, and so does its own log', async () => {
-        let roundCount = 0;
-        await client.key(key).write(() => pause(roundCount++ === 0 ? 2 * WRITE_TIMEOUT_MS : 0), { repeatable: true });
-        await expectCause('a-writer-is-slow', /caller .*127\.0\.0\.1/);
-        expect(causesIn(warnings.join(), 2)).to.deep.equal(['a-writer-is-slow']);
-        expect(site.log()).to.include('reservationLate');
-      });
-
-      it('names the job that takes plain numbers', async () => {
-        await repeat('forgotten-job', `INCR ${key}`);
-        await expectCause('somebody-takes-plain-numbers', /seq busiest/);
-        const { stdout } = await seqctl('seqctl seq busiest --key inbox/ada --for 1s');
-        expect(stdout).to.match(/ (\d+) +\1 +\1 +0 +.*'forgotten-job'/);
-      });
-
-      it('names a hot key and its caller, and counts each call once', async () => {
-        await repeat('tracker', 'INCR stats/views');
-        await expectCause('a-key-is-hot', /^COUNTER.*\nkey stats\/views .*'tracker'.*\n$/);
-      });
-
-      it('names a read that waits for a slot', async () => {
-        await client.key('other').write(() => undefined);
-        const read = (id: string) => pause(id === 'other' ? 3_000 : 0).then(() => []);
-        const feed = client.feed({ read, concurrency: 1 });
-        const slow = feed.sync('other', 0);
-        await pause(200);
-        await Promise.all([slow, feed.sync(key, 0)]);
-        await expectCause('reads-wait-for-a-slot', new RegExp(key));
-      });
-
-      it('names a held mark', async function () {
-        await withDatabase(this, 'PostgreSQL', async (database) => {
-          const [stuck, pool] = [database.connect(), database.connect({ size: 4 })];
-          await stuck.query('BEGIN');
-          await client.key(key).write((seq) => insert(stuck, seq, { inbox: key }).then(() => undefined));
-          const feed = client.feed({ read: () => [], raiseMarks: (batch) => tryRaise(pool, batch) });
-          for (let cursor = '0', count = 0; warnings.length === 0 && count < 20; count++)
-            ({ cursor } = await feed.sync(key, cursor, { waitMs: 2_000 }));
-          await expectCause('a-transaction-holds-the-mark', new RegExp(key));
-          await stuck.query('ROLLBACK');
-          await client.close();
+      stageWithMark('names a slow writer whose row was rejected, afterwards', async () => {
+        const write = client.key(key).write(async (seq) => {
+          await delivered(await send());
+          await store(seq).catch((error: unknown) => Promise.reject(new RolledBack(error)));
         });
+        expect(await outcomeOf(write)).to.equal('40001');
+        await expectSection('a-writer-is-slow', /ago, .* was cancelled late/);
       });
 
-      it('names a takeover', async () => {
+      stageWithMark('names the check for a dead writer afterwards, which finds no transaction', async () => {
+        await client.key(key).reserve();
+        await delivered(await send());
+        await expectSection('a-writer-has-not-finished', /ago, .* expired[^]*cannot tell[^]*seqsvr_mark\.holders/);
+        expect(await holdersOf(pool!, key)).to.deep.equal([]);
+      });
+
+      stageWithMark('names a stuck transaction, which the call on the page finds', async (database) => {
+        const [stuck, hang] = [database.connect(), new AbortController()];
+        const begin = async (run: (db: SqlPool) => Promise<void>): Promise<void> => {
+          await stuck.query('BEGIN');
+          try {
+            await run(stuck);
+          } finally {
+            await stuck.query('ROLLBACK');
+          }
+        };
+        const transaction = client.transaction(begin, async () => {
+          await client.key(key).write((seq) => store(seq, stuck));
+          await once(hang.signal, 'abort');
+          throw new Error('gave up');
+        });
+        try {
+          await until('it holds the mark', LIMIT_MS, async () => (await holdersOf(pool!, key))[0]);
+          await send();
+          await expectSection('a-writer-has-not-finished', /seqsvr_mark\.holders/);
+          await warned();
+          await expectSection('a-transaction-holds-the-mark', new RegExp(key));
+        } finally {
+          hang.abort();
+          expect(await transaction.catch(messageOf)).to.equal('gave up');
+        }
+      });
+
+      stageWithMark('names a forgotten transaction that the owner cannot see', async (database) => {
+        const stuck = database.connect();
+        await stuck.query('BEGIN');
+        await client.key(key).write((seq) => store(seq, stuck));
+        await warned();
+        await expectSection('a-transaction-holds-the-mark', /none that the owner can see/);
+        await stuck.query('ROLLBACK');
+      });
+
+      stageWithMark('names one stray INCR afterwards', async () => {
+        const redis = site.redis();
+        await redis.say(`INCR ${key}`).finally(() => redis.socket.destroy());
+        await delivered(await send());
+        await expectSection('somebody-takes-plain-numbers', /not held back now\n.* ago, .* a plain number/);
+      });
+
+      stage('takes no planned move for a crash', async () => {
+        await site.moveOwner();
+        await delivered(await send());
+        await expectSection('the-owner-sees-no-cause', /earlier delays may be missing/);
+      });
+
+      stageWithMark('names a takeover afterwards', async () => {
+        await site.crashOwner();
+        await delivered(await send());
+        await expectSection('the-owner-has-crashed', /not held back now\n.* ago, .* a takeover/);
+      });
+
+      if (start === startMachines)
+        stage('names a delay at the former owner after a planned move', async () => {
+          await client.key(key).next();
+          await delivered(await send());
+          await site.moveOwner();
+          await expectSection('somebody-takes-plain-numbers', /ago, .* a plain number/);
+        });
+
+      stage('names a takeover during the delay', async () => {
         await setWriteTimeout(15_000);
         await site.crashOwner();
-        await expectCause('the-owner-has-crashed', /held back for up to [\d.]+s/);
+        await expectSection('the-owner-has-crashed', /held back for up to [\d.]+s more, by a takeover/);
       });
     });
   }
@@ -250,59 +373,55 @@ describe('the page "A message is late or missing"', function () {
         for (const command of ['cluster status', 'seq stable 1']) {
           const flags = ['--timeout', '2s', '--endpoints', `127.0.0.1:${site.port + offset}`];
           const { code, stderr } = await runProgram(PROGRAM, [...command.split(' '), ...flags]);
-          expect([code > 0, causesIn(stderr, 1)], stderr).to.deep.equal([true, ['the-service-is-down']]);
+          expect([code > 0, stderr.includes('quarantined')], stderr).to.deep.equal([true, true]);
+          if (command !== 'cluster status') expect(sectionOfVerdict(stderr)).to.equal('the-service-is-down');
         }
     } finally {
       await site.stop();
     }
   });
 
-  for (const [at, product] of PRODUCTS.entries())
-    it(`finds and ends the transaction that holds a mark in ${product}`, async function () {
-      await withDatabase(this, product, async (database) => {
-        const [other, idle, reader] = [database.connect(), database.connect(), database.connect()];
-        const client = database.isPostgres ? 'psql chat -At' : 'mysql chat -N';
-        const find = async () =>
-          (await database.shell(`${client} <<< "$SQL"`, { sql: QUERIES[at]! })).trim().split('\n').filter(Boolean);
-        // The first row of a counter has no mark yet, and the second has one.
-        for (const seq of [1, 5]) {
-          const writer = database.connect();
-          const [{ id } = {}] = await writer.query(
-            `SELECT ${database.isPostgres ? 'pg_backend_pid' : 'CONNECTION_ID'}() AS id`,
-          );
-          await writer.query('BEGIN');
-          await insert(writer, seq);
-          await pause(1_100);
-          for (const session of [other, idle]) await session.query('BEGIN');
-          await insert(other, seq, { inbox: 'bob' });
-          await idle.query('SELECT count(*) FROM messages');
-          const batch = `[["ada","${seq + 1}"]]`;
-          expect(Number(await tryRaise(reader, batch))).to.be.below(seq);
-          const rows = await find();
-          expect(rows[0]).to.match(new RegExp(`^${String(id)}\\b${product === 'MySQL' ? ".*'ada'" : ''}`));
-          expect(rows).to.have.length(database.isPostgres ? 1 : 2);
-          await database.admin.query(
-            database.isPostgres ? `SELECT pg_terminate_backend(${String(id)})` : `KILL ${String(id)}`,
-          );
-          for (const session of [other, idle]) await session.query('ROLLBACK');
-          await until(
-            'the mark moves',
-            LIMIT_MS,
-            async () => (await tryRaise(reader, batch)) === String(seq + 1) || undefined,
-          );
+  for (const product of PRODUCTS)
+    it(`finds and ends only this database's transaction that holds a mark in ${product}`, async function () {
+      const server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
+      try {
+        await using database = await protectedDatabase(server);
+        await using otherDatabase = await protectedDatabase(server);
+        for (const inbox of ["o'brien@example.com", `tenant/${randomUUID()}/inbox/${randomUUID()}`]) {
+          const [healthy, stuck] = [otherDatabase.connect(), database.connect()];
+          for (const writer of [healthy, stuck]) await writer.query('BEGIN').then(() => insert(writer, 1, { inbox }));
+          const raise = () => tryRaise(database.admin, JSON.stringify([[inbox, '2']]));
+          expect(await raise()).to.equal('0');
+          const [holder] = await holdersOf(database.admin, inbox);
+          await database.admin.query(String(holder?.['to_end']));
+          await until('the mark moves', LIMIT_MS, async () => (await raise()) === '2' || undefined);
+          await healthy.query('COMMIT');
         }
-      });
+      } finally {
+        await server.stop();
+      }
     });
 });
 
-/** Returns the anchors of the rows in a step's table whose quoted words the text has. */
-function causesIn(text: string, step: number): string[] {
-  const section = PAGE.split('\n## ').find((part) => part.startsWith(`${step}.`)) ?? '';
-  return [...section.matchAll(/^\| (.*) \| \[.*\]\(#(.*)\) \|$/gm)].flatMap(([, signs = '', anchor = '']) =>
-    [...signs.matchAll(/`(.*?)`/g)].some(([, words = '']) => new RegExp(words.replace('ID', '.*')).test(text))
-      ? anchor
-      : [],
-  );
+/** Returns the anchor of the first row in the page's table whose quoted words the text has. */
+function sectionInTable(text: string): string | undefined {
+  return [...PAGE.matchAll(/^\| (.*) \| \[.*\]\(#(.*)\) \|$/gm)].find(([, signs = '']) =>
+    [...signs.matchAll(/`(.*?)`/g)].some(([, words = '']) => new RegExp(words.replace('ID', '.*')).test(text)),
+  )?.[2];
+}
+
+/** Returns the anchor that `seq stable` has printed. The page's table must agree with it. */
+function sectionOfVerdict(stderr: string): string | undefined {
+  const anchor = /^see: +docs\/late-messages\.md#(.*)/m.exec(stderr)?.[1];
+  expect(sectionInTable(/^cause: .*/m.exec(stderr)?.[0] ?? ''), stderr).to.equal(anchor);
+  return anchor;
+}
+
+/** Runs the page's call for the database's product. */
+async function holdersOf(db: SqlPool, id: string) {
+  const isPostgres = db.product === 'PostgreSQL';
+  const rows = await db.query(HOLDERS[isPostgres ? 0 : 1]!.replace('$1', '?'), id);
+  return rows.flat().filter((row) => 'to_end' in row);
 }
 
 async function startNode(): Promise<Site & { readonly port: number; damage(): Promise<void> }> {
@@ -337,6 +456,7 @@ async function startNode(): Promise<Site & { readonly port: number; damage(): Pr
     redis: () => new RespClient(`127.0.0.1:${port + SERVE_OFFSETS.redis}`),
     log: () => node.stderr,
     crashOwner: () => restart('SIGKILL'),
+    moveOwner: () => restart('SIGTERM'),
     async damage() {
       // The second start moves the log of LevelDB into a table file.
       await restart('SIGTERM');
@@ -356,27 +476,35 @@ async function startMachines(): Promise<Site> {
     cert: readFileSync(files.cert, 'utf8'),
     key: readFileSync(files.key, 'utf8'),
   };
-  const active = await cluster.active();
+  const flags = ['--endpoints', cluster.storeEndpoints, '--ca', admin.ca, '--cert', admin.cert, '--tls-key', admin.key];
+  let active = await cluster.active();
   const [host, port] = cluster.addressOf(active === 'alloc-1' ? 'alloc-2' : 'alloc-1', 'redisListen').split(':');
   return {
     client: { endpoints: cluster.endpoints, tls },
-    flags: ['--endpoints', cluster.storeEndpoints, '--ca', admin.ca, '--cert', admin.cert, '--tls-key', admin.key],
+    flags,
     redis: () => new RespClient(connect({ host, port: Number(port), ...tls })),
     log: () => readFileSync(cluster.logOf(active), 'utf8'),
-    crashOwner: () => cluster.failOver(),
+    async crashOwner() {
+      await cluster.failOver();
+      await cluster.startAll();
+      active = await cluster.active();
+    },
+    async moveOwner() {
+      for (const act of ['drain', 'resume']) {
+        const words = ['alloc', act, active, '--yes', ...flags.map((flag) => flag.replace('--tls-key', '--key'))];
+        const { code, stderr } = await runProgram(PROGRAM, words);
+        expect(code, stderr).to.equal(0);
+      }
+      active = await cluster.active();
+    },
     stop: () => cluster.dispose(),
   };
 }
 
-async function withDatabase(context: Context, product: Product, use: (database: Database) => Promise<void>) {
-  const server = (await startSqlServer(product)) ?? skip(context, `${product} is not installed`);
-  try {
-    await using database = await Database.create(server);
-    await database.createTable();
-    await database.install();
-    await database.protect();
-    await use(database);
-  } finally {
-    await server.stop();
-  }
+async function protectedDatabase(server: SqlServer): Promise<Database> {
+  const database = await Database.create(server);
+  await database.createTable('messages', 'varchar(100)');
+  await database.install();
+  await database.protect();
+  return database;
 }

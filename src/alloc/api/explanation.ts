@@ -1,32 +1,48 @@
+import { describeCaller } from '../../base/caller.js';
 import type { Instant } from '../../base/clock.js';
-import type { Uid } from '../../model/ids.js';
 import { publicNameOf } from '../../model/keys.js';
+import { DELAYS_KEPT_MS } from '../../model/stable.js';
 import { NO_VERSION } from '../../model/version.js';
 import type { ExplainCounterResponse, ExplainedReservation } from '../../rpc/gen/seqsvr/v1/inspect.js';
 import { locateName } from '../../service/codec.js';
+import type { ExplainRequest } from '../../service/inspect.js';
 import { splitClaim } from '../executor.js';
 import type { AllocNode } from '../node.js';
-import type { Overdue } from '../readers/overdue-log.js';
-import { describeCaller } from '../../base/caller.js';
+import type { EndedReservation, KnownReservation } from '../readers/delay-log.js';
 
-/** Explains a counter with all names. Throws like AllocNode.tryServe() unless the node serves it. */
-export function explainCounter(node: AllocNode, name: Uid | string, now: Instant): ExplainCounterResponse {
+/** Explains a counter with all names. Unless `isPastOnly`, it throws like AllocNode.explain(). */
+export function explainCounter(
+  node: AllocNode,
+  { name, isPastOnly }: ExplainRequest,
+  now: Instant,
+): ExplainCounterResponse {
   const counter = locateName(name, NO_VERSION, node);
-  const { hold = '', reservation, leftMs, openCount, overdue } = node.explain(counter, now);
-  const toWire = ({ reservation: { seq, at, id, caller }, settledAfterMs }: Overdue): ExplainedReservation => ({
+  const { hold = '', reservation, leftMs = 0, openCount = 0 } = isPastOnly ? {} : node.explain(counter, now);
+  const { overdue, slow, plainAtMs, takeoverAtMs, completeFromMs } = node.stability.pastDelaysOf(counter);
+  const agoMsOf = (atMs: number): number => Math.max(0, Math.round(now.monoMs - atMs));
+  const toWire = ({ seq, at, id, caller }: KnownReservation): ExplainedReservation => ({
     seq,
-    ageMs: Math.round(now.monoMs - at.monoMs),
-    settledAfterMs,
+    ageMs: agoMsOf(at.monoMs),
     ...splitClaim(id, { hasKey: typeof name === 'string' }),
     caller: caller && describeCaller(caller),
+  });
+  const endedToWire = (ended: EndedReservation): ExplainedReservation => ({
+    ...toWire(ended.reservation),
+    settledAfterMs: ended.settledAfterMs,
+    isCancelled: ended.isCancelled,
+    endedAgoMs: agoMsOf(ended.endedAtMs),
   });
   return {
     owner: node.id,
     keySlot: node.table && publicNameOf(node.table, counter).keySlot,
     hold,
-    reservation: reservation && toWire({ reservation, settledAfterMs: undefined }),
+    reservation: reservation && toWire(reservation),
     leftMs,
     openCount,
-    overdue: overdue.map(toWire),
+    overdue: overdue.map(endedToWire),
+    slow: slow && endedToWire(slow),
+    plainAgoMs: plainAtMs === undefined ? undefined : agoMsOf(plainAtMs),
+    takeoverAgoMs: takeoverAtMs === undefined ? undefined : agoMsOf(takeoverAtMs),
+    knownForMs: Math.min(DELAYS_KEPT_MS, agoMsOf(completeFromMs)),
   };
 }

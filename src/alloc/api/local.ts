@@ -11,6 +11,7 @@ import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.js'
 import { type AllocNode } from '../node.js';
 import type { CallOrigin, CounterLocation, LocatedOperation } from '../types.js';
 import type { ExchangeStats } from './exchange-stream.js';
+import type { ExplainRequest } from '../../service/inspect.js';
 import { explainCounter } from './explanation.js';
 import { FREE_COUNT_MAX } from './limits.js';
 
@@ -101,8 +102,8 @@ export class LocalOwner {
   }
 
   /** See explainCounter(). */
-  explain(name: Uid | string): ExplainCounterResponse {
-    return explainCounter(this.#options.node, name, this.#options.clock.now());
+  explain(asked: ExplainRequest): ExplainCounterResponse {
+    return explainCounter(this.#options.node, asked, this.#options.clock.now());
   }
 
   /** Does AllocNode.locate() without the native calls that convert a key to a buffer and back. */

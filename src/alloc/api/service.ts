@@ -46,7 +46,7 @@ import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
 import { routingUpdateFor } from '../routing-state.js';
 import type { AdvanceOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
-import { locateName, nameOf, NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.js';
+import { locateName, NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.js';
 import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
 import { FrameServer } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
@@ -146,7 +146,7 @@ export class AllocService {
       handoffService(() => this.#node.sender, handlers),
       seqService(this.#seqServer(handlers), handlers),
       inspectService(
-        { sampler: () => this.#sampler, isGateway: () => false, explain: (name) => this.local.explain(name) },
+        { sampler: () => this.#sampler, isGateway: () => false, explain: (asked) => this.local.explain(asked) },
         handlers,
       ),
       {
@@ -424,11 +424,6 @@ function closing(): SeqError {
 }
 
 function originOf({ request, context: { who = '' } }: SeqCall): AdvanceOrigin {
-  const name = 'to' in request ? nameOf(request) : undefined;
   const requestedBy = 'requestedBy' in request ? request.requestedBy : undefined;
-  return {
-    counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`,
-    who,
-    requestedBy: (requestedBy ?? '').slice(0, REQUESTED_BY_MAX),
-  };
+  return { who, requestedBy: (requestedBy ?? '').slice(0, REQUESTED_BY_MAX) };
 }

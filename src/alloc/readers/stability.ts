@@ -4,9 +4,10 @@ import type { SectionId, Slot } from '../../model/ids.js';
 import { longestMs } from '../../model/lease.js';
 import type { Reserved, Settled, SettleVerdict, StabilityResult } from '../../model/operation.js';
 import type { RecentRange } from '../../model/recent.js';
+import { SLOW_WRITE_MS } from '../../model/stable.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation } from '../types.js';
-import { type KnownReservation, type Overdue, OverdueLog } from './overdue-log.js';
+import { DelayLog, type EndedReservation, type KnownReservation, type PastDelays } from './delay-log.js';
 import { PlainLog, SECTION_STRIDE } from './plain-log.js';
 import { RecentNumbers, type SectionRecent } from './recent-numbers.js';
 import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
@@ -105,7 +106,6 @@ export interface HoldExplanation {
   /** The time after which all holds have ended. */
   readonly leftMs: number;
   readonly openCount: number;
-  readonly overdue: readonly Overdue[];
 }
 
 export interface StabilityStats {
@@ -140,8 +140,8 @@ export class StabilityTracker {
   readonly timeline = new Timeline();
   /** A watched counter stays tracked, although nobody asks about it while it has no news. */
   isWatched: (counter: CounterLocation) => boolean = () => false;
-  /** Called when a reservation expires, and when one is settled late. */
-  onOverdue: (counter: CounterLocation, overdue: Overdue) => void = () => undefined;
+  /** Called when a reservation expires, and when one is settled or cancelled late. */
+  onOverdue: (counter: CounterLocation, overdue: EndedReservation) => void = () => undefined;
   readonly #limits: typeof STABILITY_LIMITS;
   readonly #plain: PlainLog;
   readonly #recent: RecentNumbers;
@@ -154,7 +154,9 @@ export class StabilityTracker {
   #settled: SettledLog | undefined;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
   readonly #expired: Ring<ReservationHold>;
-  readonly #overdue = new OverdueLog();
+  readonly #delays = new DelayLog();
+  /** The time of the last tick, which is exact enough to date an expiry. */
+  #tickedAtMs = 0;
   #plainHeldCounts = { last: 0, running: 0 };
   #plainHoldCount = 0;
   #inheritedPlainCount = 0;
@@ -172,6 +174,7 @@ export class StabilityTracker {
     this.#plain = new PlainLog(this.timeline, { capacityMax: this.#limits.plainMax, chainMax: this.#limits.chainMax });
     this.#recent = new RecentNumbers(this.timeline, this.#limits.recentMax);
     this.#expired = new Ring(this.#limits.endedMax);
+    this.timeline.onArrival = (arrival) => this.#delays.noteArrival(arrival);
   }
 
   /** Call in the turn in which a counter moves without a reservation. */
@@ -297,8 +300,12 @@ export class StabilityTracker {
       reservation: unexpired[0]?.of,
       leftMs: timeline.leftMsOf(Math.max(...holds.map(({ bucket }) => bucket)), now),
       openCount: unexpired.filter(({ kind }) => kind === 'reservation').length,
-      overdue: this.#overdue.of(addressOf({ section: source.section, slot })),
     };
+  }
+
+  /** Returns what has held a counter's readers back, even if its section has moved away since. */
+  pastDelaysOf(counter: CounterLocation): PastDelays {
+    return this.#delays.of(counter.section, addressOf(counter));
   }
 
   /** Returns a copy of a section's holds for its successor. Call it in the turn of the seal. */
@@ -341,6 +348,7 @@ export class StabilityTracker {
       plain: new Map(),
     };
     home.inherited = inherited;
+    if (grantMs === 0) this.#delays.noteHandoff(source.section);
     for (const { waitMs, slots } of plain) this.#inheritPlain(inherited, slots, bucketAfter(waitMs));
     for (const { slot, stable, waitMs, id } of tracked) {
       const track = home.tracks.get(slot) ?? this.#newTrack(home, slot, source.current(slot).seq);
@@ -360,6 +368,7 @@ export class StabilityTracker {
 
   /** Expires reservations and frees idle counters. Call several times a second with a fresh reading. */
   tick(now: Instant): void {
+    this.#tickedAtMs = now.monoMs;
     this.timeline.tick(now);
     this.#expireReservations();
     for (let count = 0; count < TRACKS_PER_TICK; count++) {
@@ -378,7 +387,10 @@ export class StabilityTracker {
           ? now.monoMs
           : undefined;
       this.#removeExpired(track);
-      if (this.#delaysReadersByPlain(track, now)) this.#plainHeldCounts.running += 1;
+      if (this.#delaysReadersByPlain(track, now)) {
+        this.#plainHeldCounts.running += 1;
+        this.#delays.notePlain(addressOf({ section: track.home.source.section, slot: track.slot }), now.monoMs);
+      }
       this.#dropIfUnused(track);
     }
   }
@@ -427,21 +439,32 @@ export class StabilityTracker {
     reservation: ReservationHold,
     { cancel, now }: { readonly cancel: boolean; readonly now: Instant },
   ): SettleVerdict {
+    const tookMs = longestMs(reservation.at, now);
     // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
-    const outcome = !cancel && reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
+    const outcome = !cancel && tookMs <= reservation.lastsMs ? 'inTime' : 'late';
     const wasOpen = this.#end(reservation);
+    if (tookMs >= SLOW_WRITE_MS || outcome === 'late') this.#noteEnd(reservation, { cancel, tookMs, wasOpen, now });
     if (wasOpen) this.#reservations.delete(reservation);
     // Nobody knows how long the handoff took, so only the writer's clock can tell.
     if (reservation.isInherited && !cancel) return 'unknown';
     reservation.outcome = outcome;
-    if (outcome === 'late' && !cancel) this.#noteOverdue(reservation, Math.round(longestMs(reservation.at, now)));
     return wasOpen ? this.#remember(reservation, { seq: reservation.seq, outcome }) : outcome;
   }
 
-  #noteOverdue(reservation: ReservationHold, settledAfterMs: number | undefined): void {
-    const overdue = { reservation, settledAfterMs };
-    this.#overdue.add(overdue);
-    this.onOverdue(locationOf(reservation.address), overdue);
+  /** A quick rollback leaves no trace. */
+  #noteEnd(
+    reservation: ReservationHold,
+    { cancel, tookMs, wasOpen, now }: { cancel: boolean; tookMs: number; wasOpen: boolean; now: Instant },
+  ): void {
+    const ended = { reservation, settledAfterMs: Math.round(tookMs), isCancelled: cancel, endedAtMs: now.monoMs };
+    const isLate = reservation.isInherited ? !wasOpen : tookMs > reservation.lastsMs;
+    if (isLate) this.#noteOverdue(ended);
+    else if (tookMs >= SLOW_WRITE_MS) this.#delays.noteSlow(ended);
+  }
+
+  #noteOverdue(overdue: EndedReservation): void {
+    this.#delays.noteOverdue(overdue);
+    this.onOverdue(locationOf(overdue.reservation.address), overdue);
   }
 
   #delaysReadersByPlain(track: Track, now: Instant): boolean {
@@ -610,7 +633,12 @@ export class StabilityTracker {
     this.#remove(track, hold);
     if (!(hold instanceof ReservationHold)) return;
     this.#counts.expiredCount += 1;
-    this.#noteOverdue(hold, undefined);
+    this.#noteOverdue({
+      reservation: hold,
+      settledAfterMs: undefined,
+      isCancelled: false,
+      endedAtMs: this.#tickedAtMs,
+    });
     const displaced = this.#expired.push(hold);
     if (displaced !== undefined) this.#reservations.delete(displaced);
   }

@@ -15,6 +15,15 @@ export const LONG_AGO: Bucket = 0;
 
 type Range = Pick<WindowRange, 'firstSection' | 'sectionCount'>;
 
+/** The sections that one table has brought to this node. Both lists are in section order. */
+export interface Arrival {
+  readonly atMs: number;
+  readonly ranges: readonly Range[];
+  /** The part of `ranges` whose readers wait for earlier owners until `heldUntilMs`, unless a handoff follows. */
+  readonly heldRanges: readonly Range[];
+  readonly heldUntilMs: number;
+}
+
 /**
  * Tells when records can no longer appear for numbers that were handed out. Time is cut into buckets, so that a number
  * needs no clock reading or timer of its own. A bucket expires one stretched write timeout after it ENDED, by the
@@ -23,6 +32,7 @@ type Range = Pick<WindowRange, 'firstSection' | 'sectionCount'>;
 export class Timeline {
   /** The bucket that has not ended yet. Every frame reads this field; only #endBucket() writes it. */
   current: Bucket = 1;
+  onArrival: (arrival: Arrival) => void = () => undefined;
   #writeTimeoutMs = writeTimeoutMsOf({});
   #stableAfterMs = 0;
   /** The write timeout from which the waits follow, or `undefined` before the first table. */
@@ -57,6 +67,9 @@ export class Timeline {
       added.filter(({ base, ceilings, isQuiet }) => (base > 0n || ceilings !== undefined) && isQuiet !== true),
     );
     this.#windows = windows;
+    const arrived = newlyGranted(removed, added);
+    const heldUntilMs = now.monoMs + this.#stableAfterMs;
+    if (arrived.length > 0) this.onArrival({ atMs: now.monoMs, ranges: arrived, heldRanges: ranges, heldUntilMs });
     if (ranges.length === 0) return;
     this.#grants.push({ bucket: this.current, ranges });
     this.#endBucket(now);

@@ -3,6 +3,7 @@ import { Canceller, type CancelSignal } from '../../base/cancellation.js';
 import { type Clock, every, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
+import { quoteIfNeeded } from '../../base/quote.js';
 import { systemRandom } from '../../base/random.js';
 import type { SeqClient, UidLike } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -14,7 +15,7 @@ import {
   type ConnectionArgs,
   type ConnectionFlags,
   LONG_RUNNING_OPTIONS,
-  parseConnection,
+  parseLongRunning,
   parseInteger,
   YES,
 } from '../connect/connection.js';
@@ -175,7 +176,7 @@ function loadArgs(flags: LoadFlags): Omit<BenchArgs, 'rate' | 'clients' | 'calle
   const durationMs = parseTime('--duration', flags.duration, 1);
   const warmUpMs = parseTime('--warm-up', flags['warm-up'], 0);
   const uids = flags.uids === undefined ? undefined : parseInRange('--uids', flags.uids, 1, UIDS_MAX);
-  return { ...parseConnection(flags), uids, warmUpMs, durationMs, strict: flags.strict, isConfirmed: flags.yes };
+  return { ...parseLongRunning(flags), uids, warmUpMs, durationMs, strict: flags.strict, isConfirmed: flags.yes };
 }
 
 function parseTime(flag: string, text: string, minMs: number): number {
@@ -410,8 +411,10 @@ export function benchText(report: BenchReport): string {
     lines.push(
       `VIOLATED    ${count(violationCount)} numbers came twice, or were not above one whose call had returned before`,
     );
-  for (const each of violations)
-    lines.push(`            ${'key' in each ? `key ${each.key}` : `uid ${each.uid}`}: ${each.seq} after ${each.after}`);
+  for (const each of violations) {
+    const counter = 'key' in each ? `key ${quoteIfNeeded(each.key)}` : `uid ${each.uid}`;
+    lines.push(`            ${counter}: ${each.seq} after ${each.after}`);
+  }
   return `${lines.join('\n')}\n`;
 }
 

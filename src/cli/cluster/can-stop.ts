@@ -8,7 +8,7 @@ import { tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
 import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
 import { inspectHistories } from '../../admin/inspection.js';
 import { withSession } from '../connect/session.js';
-import { print } from '../print/output.js';
+import { print, printIfMachineReadable } from '../print/output.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../../admin/stop-check.js';
 import type { Streams } from '../print/terminal.js';
 
@@ -29,6 +29,13 @@ export async function clusterCanStop(
     };
     if (!args.waits) return check(args.timeoutMs);
     return waitForStop(check, { clock, timeoutMs: args.timeoutMs, onWait: (why) => output.talk(`waiting: ${why}`) });
+  }).catch((error: unknown) => {
+    if (SeqError.is(error) && error.retryable) {
+      const obstacles = [{ kind: 'noLeader', message: error.message }] as const;
+      const refusal: StopVerdict = { names: args.names, canStop: false, isLeader: false, obstacles };
+      printIfMachineReadable(output, args.output, { kind: 'CanStop', body: { ...refusal, warnings: [] } });
+    }
+    throw error;
   });
   print(output, args.output, { kind: 'CanStop', body: { ...verdict, warnings }, table: verdictText(verdict) });
   for (const warning of warnings) output.talk(`warning: ${warning}`);

@@ -34,7 +34,7 @@ import {
 import { exitOfHealth } from '../print/health.js';
 import { inspectHistories } from '../../admin/inspection.js';
 import { withSession, inspect } from '../connect/session.js';
-import { type Format, numberText, type Output, print } from '../print/output.js';
+import { type Format, numberText, type Output, print, printIfMachineReadable } from '../print/output.js';
 import { type TableColumn, renderTable } from '../print/table.js';
 import { ACTIVE_COLUMN } from '../print/placement-rows.js';
 import { findSetProblems, type SetProblem } from '../set/plan.js';
@@ -243,6 +243,10 @@ async function clusterStatus(
     });
     const [missing, setProblems] = await Promise.all([missingAllocs(finder, leader, own), checkSets(finder, leader)]);
     return withSetProblems({ ...own, warnings: [...own.warnings, ...missing] }, setProblems);
+  }).catch((error: unknown) => {
+    const body = { ...UNKNOWN_STATUS, problems: [refusalOf(error).message] };
+    printIfMachineReadable(output, args.output, { kind: 'ClusterStatus', body });
+    throw error;
   });
   const view = { ...report, warnings: [...report.warnings, ...expiries] };
   print(output, args.output, { kind: 'ClusterStatus', body: view, table: tableOf(view, args.output) });
@@ -254,6 +258,17 @@ interface StatusView extends ClusterReport {
   /** The differences between this set's copy of the set map and the sets that it names. */
   readonly setProblems: readonly SetProblem[];
 }
+
+/** The status if no node gives one. */
+const UNKNOWN_STATUS = {
+  clusterId: '',
+  health: 'unknown',
+  warnings: [],
+  setProblems: [],
+  alarmCount: 0,
+  routingVersion: { generation: 0n, value: 0n },
+  nodes: [],
+} satisfies Partial<StatusView>;
 
 /** Until it registers, only the policy knows of an AllocSvr with a process of its own. */
 async function missingAllocs(finder: StoreFinder, leader: string, { nodes }: ClusterReport): Promise<string[]> {

@@ -8,6 +8,7 @@ import { intendedRoleOf } from '../../config/config.js';
 import { EXIT } from '../../daemon/exit.js';
 import { storeConfigOf } from '../init/joining-config.js';
 import { type Format, type Output, print } from '../print/output.js';
+import { localShell } from '../print/shell.js';
 
 /** `seqsvr config join PATH` can be repeated. Throws INVALID_ARGUMENT if PATH has no valid store config. */
 export async function configJoin(path: string, format: Format, output: Output): Promise<number> {
@@ -24,7 +25,8 @@ export async function joinOrWarn(store: { readonly name: string; readonly file: 
     if (await setJoin(store.file))
       to.talk(`${store.file} now has join: true, so it never bootstraps; run 'seqctl config join' on its copies`);
   } catch (error) {
-    to.talk(`warning: ${store.file} was not changed (${messageOf(error)}); run 'seqctl config join ${store.file}'`);
+    const command = `seqctl config join ${localShell.word(store.file)}`;
+    to.talk(`warning: ${store.file} was not changed (${messageOf(error)}); run: ${command}`);
   }
 }
 

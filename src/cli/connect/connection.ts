@@ -14,6 +14,8 @@ export interface ConnectionArgs {
   readonly timeoutMs: number;
   /** True if a flag, an environment variable or the context set the timeout. */
   readonly isTimeoutGiven: boolean;
+  /** Returns the rest of a given timeout, at least 1. It limits each of the command's sessions. */
+  readonly leftMs?: (() => number) | undefined;
   readonly output: Format;
   /** Absent if TLS is disabled. */
   readonly tls?: DialFiles;
@@ -26,6 +28,8 @@ export interface ConnectionArgs {
 export interface CallLog {
   /** The request ID sent with every call. It appears in audit logs and error messages. */
   readonly request: string;
+  /** Returns the time since the command first asked for it, or since the user last answered a prompt. */
+  readonly spentMs?: () => number;
   /** Logs each completed call. `undefined` without --verbose. */
   readonly log: ((line: string) => void) | undefined;
   /** Called if no flag, variable or context names a cluster, so that the calls go to a dev cluster's address. */
@@ -175,14 +179,26 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
   const timeout = settings.valueOf('timeout', flags.timeout).value;
   const timeoutMs = parseDurationMs(timeout ?? timeoutDefault);
   if (timeoutMs < 1) throw new SeqError('INVALID_ARGUMENT', `--timeout must be at least 1ms, got ${show(timeout)}`);
+  const spentMs = timeout === undefined ? undefined : flags.calls?.spentMs;
   return {
     endpoints,
     timeoutMs,
+    ...optional('leftMs', spentMs && (() => Math.max(1, Math.ceil(timeoutMs - spentMs())))),
     isTimeoutGiven: timeout !== undefined,
     output: parseFormat(flags.output, flags.context),
     ...optional('tls', tlsOf(settings, flags)),
     ...optional('calls', flags.calls),
   };
+}
+
+/** Does parseConnection() for a command with LONG_RUNNING_OPTIONS. */
+export function parseLongRunning(flags: ConnectionFlags, timeoutDefault?: string): ConnectionArgs {
+  return { ...parseConnection(flags, timeoutDefault), leftMs: undefined };
+}
+
+/** Shortens the limit of one step to what is left of a given timeout. */
+export function withinTimeout({ leftMs }: Pick<ConnectionArgs, 'leftMs'>, limitMs: number): number {
+  return Math.min(limitMs, leftMs?.() ?? limitMs);
 }
 
 /** Lists, as in a shell, the variables that replace a setting of the named context. */

@@ -20,7 +20,8 @@ export async function requireClusterOf(
   const found = await tableAt(args);
   // From outside a tunnel, the context's own addresses may not answer.
   const isListed = [...found.stores, ...found.allocs].some(({ address }) => endpoints.includes(address));
-  const own = { endpoints, skipsProbe: true, timeoutMs: isListed ? ATTEMPT_LIMIT_MS : CONTEXT_LIMIT_MS };
+  const timeoutMs = Math.min(isListed ? ATTEMPT_LIMIT_MS : CONTEXT_LIMIT_MS, (args.leftMs?.() ?? Infinity) / 2);
+  const own = { endpoints, skipsProbe: true, timeoutMs };
   // The credentials in the environment may be meant for either cluster.
   const withOwnFiles = async () => tableAt({ ...own, ...optional('tls', dialFilesOf(context)) });
   const meant = await Promise.any([withOwnFiles(), tableAt({ ...args, ...own })]).catch(() => undefined);

@@ -15,7 +15,7 @@ import {
   type ListSectionsResponse,
   PlacementServiceService as Placement,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { ConnectionArgs, CounterName, DialFiles } from './connection.js';
+import { type ConnectionArgs, type CounterName, type DialFiles, withinTimeout } from './connection.js';
 import { bestOf, StoreFinder, type FinderOptions } from '../../admin/store-finder.js';
 import { chooseCluster } from '../../admin/cluster-choice.js';
 import type { Inspection } from '../../admin/cluster-health.js';
@@ -37,7 +37,8 @@ const START_WAIT_DEFAULT_MS = 15_000;
 /** How long a silent endpoint can delay a client, only for the sake of a warning. */
 const WARNING_LIMIT_MS = 500;
 
-export interface SessionArgs extends Pick<ConnectionArgs, 'endpoints' | 'timeoutMs' | 'calls' | 'clusterId'> {
+export interface SessionArgs
+  extends Pick<ConnectionArgs, 'endpoints' | 'timeoutMs' | 'leftMs' | 'calls' | 'clusterId'> {
   readonly tls?: DialFiles | undefined;
   readonly isTimeoutGiven?: boolean;
   /** Set by a command that reports or awaits endpoints at which nothing listens. */
@@ -45,15 +46,15 @@ export interface SessionArgs extends Pick<ConnectionArgs, 'endpoints' | 'timeout
 }
 
 /**
- * Connects a command to its cluster, runs `work`, and closes all connections. The command's timeout starts here. Throws
- * UNAVAILABLE early if nothing listens at the endpoints.
+ * Connects a command to its cluster, runs `work`, and closes all connections. A default timeout starts here, and a
+ * given one covers all sessions. Throws UNAVAILABLE early if nothing listens at the endpoints.
  */
 export async function withSession<Result>(
   args: SessionArgs,
   work: (session: ClusterSession) => Promise<Result>,
 ): Promise<Result> {
   if (args.skipsProbe !== true) await probe(args, systemClock);
-  const session = new ClusterSession(args);
+  const session = new ClusterSession({ ...args, timeoutMs: withinTimeout(args, args.timeoutMs) });
   try {
     return await work(session);
   } finally {
@@ -83,6 +84,11 @@ export class ClusterSession {
     const plain = transportOf({ ...args, tls: undefined });
     this.pool = new ChannelPool({ clock: systemClock, wire: withLocalStore({ wire: this.wire, plain }) });
     this.finder = this.newFinder();
+  }
+
+  /** The rest of the command's timeout, in whole milliseconds and at least 1. */
+  get leftMs(): number {
+    return Math.max(1, Math.floor(this.finder.leftMs));
   }
 
   /** Returns a finder whose timeout starts now. One for another set needs a branch of the pool. */

@@ -4,7 +4,7 @@ import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { exitCodeOf, headline } from '../../daemon/exit.js';
 import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './connection.js';
-import { CLEAR_SCREEN, type Format } from '../print/output.js';
+import { CLEAR_SCREEN, type Format, printOutage } from '../print/output.js';
 import type { Streams } from '../print/terminal.js';
 
 const EVERY_DEFAULT = '2s';
@@ -58,12 +58,15 @@ export async function watch(
     // Buffer the output, because clearing the screen before the poll completes would flicker.
     const buffered: Streams = { ...streams, output: { ...streams.output, out: (part) => void (text += part) } };
     const timeoutMs = Math.max(1, Math.min(parseDurationMs(TIMEOUT_DEFAULT), endMs - clock.nowMs()));
-    const code = await poll({ ...args, timeoutMs, isTimeoutGiven: false }, buffered).catch((error: unknown) => {
-      // Keep watching through an outage. Only a non-retryable error ends the watch.
-      if (!SeqError.is(error) || !error.retryable) throw error;
-      streams.output.talk(headline(error));
-      return exitCodeOf(error);
-    });
+    const code = await poll({ ...args, timeoutMs, isTimeoutGiven: false, leftMs: undefined }, buffered).catch(
+      (error: unknown) => {
+        // Keep watching through an outage. Only a non-retryable error ends the watch.
+        if (!SeqError.is(error) || !error.retryable) throw error;
+        streams.output.talk(headline(error));
+        if (text === '') printOutage(buffered.output, args.output, error);
+        return exitCodeOf(error);
+      },
+    );
     if (text !== '')
       streams.output.out(
         withSeparator(text, { format: args.output, isScreen: streams.terminal.isScreen === true, everyMs, clock }),

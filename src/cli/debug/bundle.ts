@@ -13,7 +13,7 @@ import { programVersion } from '../../daemon/version.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { type NodeAnswer, viewOf } from '../../admin/cluster-health.js';
 import { adminAddressOf, type AdminRequest, readAdminPort, requestDebugPage, textOf } from '../connect/admin-client.js';
-import type { ConnectionArgs } from '../connect/connection.js';
+import { type ConnectionArgs, withinTimeout } from '../connect/connection.js';
 import type { Probes } from '../doctor/probes.js';
 import { inspectCluster } from '../../admin/inspection.js';
 import { type Output, print, toJson } from '../print/output.js';
@@ -48,7 +48,7 @@ export async function debugBundle(
   { output, probes }: { readonly output: Output; readonly probes: Probes },
 ): Promise<number> {
   const { clock } = probes;
-  const bundle = new Bundle();
+  const bundle = new Bundle(clock, args.leftMs);
   const { entries, missing } = bundle;
   await bundle.add('versions.json', () =>
     toJson('DebugVersions', {
@@ -59,10 +59,14 @@ export async function debugBundle(
       dependencies: dependencyFindings(),
     }),
   );
-  const nodes = await addCluster(bundle, args, clock);
+  // A silent cluster must leave a part of a given timeout to the later steps.
+  const timeoutMs = args.isTimeoutGiven ? args.timeoutMs / 3 : args.timeoutMs;
+  const nodes = await addCluster(bundle, { ...args, timeoutMs }, clock);
   const admins = args.admins.length > 0 ? args.admins : findAdmins(bundle, nodes);
   await Promise.all(
-    admins.map((admin) => addAdminPages(bundle, { admin, tls: args.tls, timeoutMs: PAGE_LIMIT_MS, clock })),
+    admins.map((admin) =>
+      addAdminPages(bundle, { admin, tls: args.tls, timeoutMs: withinTimeout(args, PAGE_LIMIT_MS), clock }),
+    ),
   );
   for (const [at, file] of args.configs.entries()) {
     await bundle.add(`configs/${at + 1}.json`, () => redactedConfig(file));
@@ -112,12 +116,25 @@ export function redactedConfig(file: string): string {
 class Bundle {
   readonly entries: TarEntry[] = [];
   readonly missing: string[] = [];
+  readonly #clock: Clock;
+  readonly #leftMs: BundleArgs['leftMs'];
+
+  constructor(clock: Clock, leftMs: BundleArgs['leftMs']) {
+    this.#clock = clock;
+    this.#leftMs = leftMs;
+  }
 
   async add(name: string, make: () => Promise<string> | string): Promise<void> {
+    let cancel: (() => void) | undefined;
+    const timeout = new Promise<never>((_, reject) => {
+      cancel = this.#leftMs && this.#clock.after(this.#leftMs(), () => reject(new Error('--timeout has passed')));
+    });
     try {
-      this.entries.push({ name: `seqsvr-debug/${name}`, content: await make() });
+      this.entries.push({ name: `seqsvr-debug/${name}`, content: await Promise.race([make(), timeout]) });
     } catch (error) {
       this.missing.push(`${name}: ${messageOf(error)}`);
+    } finally {
+      cancel?.();
     }
   }
 }

@@ -19,7 +19,7 @@ import {
 import { type Output, print } from '../print/output.js';
 import { type TableColumn, renderTable } from '../print/table.js';
 
-/** The time allowed for a heap snapshot in addition to --timeout. */
+/** The time allowed for a heap snapshot in addition to the default timeout. */
 const HEAP_MS = 120_000;
 
 const { endpoints: _, ...WITHOUT_ENDPOINTS } = CONNECTION_OPTIONS;
@@ -181,11 +181,11 @@ export const debugCommand = defineNoun({
 });
 
 function adminsOf(args: ConnectionFlags & { readonly admin: string }): DebugArgs {
-  const { timeoutMs, output, tls } = parseConnection(args);
+  const { timeoutMs, isTimeoutGiven, output, tls } = parseConnection(args);
   const admins = adminListOf(args.admin);
   if (admins.length === 0)
     throw new SeqError('INVALID_ARGUMENT', `--admin must be a comma-separated list of host:port, got '${args.admin}'`);
-  return { admins, timeoutMs, output, ...optional('tls', tls) };
+  return { admins, timeoutMs, isTimeoutGiven, output, ...optional('tls', tls) };
 }
 
 function adminListOf(text: string | undefined): string[] {
@@ -202,6 +202,7 @@ function listOf(text: string | undefined): string[] {
 }
 
 interface DebugArgs extends Pick<ConnectionArgs, 'timeoutMs' | 'output' | 'tls'> {
+  readonly isTimeoutGiven?: boolean;
   /** `host:port` of adminListen, at least one. */
   readonly admins: readonly string[];
 }
@@ -266,7 +267,8 @@ export async function debugRecord(
   const [admin = '', ...others] = args.admins;
   if (others.length > 0)
     throw new SeqError('INVALID_ARGUMENT', `--admin must name one node here, got ${args.admins.length}`);
-  const request = requestOf({ ...args, timeoutMs: args.timeoutMs + args.extraMs }, admin, args.path, 'POST');
+  const timeoutMs = args.timeoutMs + (args.isTimeoutGiven ? 0 : args.extraMs);
+  const request = requestOf({ ...args, timeoutMs }, admin, args.path, 'POST');
   // Open the file BEFORE the node does any work.
   const file = await openNew(args.out);
   try {

@@ -1,5 +1,6 @@
 import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError, show } from '../../base/errors.js';
+import { quoteIfNeeded } from '../../base/quote.js';
 import { SeqClient } from '../../client/client.js';
 import { type Act, CONSOLE_PATH, ConsoleHandler } from '../../console/handler.js';
 import { Monitor } from '../../console/overview.js';
@@ -120,7 +121,8 @@ async function takeNumber(client: SeqClient, query: URLSearchParams, clock: Cloc
   const key = query.get('key');
   const startedMs = clock.nowMs();
   const seq = await (key === null ? client.uid(query.get('uid') ?? '') : client.key(key)).next();
-  return { seq, tookMs: clock.nowMs() - startedMs };
+  const counter = key === null ? `uid ${query.get('uid')}` : `key ${quoteIfNeeded(key)}`;
+  return { counter, seq, tookMs: clock.nowMs() - startedMs };
 }
 
 function childOf({ children }: PlaygroundOptions['supervisor'], query: URLSearchParams): Child {

@@ -1,7 +1,7 @@
 import { SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { defineNoun } from '../command.js';
-import { DRY_RUN, LONG_RUNNING_OPTIONS, parseConnection, YES } from '../connect/connection.js';
+import { DRY_RUN, LONG_RUNNING_OPTIONS, parseLongRunning, YES } from '../connect/connection.js';
 import { DOUBT_NAMES } from './doubts.js';
 import type { ImportSource } from './import.js';
 import { parseRedis, REDIS_PASSWORD_VARIABLE } from './redis-options.js';
@@ -133,7 +133,7 @@ export const importCommand = defineNoun({
       isConfirmed: args.yes,
     } as const;
     return (await import('./import.js')).importCounters(
-      { ...parseConnection(args, CALL_TIMEOUT_DEFAULT), ...what },
+      { ...parseLongRunning(args, CALL_TIMEOUT_DEFAULT), ...what },
       streams,
     );
   },

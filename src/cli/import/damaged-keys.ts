@@ -1,4 +1,5 @@
-import { SeqError, show } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
+import { quoteName } from '../../base/quote.js';
 
 /** The bytes 0x80 to 0xbf, which continue a character in UTF-8, as Latin-1 or Windows-1252 shows them. */
 const CONTINUATION = '[\\u0080-\\u00bf€‚ƒ„…†‡ˆ‰Š‹ŒŽ‘’“”•–—˜™š›œžŸ]';
@@ -107,7 +108,7 @@ export class DamagedKeys {
   /** Throws INVALID_ARGUMENT, unless keys are verbatim. */
   report({ key, where }: { readonly key: string; readonly where: string }, why: string): void {
     if (this.#reported.has(why)) return;
-    const finding = `${where}: the key ${show(key)} ${why}`;
+    const finding = `${where}: the key ${quoteName(key)} ${why}`;
     if (!this.#isVerbatim)
       throw new SeqError(
         'INVALID_ARGUMENT',

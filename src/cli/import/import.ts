@@ -1,6 +1,7 @@
 import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.js';
 import { every, systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
+import { quoteName } from '../../base/quote.js';
 import type { Counter, SeqClient } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { SEQ_MAX } from '../../model/ids.js';
@@ -129,7 +130,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
 function checkNewNames(prefix: string, state: ImportState, accepted: readonly Doubt[]): void {
   const [first] = state.counters;
   if (first === undefined || (first.key !== undefined && prefix === '')) return;
-  const old = show(`${prefix}${first.key ?? first.uid}`);
+  const old = quoteName(`${prefix}${first.key ?? first.uid}`);
   const change = `${prefix === '' ? '' : '--prefix is removed, so '}Redis key ${old} becomes ${showCounter(first)}`;
   const finding =
     `${change}. INCR ${old} would count another counter, which starts at 1, ` +
@@ -261,7 +262,7 @@ async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> 
     const { redis } = source;
     const read = () => redisPairs({ ...redis, hasKeys: keys !== undefined, onIgnored: (key) => state.ignored(key) });
     return [
-      { name: nameOf(args), read, whereOf: ({ uid, key }) => `redis key ${show(`${redis.prefix}${key ?? uid}`)}` },
+      { name: nameOf(args), read, whereOf: ({ uid, key }) => `redis key ${quoteName(`${redis.prefix}${key ?? uid}`)}` },
     ];
   }
   const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.js'));
@@ -316,8 +317,8 @@ async function readAll(tables: readonly Table[], state: ImportState): Promise<vo
       isEmpty = false;
     }
     if (!isEmpty) continue;
-    const { ignoredCount, ignoredExample } = state.ignoredKeys;
-    const others = ignoredCount === 0 ? '' : ` (${ignoredCount} other keys, such as ${show(ignoredExample)})`;
+    const { ignoredCount, ignoredExample = '' } = state.ignoredKeys;
+    const others = ignoredCount === 0 ? '' : ` (${ignoredCount} other keys, such as ${quoteName(ignoredExample)})`;
     throw new SeqError(
       'INVALID_ARGUMENT',
       `there is no counter in ${name}${others}: nothing was ${state.hasAdvanced ? 'compared' : 'advanced or compared'}`,
@@ -381,7 +382,7 @@ function whereOf(counter: SourceCounter, tables: readonly Table[]): string {
 }
 
 function showCounter({ uid, key }: CounterName): string {
-  return key === undefined ? `uid ${uid}` : `key ${show(key)}`;
+  return key === undefined ? `uid ${uid}` : `key ${quoteName(key)}`;
 }
 
 /** Describes the source for messages. */
@@ -424,9 +425,9 @@ function summaryText(
     mode,
     uidCount,
     keyCount,
-    keyExample,
+    keyExample = '',
     ignoredCount,
-    ignoredExample,
+    ignoredExample = '',
     behindCount,
     behind,
     leastAhead,
@@ -435,7 +436,7 @@ function summaryText(
   const read =
     keyCount === 0
       ? `${uidCount.toLocaleString('en-US')} uids of ${source}`
-      : `${keyCount.toLocaleString('en-US')} keys of ${source}, such as ${show(keyExample)}`;
+      : `${keyCount.toLocaleString('en-US')} keys of ${source}, such as ${quoteName(keyExample)}`;
   const lines = [`${read}; the highest number is ${highest}`];
   const kind = keyCount === 0 ? 'uid' : 'key';
   for (const { table, counter, seq } of body.columns)
@@ -445,7 +446,7 @@ function summaryText(
   if (ignoredCount > 0)
     lines.push(
       `${ignoredCount} keys are not ${keyCount === 0 ? 'uid ' : ''}counters and were skipped, ` +
-        `such as ${show(ignoredExample)}`,
+        `such as ${quoteName(ignoredExample)}`,
     );
   if (mode === 'dry-run') lines.push('nothing was changed');
   else if (behindCount === 0)

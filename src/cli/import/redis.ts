@@ -1,6 +1,7 @@
 import { isIP } from 'node:net';
 import { Cluster, Redis, ReplyError } from 'ioredis';
 import { invalid, messageOf, SeqError, show } from '../../base/errors.js';
+import { quoteName } from '../../base/quote.js';
 import { ExternalSystemError } from '../../daemon/exit.js';
 import { type Pair, parseKeyPair, parsePair, parseSourceKey, quotedOrPlaceholder } from './counters.js';
 import { patternOf, type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
@@ -292,7 +293,7 @@ function mayBeCounter(name: string, { prefix, hasKeys = false }: RedisSource, ex
 /** Returns `undefined` if the key is not read as a counter. Throws INVALID_ARGUMENT if a counter is invalid. */
 function pairOf(key: string, value: Value, { prefix, hasKeys = false }: RedisSource): Pair | undefined {
   const name = key.slice(prefix.length);
-  const where = `redis key ${show(key)}`;
+  const where = `redis key ${quoteName(key)}`;
   // Redis does not find a name that is not UTF-8, because it was decoded. That must not pass for a deletion.
   if (value === '' && hasKeys && name.includes('\ufffd')) parseSourceKey(name, where);
   if (hasKeys)
@@ -314,7 +315,7 @@ async function requireNoCounter(
   const name = key.slice(prefix.length);
   const refusal = (what: string, otherwise: string): SeqError =>
     invalid(
-      `redis key ${show(key)} ${what}: if it is not a counter, ` +
+      `redis key ${quoteName(key)} ${what}: if it is not a counter, ` +
         `skip it with --except ${quotedOrPlaceholder(name)}, where * matches any text; ${otherwise}`,
     );
   if (LOCK_NAME.test(name)) return;

@@ -1,6 +1,7 @@
 import { pipeline } from 'node:stream';
 import { CsvError, parse } from 'csv-parse';
 import { invalid, SeqError, show } from '../../base/errors.js';
+import { quoteName } from '../../base/quote.js';
 import { LINE_CHARS_MAX } from '../../base/text-file.js';
 import { AlignedTable, beginsAlignedTable, EXPORT_ADVICE, rejectOtherLayouts } from './aligned-table.js';
 import {
@@ -200,7 +201,7 @@ class RowCount {
       );
     if (pair.key !== undefined && (TOTAL.test(pair.key) || (count > 3 && sum > 0n && sum === 2n * pair.seq)))
       this.#policy.onWarning?.(
-        `${where}: ${show(pair.key)} looks like a row of totals, ` +
+        `${where}: ${quoteName(pair.key)} looks like a row of totals, ` +
           'but is read as a key: remove the row if it is not a counter',
       );
   }

@@ -4,7 +4,7 @@ import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { NodeAnswer } from '../../admin/cluster-health.js';
 import { adminAddressOf, requestDebugPage, textOf } from '../connect/admin-client.js';
 import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
-import type { ConnectionArgs } from '../connect/connection.js';
+import { type ConnectionArgs, withinTimeout } from '../connect/connection.js';
 import { inspect } from '../connect/session.js';
 import type { Streams } from '../print/terminal.js';
 
@@ -67,11 +67,17 @@ async function staleConfigAdvice(args: ConnectionArgs, address: string): Promise
 }
 
 /** Resolves to `undefined` if the node's config cannot be read. */
-async function storesNamedBy(answer: NodeAnswer, { tls }: ConnectionArgs): Promise<readonly string[] | undefined> {
+async function storesNamedBy(answer: NodeAnswer, args: ConnectionArgs): Promise<readonly string[] | undefined> {
   const admin = adminAddressOf(answer);
   if (admin === undefined) return undefined;
   return requestDebugPage(
-    { admin, path: '/debug/config', tls, timeoutMs: ATTEMPT_LIMIT_MS, clock: systemClock },
+    {
+      admin,
+      path: '/debug/config',
+      tls: args.tls,
+      timeoutMs: withinTimeout(args, ATTEMPT_LIMIT_MS),
+      clock: systemClock,
+    },
     async (response) => {
       const { config } = JSON.parse(await textOf(response)) as {
         config: { stores?: string[]; members?: { address: string }[] };

@@ -1,6 +1,8 @@
 import { createRequire } from 'node:module';
 import { styleText } from 'node:util';
 import type * as Yaml from 'yaml';
+import type { SeqError } from '../../base/errors.js';
+import { escapeUnits } from '../../base/quote.js';
 import { withUser } from '../../daemon/exit.js';
 import { showVersion, type Version } from '../../model/version.js';
 import { withJournalPriority } from '../../telemetry/journal.js';
@@ -43,7 +45,7 @@ export const processOutput: Output = {
 
 /** Writes CONTROLS as `\u001b`. Inside a JSON string or a double-quoted YAML string, that is still the same value. */
 export function escapeControls(text: string): string {
-  return text.replaceAll(CONTROLS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`);
+  return text.replaceAll(CONTROLS, escapeUnits);
 }
 
 /** Encodes a result as JSON. 64-bit values are strings, because JSON numbers lose precision above 2^53. */
@@ -82,6 +84,15 @@ export function printStreamed(output: Output, format: Format, result: CommandRes
   if (format === 'json') output.out(`${JSON.stringify(document(result.kind, result.body), textForBigint)}\n`);
   else if (format === 'yaml') output.out(`---\n${toYaml(result.kind, result.body)}`);
   else output.out(result.table);
+}
+
+/** Tells programs that the cluster has not answered in time. People read that on stderr. */
+export function printOutage(output: Output, format: Format, { code, message, definite }: SeqError): void {
+  printIfMachineReadable(output, format, { kind: 'Outage', body: { code, message, definite } });
+}
+
+export function printIfMachineReadable(output: Output, format: Format, result: Omit<CommandResult, 'table'>): void {
+  if (format === 'json' || format === 'yaml') print(output, format, { ...result, table: '' });
 }
 
 export function isHumanReadable(format: Format): boolean {

@@ -9,8 +9,11 @@ interface ShellSyntax {
   readonly curl: string;
 }
 
+/** These cannot be copied from a terminal, so the shell must compute them. A line break survives inside quotes. */
+const UNPRINTABLE = /(?!\n)[\p{C}\u2028\u2029]/gu;
+
 export const SH: ShellSyntax = {
-  word: (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`),
+  word: (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : shString(text)),
   program: (path) => SH.word(path),
   setVariable: (name, value) => `export ${name}=${SH.word(value)}`,
   kill: (pid) => `kill -9 ${pid}`,
@@ -28,7 +31,15 @@ export const POWERSHELL: ShellSyntax = {
 
 export const localShell = process.platform === 'win32' ? POWERSHELL : SH;
 
+function shString(text: string): string {
+  const octalOf = (char: string): string =>
+    [...Buffer.from(char)].map((byte) => `\\${byte.toString(8).padStart(3, '0')}`).join('');
+  return `'${text.replaceAll("'", `'\\''`).replaceAll(UNPRINTABLE, (char) => `'"$(printf '${octalOf(char)}')"'`)}'`;
+}
+
 /** PowerShell also ends a string at a typographic quote. */
 function powerShellString(text: string): string {
-  return `'${text.replaceAll(/['‘’‚‛]/g, '$&$&')}'`;
+  const literal = `'${text.replaceAll(/['‘’‚‛]/g, '$&$&')}'`;
+  const joined = literal.replaceAll(UNPRINTABLE, (char) => `' + [char]::ConvertFromUtf32(${char.codePointAt(0)}) + '`);
+  return joined === literal ? literal : `(${joined})`;
 }

@@ -37,7 +37,7 @@ function renderLine(cells: readonly string[], widths: readonly number[]): string
     .trimEnd();
 }
 
-/** Removes control characters, so that a hostile or broken node cannot send them to the terminal. */
+/** Keeps a cell on its line. Pass a user's key through quoteIfNeeded() first, or two keys could look alike. */
 function sanitize(text: string): string {
   const clean = text.replaceAll(/\p{Cc}+/gu, ' ').trim();
   return clean === '' ? '-' : clean;

@@ -1,5 +1,6 @@
 import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
 import { messageOf, SeqError, show } from '../../base/errors.js';
+import { quote } from '../../base/quote.js';
 import { EXIT } from '../../daemon/exit.js';
 import { contains, locate } from '../../model/geometry.js';
 import type { Uid } from '../../model/ids.js';
@@ -234,7 +235,9 @@ async function fetchCurrent(
   timeoutMs: number,
 ): Promise<bigint | undefined> {
   try {
-    return (await counterOf(await session.newClient({ timeoutMs }), counter).current()).seq;
+    const leftMs = budgetOf(timeoutMs, systemClock);
+    const client = await session.newClient({ timeoutMs: Math.ceil(timeoutMs) });
+    return (await counterOf(client, counter).current({ timeoutMs: Math.ceil(leftMs()) })).seq;
   } catch (error) {
     if (!SeqError.is(error)) throw error;
     return undefined;
@@ -275,7 +278,7 @@ export function explainText(explanation: RouteDetails | KeyExplanation): string 
   const lines = [
     'uid' in explanation
       ? `uid ${explanation.uid} is slot ${slot} of section ${section} (uids ${uidsText(explanation)})`
-      : `key ${JSON.stringify(explanation.key)} hashes to key slot ${explanation.keySlot}, ` +
+      : `key ${quote(explanation.key)} hashes to key slot ${explanation.keySlot}, ` +
         `which is slot ${slot} of section ${section}`,
     alloc === ''
       ? `nobody serves it, by routing version ${showVersion(routingVersion)}`

@@ -1,6 +1,7 @@
 import { systemClock } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
+import { quoteIfNeeded } from '../../base/quote.js';
 import type { ClientCore } from '../../client/core.js';
 import type { SetConnection } from '../../client/routing/set.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -12,14 +13,18 @@ import { InspectServiceService as Inspect, type SampleCallsResponse } from '../.
 import { ATTEMPT_LIMIT_MS, isDenied } from '../../admin/cluster-search.js';
 import type { ConnectionArgs, CounterName } from '../connect/connection.js';
 import { setOf } from '../connect/client-core.js';
-import { withSession } from '../connect/session.js';
+import { type ClusterSession, withSession } from '../connect/session.js';
 import { counterToWire } from './explanation.js';
-import type { Transport } from '../../rpc/transport.js';
 import { type Output, print } from '../print/output.js';
 import { renderTable, type TableColumn } from '../print/table.js';
 
-/** Without `-o wide`, a list of all counters shows this many callers of each. */
+/** Without `-o wide`, a list of all counters shows this many busiest callers of each, and as many plain ones. */
 const CALLERS_SHOWN_MAX = 3;
+/** A sample leaves this much of --timeout to the answers, or half of what is left if that is less. */
+const ANSWER_MS = 500;
+
+/** The sum of the callers that a node has not kept apart. */
+const OTHERS = 'others';
 
 export interface BusiestArgs extends ConnectionArgs {
   /** `undefined` samples all counters. */
@@ -46,14 +51,19 @@ interface SampledNode {
 
 /** `seqctl seq busiest` samples the calls at every AllocSvr and gateway at once. */
 export async function seqBusiest(args: BusiestArgs, output: Output): Promise<number> {
-  const { counter, forMs, count } = args;
+  const { counter, count, isTimeoutGiven } = args;
+  let { forMs } = args;
   const warnings: string[] = [];
   const samples = await withSession(args, async (session) => {
-    const sets = await setsOf(await session.newClientCore(), warnings);
-    const gateways = await gatewaysOf(sets, session.wire);
+    const sets = await setsOf(await session.newClientCore(), { warnings, timeoutMs: session.leftMs / 3 });
+    const gateways = await gatewaysOf(sets, session);
+    const { leftMs } = session;
+    if (isTimeoutGiven) forMs = Math.min(forMs, Math.ceil(Math.max(leftMs - ANSWER_MS, leftMs / 2)));
+    if (forMs < args.forMs) warnings.push(`--timeout shortened the sample to ${formatDuration(forMs)}`);
+    const timeoutMs = isTimeoutGiven ? leftMs : forMs + leftMs;
     const request = { forMs, counter: counter && counterToWire(counter) };
     const ask = async ({ name, channel }: SampledNode): Promise<SampleCallsResponse | SeqError> =>
-      channel.call(Inspect.sampleCalls, request, { timeoutMs: forMs + args.timeoutMs }).catch((error: unknown) => {
+      channel.call(Inspect.sampleCalls, request, { timeoutMs }).catch((error: unknown) => {
         const refusal = refusalOf(error);
         return refusal.with({ message: `${name} was not sampled: ${refusal.message}` });
       });
@@ -83,11 +93,14 @@ export async function seqBusiest(args: BusiestArgs, output: Output): Promise<num
 }
 
 /** A set that is down does not hide the calls of the others. */
-async function setsOf(core: ClientCore, warnings: string[]): Promise<SetConnection[]> {
+async function setsOf(
+  core: ClientCore,
+  { warnings, timeoutMs }: { readonly warnings: string[]; readonly timeoutMs: number },
+): Promise<SetConnection[]> {
   const { home } = core.sets;
   const others = await Promise.all(
     core.sets.map.sets.map(({ name, firstUid }) =>
-      setOf(core, toUid(firstUid), core.config.timeoutMs).catch((error: unknown) => {
+      setOf(core, toUid(firstUid), timeoutMs).catch((error: unknown) => {
         warnings.push(`set ${name} was not sampled: ${refusalOf(error).message}`);
         return home;
       }),
@@ -101,12 +114,10 @@ function ownersOf(set: SetConnection): SampledNode[] {
 }
 
 /** Connects to the gateways that have checked in with a store. The owners still count the calls of all others. */
-async function gatewaysOf(sets: readonly SetConnection[], wire: Transport): Promise<SampledNode[]> {
+async function gatewaysOf(sets: readonly SetConnection[], { wire, leftMs }: ClusterSession): Promise<SampledNode[]> {
+  const timeoutMs = Math.min(ATTEMPT_LIMIT_MS, leftMs / 3);
   const askStore = async (set: SetConnection, address: string): Promise<GatewayStatus[]> => {
-    const status = await set
-      .channelTo(address)
-      .call(Admin.getStatus, {}, { timeoutMs: ATTEMPT_LIMIT_MS })
-      .catch(refusalOf);
+    const status = await set.channelTo(address).call(Admin.getStatus, {}, { timeoutMs }).catch(refusalOf);
     const listed = status instanceof SeqError ? [] : (status.vitals?.gateways ?? []);
     // A loopback address on another machine leads to something else here.
     return listed.filter(({ grpcAddress }) => grpcAddress && (isLoopback(address) || !isLoopback(grpcAddress)));
@@ -138,15 +149,12 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
       const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount, settles: settleCount };
       // A reply has the caller only as text. Its connections to different nodes differ in the port.
       const group = caller.replace(/:\d+$/, '');
-      known.set(group, { caller: caller || 'others', ...sumOf([counts, known.get(group) ?? []].flat()) });
+      known.set(group, { caller: caller || OTHERS, ...sumOf([counts, known.get(group) ?? []].flat()) });
       byCounter.set(counter.value, known);
     }
   }
   const counters = [...byCounter].map(([name, known]): BusyCounter => {
-    // A single plain number delays readers, so the callers that take them come first.
-    const callers = [...known.values()].sort(
-      (one, other) => other.plainNumbers - one.plainNumbers || byCalls(one, other),
-    );
+    const callers = [...known.values()].sort((one, other) => byCalls(one, other) || byPlainNumbers(one, other));
     return { ...(typeof name === 'string' ? { key: name } : { uid: name }), ...sumOf(callers), callers };
   });
   return { counters: counters.sort(byCalls), unsampled };
@@ -159,6 +167,10 @@ function sumOf(all: readonly CallTotals[]): CallTotals {
 
 function byCalls(one: CallTotals, other: CallTotals): number {
   return other.calls - one.calls;
+}
+
+function byPlainNumbers(one: CallTotals, other: CallTotals): number {
+  return other.plainNumbers - one.plainNumbers;
 }
 
 type BusyRow = BusyCaller & { readonly counter: string };
@@ -175,10 +187,14 @@ const COLUMNS: readonly TableColumn<BusyRow>[] = [
   { title: 'CALLER', cell: ({ caller }) => caller },
 ];
 
-/** Returns a row for each caller. The last one sums up those beyond `callerMax`. */
-function rowsOf({ key, uid, callers }: BusyCounter, callerMax: number): BusyRow[] {
-  const counter = key === undefined ? `uid ${uid}` : `key ${key}`;
-  const rest = callers.slice(callerMax);
-  const others = rest.length > 1 ? [{ caller: `${rest.length} others`, ...sumOf(rest) }] : rest;
-  return [...callers.slice(0, callerMax), ...others].map((caller) => ({ counter, ...caller }));
+/** Returns a row for each of the busiest callers, and a last one with the sum of the others. */
+export function rowsOf({ key, uid, callers }: BusyCounter, callerMax: number): BusyRow[] {
+  const counter = key === undefined ? `uid ${uid}` : `key ${quoteIfNeeded(key)}`;
+  const named = callers.filter(({ caller }) => caller !== OTHERS);
+  // A single plain number delays readers, so its caller must not hide behind busier ones.
+  const plain = named.filter(({ plainNumbers }) => plainNumbers > 0).sort(byPlainNumbers);
+  const shown = new Set([...named.slice(0, callerMax), ...plain.slice(0, callerMax)]);
+  const rest = callers.filter((caller) => !shown.has(caller));
+  const others = rest.length > 1 ? [{ caller: OTHERS, ...sumOf(rest) }] : rest;
+  return [...shown, ...others].map((caller) => ({ counter, ...caller }));
 }

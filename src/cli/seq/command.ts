@@ -19,11 +19,8 @@ import {
   parseUidArgument,
   parseInteger,
 } from '../connect/connection.js';
-import { explanationLines, fetchExplanation } from './explanation.js';
-import { type Format, isHumanReadable, type Output, print, printStreamed } from '../print/output.js';
+import { type Format, isHumanReadable, type Output, print, printOutage, printStreamed } from '../print/output.js';
 import { counterOf, withSession } from '../connect/session.js';
-import { CounterHandle } from '../../client/counter.js';
-import { parseKey } from '../../model/keys.js';
 
 /** Each poll costs a call, and a reader gains nothing from faster updates. */
 const POLL_EVERY_MIN_MS = 50;
@@ -129,7 +126,7 @@ export const seqCommand = defineNoun({
     }),
     defineCommand({
       usage: 'stable [uid]',
-      summary: 'Show how far a reader may read, and what holds that number back',
+      summary: 'Show how far a reader may read, and why readers wait or have waited in the last ten minutes',
       positionals: { uid: UID },
       options: {
         after: {
@@ -154,7 +151,7 @@ export const seqCommand = defineNoun({
         '$0 seq stable 42': 'Print the stable number of uid 42',
         '$0 seq stable --key inbox/ada --after 100 --wait 30s': 'Wait until it is above 100',
       },
-      run(args, { output }) {
+      async run(args, { output }) {
         const waitMs = parseDurationMs(args.wait);
         if (waitMs > STABLE_WAIT_MAX_MS)
           throw new SeqError(
@@ -162,6 +159,7 @@ export const seqCommand = defineNoun({
             `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`,
           );
         const token = args.afterToken === undefined ? undefined : parseSeqText('--after-token', args.afterToken);
+        const { seqStable } = await import('./stable.js');
         return seqStable(
           { ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token },
           output,
@@ -248,8 +246,15 @@ function withFloor(flags: ConnectionFlags & { readonly floor: string }): FloorAr
   return { ...parseCounterArgs(flags), floor: parseSeqText('--floor', flags.floor) };
 }
 
-function withCounter<Result>(args: CounterArgs, work: (counter: Counter) => Promise<Result>): Promise<Result> {
-  return withSession(args, async (session) => work(counterOf(await session.newClient(), args.counter)));
+/** `work` must pass `limit` to its call. It has the part of the command's timeout that connecting has left. */
+function withCounter<Result>(
+  args: CounterArgs,
+  work: (counter: Counter, limit: { readonly timeoutMs: number }) => Promise<Result>,
+): Promise<Result> {
+  return withSession(args, async (session) => {
+    const counter = counterOf(await session.newClient(), args.counter);
+    return work(counter, { timeoutMs: session.leftMs });
+  });
 }
 
 /** `seqctl seq next UID [-n N]` prints a number or `first..last`. In JSON, `seq` is the last number allocated. */
@@ -257,10 +262,10 @@ async function seqNext(args: FloorArgs & { readonly count: string | undefined },
   const { counter, floor } = args;
   const count = args.count === undefined ? undefined : parseCountText(args.count);
   if (count === undefined) {
-    const seq = await withCounter(args, (handle) => handle.next({ floor }));
+    const seq = await withCounter(args, (handle, limit) => handle.next({ floor, ...limit }));
     print(output, args.output, { kind: 'Sequence', body: { ...counter, seq }, table: `${seq}\n` });
   } else {
-    const { first, last } = await withCounter(args, (handle) => handle.nextRange(count, { floor }));
+    const { first, last } = await withCounter(args, (handle, limit) => handle.nextRange(count, { floor, ...limit }));
     print(output, args.output, {
       kind: 'Sequence',
       body: { ...counter, seq: last, first, last },
@@ -285,7 +290,8 @@ async function seqNextMany(
   );
   const results = await withSession(args, async (session) => {
     const client = await session.newClient();
-    return flags.keys ? client.nextManyKeys(flags.names) : client.nextMany(flags.names);
+    const limit = { timeoutMs: session.leftMs };
+    return flags.keys ? client.nextManyKeys(flags.names, limit) : client.nextMany(flags.names, limit);
   });
   const items = results.map((result, at) => ({
     ...counters[at],
@@ -301,7 +307,7 @@ async function seqNextMany(
 /** `seqctl seq current UID` prints the last allocated number without allocating one. */
 async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
   const { counter } = args;
-  const { seq, exact } = await withCounter(args, (handle) => handle.current({ floor: args.floor }));
+  const { seq, exact } = await withCounter(args, (handle, limit) => handle.current({ floor: args.floor, ...limit }));
   print(output, args.output, { kind: 'CurrentSequence', body: { ...counter, seq, exact }, table: `${seq}\n` });
   if (!exact && isHumanReadable(args.output)) {
     const why =
@@ -315,14 +321,16 @@ async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
 
 /** `seqctl seq advance UID --to N` prints the resulting value of the counter. */
 async function seqAdvance(args: CounterArgs & { readonly to: bigint }, output: Output): Promise<number> {
-  const seq = await withCounter(args, (handle) => handle.advance(args.to));
+  const seq = await withCounter(args, (handle, limit) => handle.advance(args.to, limit));
   print(output, args.output, { kind: 'AdvancedSequence', body: { ...args.counter, seq }, table: `${seq}\n` });
   return EXIT.ok;
 }
 
 /** `seqctl seq reserve UID --id ID` prints the reserved number. */
 async function seqReserve(args: FloorArgs & { readonly id: string }, output: Output): Promise<number> {
-  const { seq, id, lastsMs } = await withCounter(args, (handle) => handle.reserve({ id: args.id, floor: args.floor }));
+  const { seq, id, lastsMs } = await withCounter(args, (handle, limit) =>
+    handle.reserve({ id: args.id, floor: args.floor, ...limit }),
+  );
   print(output, args.output, { kind: 'Reservation', body: { ...args.counter, id, seq, lastsMs }, table: `${seq}\n` });
   const advice =
     lastsMs === 0
@@ -337,85 +345,15 @@ async function seqSettle(
   args: CounterArgs & { readonly id: string; readonly seq: bigint | undefined; readonly cancel: boolean },
   output: Output,
 ): Promise<number> {
-  const outcome = await withCounter(args, (handle) => handle.settle(args.id, { seq: args.seq, cancel: args.cancel }));
+  const outcome = await withCounter(args, (handle, limit) =>
+    handle.settle(args.id, { seq: args.seq, cancel: args.cancel, ...limit }),
+  );
   print(output, args.output, {
     kind: 'Settlement',
     body: { ...args.counter, id: args.id, outcome },
     table: `${outcome}\n`,
   });
   return EXIT.ok;
-}
-
-/** `seqctl seq stable UID` */
-async function seqStable(
-  args: CounterArgs & { readonly after: bigint; readonly waitMs: number; readonly token: bigint | undefined },
-  output: Output,
-): Promise<number> {
-  const { counter, after, waitMs, token, isTimeoutGiven } = args;
-  if (isTimeoutGiven && waitMs >= args.timeoutMs)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `--wait must be shorter than the timeout of ${formatDuration(args.timeoutMs)}, got ${formatDuration(waitMs)}`,
-    );
-  const endMs = isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
-  const { answer, explanation } = await withSession(args, async (session) => {
-    const core = await session.newClientCore();
-    const explain = async () => {
-      const found = await fetchExplanation(args, { core, pool: session.pool });
-      if (!(found instanceof SeqError) && isHumanReadable(args.output))
-        for (const line of explanationLines(counter, found)) output.talk(line);
-      return found;
-    };
-    const first = await explain();
-    const timeoutMs = args.timeoutMs - (isTimeoutGiven ? waitMs : 0);
-    const handle = new CounterHandle(core, counter.key === undefined ? counter.uid : parseKey(counter.key));
-    const stability = await handle.stability({ after, waitMs, token, timeoutMs });
-    // The first attempt may have met an owner that has since been replaced.
-    const isRetried = first instanceof SeqError && stability.stable !== stability.latest;
-    return { answer: stability, explanation: isRetried ? await explain() : first };
-  });
-  if (explanation instanceof SeqError && isHumanReadable(args.output) && answer.stable !== answer.latest)
-    output.talk(`no explanation: ${explanation.message}`);
-  const { stable, latest, latestStableInMs } = await untilKnown(answer, { after, endMs, clock: systemClock, output });
-  print(output, args.output, {
-    kind: 'StableSequence',
-    body: {
-      ...counter,
-      stable,
-      latest,
-      latestStableInMs,
-      token: answer.token,
-      explanation: explanation instanceof SeqError ? undefined : explanation,
-    },
-    table: `${stable}\n`,
-  });
-  if (latest === 0n && isHumanReadable(args.output)) output.talk('it has no numbers yet');
-  if (latest > stable && isHumanReadable(args.output))
-    output.talk(`the latest number is ${latest}; it is stable in ${formatDuration(latestStableInMs)} at most`);
-  return EXIT.ok;
-}
-
-/**
- * A new owner does not know the stable number yet, so this waits until its `latest` has become stable by time alone.
- * Throws TIMEOUT at once if that would be after `endMs`.
- */
-export async function untilKnown(
-  { stable, latest, latestStableInMs }: Awaited<ReturnType<Counter['stability']>>,
-  {
-    after,
-    endMs,
-    clock,
-    output,
-  }: { readonly after: bigint; readonly endMs: number; readonly clock: Clock; readonly output: Output },
-): Promise<{ readonly stable: bigint; readonly latest: bigint; readonly latestStableInMs: number }> {
-  const leftMs = Math.ceil(latestStableInMs);
-  if (stable !== undefined) return { stable, latest, latestStableInMs: leftMs };
-  const status = `the stable number is not known yet; ${latest} will be stable in ${formatDuration(leftMs)}`;
-  if (clock.nowMs() + leftMs > endMs)
-    throw new SeqError('TIMEOUT', `${status}, which is after --timeout`, { definite: true });
-  output.talk(`${status}; waiting`);
-  await sleep(clock, leftMs);
-  return { stable: latest > after ? latest : after, latest, latestStableInMs: 0 };
 }
 
 function parseSeqText(flag: string, text: string): bigint {
@@ -447,8 +385,8 @@ function seqTail(
   args: CounterArgs & { readonly everyMs: number; readonly count: number | undefined },
   output: Output,
 ): Promise<number> {
-  return withCounter(args, (handle) => {
-    const endMs = args.isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
+  return withCounter(args, (handle, limit) => {
+    const endMs = args.isTimeoutGiven ? systemClock.nowMs() + limit.timeoutMs : Number.POSITIVE_INFINITY;
     const current = (timeoutMs: number): Promise<CurrentSeq> => handle.current({ timeoutMs });
     return tail(args.counter, { current, clock: systemClock, output }, { ...args, endMs, format: args.output });
   });
@@ -467,11 +405,13 @@ export async function tail(
   const { clock, output } = dependencies;
   let printed = 0;
   let last: bigint | undefined;
-  let lastCode = '';
+  let lastError: SeqError | undefined;
   while (printed < count) {
     try {
-      const { seq, exact } = await dependencies.current(Math.max(1, Math.min(POLL_LIMIT_MS, endMs - clock.nowMs())));
-      lastCode = '';
+      const { seq, exact } = await dependencies.current(
+        Math.max(1, Math.min(POLL_LIMIT_MS, Math.ceil(endMs - clock.nowMs()))),
+      );
+      lastError = undefined;
       if (last === undefined || seq > last) {
         last = seq;
         printed += 1;
@@ -485,11 +425,13 @@ export async function tail(
       }
     } catch (error) {
       if (!SeqError.is(error) || !error.retryable) throw error;
-      if (error.code !== lastCode) output.talk(`${headline(error)}; retrying`);
-      lastCode = error.code;
+      if (error.code !== lastError?.code) output.talk(`${headline(error)}; retrying`);
+      lastError = error;
     }
     if (printed >= count || clock.nowMs() + everyMs >= endMs) break;
     await sleep(clock, everyMs);
   }
-  return last === undefined ? EXIT.unreachable : EXIT.ok;
+  if (last !== undefined) return EXIT.ok;
+  if (lastError !== undefined) printOutage(output, format, lastError);
+  return EXIT.unreachable;
 }

@@ -1,40 +1,60 @@
-import { systemClock } from '../../base/clock.js';
-import { formatAge } from '../../base/duration.js';
+import { budgetOf, sleep, systemClock } from '../../base/clock.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
-import type { Channel } from '../../rpc/client/channel.js';
-import {
-  type ExplainCounterResponse,
-  type ExplainedReservation,
-  InspectServiceService as Inspect,
-  type ExplainCounterRequest,
-} from '../../rpc/gen/seqsvr/v1/inspect.js';
-import type { CounterArgs, CounterName } from '../connect/connection.js';
-import { setOf } from '../connect/client-core.js';
 import type { ClientCore } from '../../client/core.js';
+import type { Target } from '../../client/routing/table.js';
+import { DELAYS_KEPT_MS, SLOW_WRITE_MS } from '../../model/stable.js';
+import type { Channel } from '../../rpc/client/channel.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
+import {
+  type ExplainCounterRequest,
+  type ExplainCounterResponse,
+  InspectServiceService as Inspect,
+} from '../../rpc/gen/seqsvr/v1/inspect.js';
+import { setOf } from '../connect/client-core.js';
+import type { CounterName } from '../connect/connection.js';
 
-/** A dead owner may delay the command by at most this long, or by this part of its timeout. */
-const EXPLAIN_LIMIT = { ms: 1_500, share: 0.3 };
+/** A dead node may delay the command by at most this long. */
+const CALL_LIMIT_MS = 1_500;
+/** An ordinary write ends sooner. An older reservation is looked at again once it would count as a delay. */
+const DOUBTFUL_AGE_MS = 100;
 
-/** Asks a counter's owner what holds it back. Returns the error if it gets no answer. */
-export async function fetchExplanation(
-  args: CounterArgs,
-  { core, pool }: { readonly core: ClientCore; readonly pool: ChannelPool },
-): Promise<ExplainCounterResponse | SeqError> {
-  const timeoutMs = Math.ceil(Math.min(EXPLAIN_LIMIT.ms, EXPLAIN_LIMIT.share * args.timeoutMs));
-  const endMs = systemClock.nowMs() + timeoutMs;
-  const counter = counterToWire(args.counter);
-  const ask = (channel: Channel): Promise<ExplainCounterResponse> =>
-    channel.call(Inspect.explainCounter, { counter }, { timeoutMs: Math.max(1, endMs - systemClock.nowMs()) });
+export interface Explanations {
+  /** The owner's answer. */
+  readonly present: ExplainCounterResponse;
+  /** The past delays at the other AllocSvrs. They are asked only if the counter has moved recently. */
+  readonly former: readonly ExplainCounterResponse[];
+}
+
+/** Asks what holds a counter back, and what did so earlier. Returns the error if the owner gives no answer. */
+export async function fetchExplanations(
+  name: CounterName,
+  { core, pool, timeoutMs }: { readonly core: ClientCore; readonly pool: ChannelPool; readonly timeoutMs: number },
+): Promise<Explanations | SeqError> {
+  const leftMs = budgetOf(timeoutMs, systemClock);
+  const counter = counterToWire(name);
+  const ask = (channel: Channel, isPastOnly = false): Promise<ExplainCounterResponse> =>
+    channel.call(Inspect.explainCounter, { counter, isPastOnly }, { timeoutMs: Math.min(CALL_LIMIT_MS, leftMs()) });
   try {
     const target = counter.value as Target;
-    const set = await setOf(core, target, timeoutMs);
+    const set = await setOf(core, target, Math.ceil(leftMs()));
     const address = set.cache.pick(target);
     if (address === undefined) return new SeqError('UNAVAILABLE', 'the counter has no owner at the moment');
-    const answer = await ask(set.channelTo(address)).catch(refusalOf);
-    // A gateway and a former owner name the owner.
-    return answer instanceof SeqError && answer.redirect ? await ask(pool.to(answer.redirect.address)) : answer;
+    const askOwner = async (): Promise<ExplainCounterResponse> => {
+      const answer = await ask(set.channelTo(address)).catch(refusalOf);
+      if (!(answer instanceof SeqError)) return answer;
+      // A gateway and a former owner name the owner.
+      if (answer.redirect === undefined) throw answer;
+      return ask(pool.to(answer.redirect.address));
+    };
+    let present = await askOwner();
+    const ageMs = present.reservation?.ageMs ?? 0;
+    if (ageMs >= DOUBTFUL_AGE_MS && ageMs < SLOW_WRITE_MS && leftMs() > SLOW_WRITE_MS)
+      present = await sleep(systemClock, SLOW_WRITE_MS - ageMs + 1).then(askOwner);
+    const allocs = present.knownForMs === DELAYS_KEPT_MS ? [] : (set.cache.table?.allocs ?? []);
+    const others = allocs.filter((alloc) => alloc.id !== present.owner && alloc.address !== address);
+    const answers = await Promise.all(others.map((alloc) => ask(set.channelTo(alloc.address), true).catch(refusalOf)));
+    // The verdict says that earlier delays may be missing, which covers the nodes that did not answer.
+    return { present, former: answers.flatMap((answer) => (answer instanceof SeqError ? [] : answer)) };
   } catch (error) {
     return refusalOf(error);
   }
@@ -42,54 +62,4 @@ export async function fetchExplanation(
 
 export function counterToWire({ uid, key }: CounterName): NonNullable<ExplainCounterRequest['counter']> {
   return key === undefined ? { $case: 'uid', value: uid } : { $case: 'key', value: key };
-}
-
-/** Returns one line for the present hold, and one for each reservation that expired or was late. */
-export function explanationLines(name: CounterName, explanation: ExplainCounterResponse): string[] {
-  const { owner, keySlot, leftMs, overdue } = explanation;
-  const what = keySlot === undefined ? `uid ${name.uid}` : `key ${JSON.stringify(name.key)} in key slot ${keySlot}`;
-  const counter = `${what} on ${owner}`;
-  const hold = holdText(name, explanation);
-  const lines = [
-    hold === undefined
-      ? `${counter}: no reservation or plain number holds it back now`
-      : `${counter} is held back for up to ${secondsText(leftMs)} more, by ${hold}`,
-  ];
-  for (const { settledAfterMs, ...reservation } of overdue) {
-    const end = settledAfterMs === undefined ? 'expired' : `was settled late, after ${secondsText(settledAfterMs)}`;
-    lines.push(`${formatAge(reservation.ageMs)} ago, ${reservationText(name, reservation)} began, and it ${end}`);
-  }
-  if ([explanation.reservation ?? [], overdue].flat().some(({ id }) => id === undefined))
-    lines.push('only the role admin sees the ids and callers of reservations');
-  return lines;
-}
-
-function holdText(name: CounterName, { hold, reservation, openCount }: ExplainCounterResponse): string | undefined {
-  if (reservation !== undefined) {
-    const others = openCount > 1 ? `, and by ${openCount - 1} later ones` : '';
-    return `${reservationText(name, reservation)}, open for ${secondsText(reservation.ageMs)}${others}`;
-  }
-  if (hold === 'takeover') return 'a takeover: the writers of the previous owner may still be running';
-  if (hold !== 'plain') return hold || undefined;
-  return (
-    'a plain number: next or INCR, an advance, or a reservation that was dropped at a limit; ' +
-    "'seqctl seq busiest' shows who takes them"
-  );
-}
-
-function reservationText(name: CounterName, { seq, id, key, caller }: ExplainedReservation): string {
-  const facts = [
-    ...(key === name.key || key === undefined ? [] : [`for the key ${JSON.stringify(key)} in the same slot`]),
-    ...(id === undefined ? [] : [`id ${JSON.stringify(id)}`, callerText(caller)]),
-  ];
-  return `the reservation of ${seq}${facts.length === 0 ? '' : ` (${facts.join(', ')})`}`;
-}
-
-/** A Redis client chooses its own name, which must not be able to forge a line. */
-function callerText(caller: string | undefined): string {
-  return caller === undefined ? 'made at the previous owner' : `caller ${caller.replaceAll(/\p{Cc}/gu, ' ')}`;
-}
-
-function secondsText(ms: number): string {
-  return `${(ms / 1_000).toFixed(1)}s`;
 }

@@ -9,6 +9,7 @@ import {
   CONNECTION_OPTIONS,
   IGNORE_NODES,
   LONG_RUNNING_OPTIONS,
+  parseLongRunning,
   parseConnection,
   parseFormat,
   parseInteger,
@@ -171,7 +172,7 @@ export const snapshotCommand = defineNoun({
           metricsFile: args['metrics-file'],
           clusterId: args['cluster-id']?.toLowerCase(),
         };
-        const options = { ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), ...what, ...how };
+        const options = { ...parseLongRunning(args, SAVE_TIMEOUT_DEFAULT), ...what, ...how };
         return (await import('./schedule.js')).snapshotSchedule(options, streams);
       },
     }),

@@ -33,6 +33,9 @@ const LETTERS = 'ABCDEFGHIJKLMNOP';
 const DETAILS_MAX = 3;
 const MARKS = { ok: 'ok', warn: 'warn', bad: 'fail', none: '' } as const;
 
+/** A silent node delays each sample twice, and the pause between them takes time too. */
+const STEPS_OF_TWO_SAMPLES = 5;
+
 /** `seqctl top` */
 export const topCommand = defineNoun({
   options: {
@@ -58,7 +61,12 @@ export const topCommand = defineNoun({
     return withSession({ ...args, skipsProbe: true }, ({ pool }) => {
       const monitor = new Monitor(
         clock,
-        remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }),
+        remoteSampler({
+          ...args,
+          pool,
+          clock,
+          attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs / STEPS_OF_TWO_SAMPLES),
+        }),
       );
       let hasSample = false;
       return watching({ ...flags, watch }, streams, async (connection, { output }) => {

@@ -30,7 +30,7 @@ import { type CallContext, Handlers, type Service, type StartObstacle } from '..
 import type { Transport } from '../../rpc/transport.js';
 import { locateName, type Locator, operationAt } from '../../service/codec.js';
 import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
-import { inspectService } from '../../service/inspect.js';
+import { type ExplainRequest, inspectService } from '../../service/inspect.js';
 import { pollsOf } from '../../service/long-poll.js';
 import { ReplyBuilder } from '../../service/reply-builder.js';
 import { RequestBudget } from '../../service/request-budget.js';
@@ -192,7 +192,7 @@ export class GrpcGateway implements Gateway {
     const inspected = {
       sampler: () => requireBackend(this.#backend).sampler,
       isGateway: () => localStore === undefined,
-      explain: (target: Target, context: CallContext) => this.#explain(target, context),
+      explain: (asked: ExplainRequest, context: CallContext) => this.#explain(asked, context),
     };
     return [
       seqService(server, handlers),
@@ -206,9 +206,10 @@ export class GrpcGateway implements Gateway {
   }
 
   /** It is never forwarded, because the owner would answer with the rights of the gateway's certificate. */
-  #explain(target: Target, { isAdmin }: CallContext): ExplainCounterResponse {
+  #explain(asked: ExplainRequest, { isAdmin }: CallContext): ExplainCounterResponse {
+    const { name: target } = asked;
     const { local, core } = requireBackend(this.#backend);
-    if (local !== undefined) return local.explain(target);
+    if (local !== undefined) return local.explain(asked);
     const owner = isAdmin === true ? core.sets.find(target)?.cache.ownerOf(target)?.alloc : undefined;
     const redirect = owner && { id: owner.id, address: owner.address };
     throw new SeqError('NOT_OWNER', 'a gateway cannot explain a counter: name a store or an AllocSvr as the endpoint', {

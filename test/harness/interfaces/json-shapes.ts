@@ -14,6 +14,8 @@ const RESERVATION = {
   id: 'text?',
   key: 'text?',
   caller: 'text?',
+  isCancelled: 'boolean?',
+  endedAgoMs: 'number?',
 };
 const CALL_TOTALS = { calls: 'number', numbers: 'number', plainNumbers: 'number', settles: 'number' };
 const VERSION = { generation: 'uint64', value: 'uint64' };
@@ -220,7 +222,12 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
       leftMs: 'number',
       openCount: 'number',
       overdue: [RESERVATION],
+      'slow?': RESERVATION,
+      plainAgoMs: 'number?',
+      takeoverAgoMs: 'number?',
+      knownForMs: 'number?',
     },
+    'verdict?': { cause: 'text', summary: 'text', next: 'text', section: 'text', evidence: ['text'] },
   },
   BusiestCounters: {
     sampledMs: 'number',
@@ -253,6 +260,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     atUnixMs: 'number',
     refreshMs: 'number',
     summary: 'text',
+    allocRedundancy: 'text?',
     routingVersion: 'uint64',
     geometry: GEOMETRY,
     uidRanges: [OWNED_RANGE],
@@ -301,6 +309,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     nodes: [{ name: 'text', role: 'text', version: 'text' }],
     silent: ['text'],
   },
+  Outage: { code: 'text', message: 'text', definite: 'boolean' },
   ClusterCreation: { clusterId: 'text', isCreated: 'boolean' },
   ClusterJump: { bump: 'uint64', mayPassInt32: 'boolean' },
   ClusterLevel: {

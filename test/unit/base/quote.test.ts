@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import fc from 'fast-check';
-import { quote, quoteIfNeeded } from '../../../src/base/quote.js';
+import { quote, quoteIfNeeded, quoteName } from '../../../src/base/quote.js';
 
 describe('quote', () => {
   for (const [what, text, shown] of [
@@ -33,6 +33,11 @@ describe('quote', () => {
 
   it('needs quotation marks for an empty text and for spaces', () => {
     expect(['', 'ada ', 'a b'].map(quoteIfNeeded)).to.deep.equal(['""', '"ada "', '"a b"']);
+  });
+
+  it('puts a name into single quotes unless it needs escapes, and cuts one that is longer than any key', () => {
+    expect(['a b', 'a\\n', 'a\n'].map(quoteName)).to.deep.equal(["'a b'", String.raw`"a\\n"`, String.raw`"a\n"`]);
+    expect(quoteName('x'.repeat(1_000_000))).to.have.length(605);
   });
 
   it('returns JSON that decodes to the text', () => {

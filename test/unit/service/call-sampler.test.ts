@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { refusalOf, type SeqError } from '../../../src/base/errors.js';
-import { mergeSamples } from '../../../src/cli/seq/busiest.js';
+import { mergeSamples, rowsOf } from '../../../src/cli/seq/busiest.js';
 import { CallSampler } from '../../../src/service/call-sampler.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
@@ -11,7 +11,7 @@ describe('CallSampler', () => {
 
   async function sampleOf(node: string, calls: (sampler: CallSampler) => void, only?: string) {
     const sampler = new CallSampler({ clock, node });
-    const counters = sampler.sample(1_000, only);
+    const counters = sampler.sample(1_000, { only, isCancelled: () => false });
     calls(sampler);
     await clock.elapse(1_000);
     expect(sampler.isActive).to.equal(false);
@@ -66,9 +66,54 @@ describe('CallSampler', () => {
     expect(counters.map(({ key, callers }) => [key, callers[0]?.caller])).to.deep.equal([['inbox', 'job:1']]);
   });
 
+  it('names the busiest caller although it begins after many others, and loses no call', async () => {
+    const sample = await sampleOf('alloc', (sampler) => {
+      for (let at = 0; at < 12_000; at++) {
+        sampler.note(['orders'], NEXT, { host: `app-${at % 200}` });
+        if (at >= 10_000) sampler.note(['orders'], { type: 'stable' }, { host: 'job' });
+      }
+    });
+    const rows = rowsOf(mergeSamples([sample]).counters[0]!, 3);
+    expect(rows[0]).to.include({ caller: 'job', calls: 2_000 });
+    expect(rows.at(-1)?.caller).to.equal('others');
+    expect(rows.reduce((sum, { calls }) => sum + calls, 0)).to.equal(14_000);
+  });
+
+  it('finds a hot key that begins after thousands of steady ones', async () => {
+    const { counters } = await sampleOf('alloc', (sampler) => {
+      for (let at = 0; at < 90_000; at++) sampler.note([`steady/${at % 3_000}`], NEXT);
+      for (let at = 0; at < 100_000; at++) sampler.note([at % 100 === 0 ? 'hot' : `user/${at}`], NEXT);
+    });
+    expect(counters[0]?.counter?.value).to.equal('hot');
+  });
+
+  it('shows a rare caller of plain numbers beside busier ones, and different keys and names differently', async () => {
+    const sample = await sampleOf('alloc', (sampler) => {
+      for (let at = 0; at < 100; at++) sampler.note(['ada'], { type: 'stable' }, { host: `app-${at % 10}` });
+      sampler.note(['ada', 'ada\n', 'ada '], NEXT, { host: 'host', clientName: 'job\n' });
+    });
+    const rows = mergeSamples([sample]).counters.flatMap((counter) => rowsOf(counter, 3));
+    expect(
+      rows.filter(({ plainNumbers }) => plainNumbers > 0).map((row) => `${row.counter} ${row.caller}`),
+    ).to.have.members(['ada', '"ada\\n"', '"ada "'].map((key) => `key ${key} named "job\\n" at host`));
+  });
+
+  it('ends a sample whose caller has gone', async () => {
+    const sampler = new CallSampler({ clock, node: 'alloc' });
+    let isCancelled = false;
+    void sampler.sample(60_000, { isCancelled: () => isCancelled });
+    await clock.elapse(1_000);
+    expect(sampler.isActive).to.equal(true);
+    isCancelled = true;
+    await clock.elapse(100);
+    expect(sampler.isActive).to.equal(false);
+  });
+
   it('refuses a fifth sample at once, and one of more than a minute', async () => {
     const sampler = new CallSampler({ clock, node: 'alloc' });
-    const samples = [60_001, 10, 10, 10, 10, 10].map((ms) => sampler.sample(ms, undefined).catch(refusalOf));
+    const samples = [60_001, 10, 10, 10, 10, 10].map((ms) =>
+      sampler.sample(ms, { isCancelled: () => false }).catch(refusalOf),
+    );
     await clock.elapse(10);
     const codes = (await Promise.all(samples)).map((it) => (it as SeqError).code);
     expect(codes.join()).to.equal('INVALID_ARGUMENT,,,,,RESOURCE_EXHAUSTED');

@@ -133,7 +133,7 @@ describe('keys on an AllocSvr', () => {
     });
   });
 
-  it('emit largeAdvance with the caller for a large advance, but not for a small or repeated one', async () => {
+  it('emit largeAdvance with key slot and caller, but not for a small or repeated advance', async () => {
     await start();
     fixture.enableKeys();
     for (const to of [1_000_000n, 5_000_000n, 5_000_000n])
@@ -143,8 +143,8 @@ describe('keys on an AllocSvr', () => {
       ]);
     const lines = fixture.events.filter((event) => event.type === 'largeAdvance');
     expect(lines).to.have.length(1);
+    expect(lines[0]).to.have.keys('type', 'keySlot', 'who', 'requestedBy', 'before', 'after', 'leftOutCount');
     expect(lines[0]).to.include({
-      counter: 'key a',
       who: '10.0.0.1:4711',
       requestedBy: 'x'.repeat(200),
       before: 1_000_000n,

@@ -55,11 +55,62 @@ describe('StabilityTracker', () => {
       owner.settle(0, `punctual ${write}`);
       owner.pass(1_000);
     }
-    const ends = owner.explain(0).overdue.map((it) => [it.reservation.id, it.settledAfterMs !== undefined]);
+    const ends = owner.past(0).overdue.map((it) => [it.reservation.id, it.settledAfterMs !== undefined]);
     expect(ends).to.deep.equal([
       ['slow', true],
       ['dead', false],
     ]);
+  });
+
+  it('remembers a writer that cancels after its reservation has expired', () => {
+    const owner = new Owner();
+    owner.reserve(0, 'rejected');
+    owner.msUntilStable(0);
+    owner.settle(0, 'rejected', { cancel: true });
+    expect(owner.past(0).overdue.map(({ isCancelled }) => isCancelled)).to.deep.equal([true]);
+  });
+
+  it('remembers a write that took a second but was in time, and no quicker one', () => {
+    const owner = new Owner();
+    for (const [slot, tookMs] of [999, 1_000].entries()) {
+      owner.reserve(slot, 'write');
+      owner.pass(tookMs);
+      expect(owner.settle(slot, 'write')).to.equal('inTime');
+    }
+    expect([0, 1].map((slot) => owner.past(slot).slow?.settledAfterMs)).to.deep.equal([undefined, 1_000]);
+  });
+
+  it('remembers when a plain number last held a reader, also after the section has moved away', () => {
+    const owner = new Owner();
+    owner.stable(0);
+    for (const slot of [0, 1]) owner.next(slot);
+    owner.msUntilStable(0);
+    const endedAtMs = owner.clock.nowMs();
+    owner.pass(300_000);
+    owner.handOff({ isNewProcess: false });
+    expect(owner.past(0).plainAtMs).to.be.closeTo(endedAtMs, 200);
+    expect(owner.past(1).plainAtMs).to.equal(undefined);
+  });
+
+  it('remembers a takeover, but takes no handoff for one', () => {
+    const owner = new Owner();
+    owner.takeOver({ isNewProcess: true });
+    const takeoverAtMs = owner.clock.nowMs() + STABLE_AFTER_MS;
+    owner.msUntilStable(0);
+    owner.pass(300_000);
+    owner.handOff({ isNewProcess: false });
+    expect(owner.past(0)).to.include({ takeoverAtMs, completeFromMs: owner.clock.nowMs() });
+    owner.handOff();
+    expect(owner.past(0).takeoverAtMs).to.equal(undefined);
+  });
+
+  it('says from when its past delays are complete once it has displaced some', () => {
+    const owner = new Owner();
+    for (let slot = 0; slot < 5_000; slot++) owner.reserve(slot, 'dead');
+    const before = owner.past(0).completeFromMs;
+    owner.msUntilStable(4_999);
+    expect([owner.past(0).overdue.length, owner.past(4_999).overdue.length]).to.deep.equal([0, 1]);
+    expect(owner.past(0).completeFromMs).to.be.above(before + 1_000);
   });
 
   it('counts a hold by a plain number only for a counter that has readers', () => {
@@ -564,6 +615,10 @@ class Owner {
 
   explain(slot: number) {
     return this.#tracker.explain(this.#source, slot as Slot, this.clock.now());
+  }
+
+  past(slot: number) {
+    return this.#tracker.pastDelaysOf({ section: SECTION, slot: slot as Slot });
   }
 
   pass(ms: number): void {

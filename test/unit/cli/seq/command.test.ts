@@ -1,7 +1,8 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { tail, untilKnown } from '../../../../src/cli/seq/command.js';
+import { tail } from '../../../../src/cli/seq/command.js';
+import { untilKnown } from '../../../../src/cli/seq/stable.js';
 import { parseCounterArgs } from '../../../../src/cli/connect/connection.js';
 import type { Format } from '../../../../src/cli/print/output.js';
 import { runProgram } from '../../../../src/cli/program.js';

@@ -28,6 +28,8 @@ export interface ExplainCounterRequest {
     /** The counter of a key. */
     { $case: "key"; value: string }
     | undefined;
+  /** Leaves the present hold out. Any AllocSvr then answers, with the delays from the time when it owned the counter. */
+  isPastOnly?: boolean | undefined;
 }
 
 export interface ExplainCounterResponse {
@@ -47,8 +49,22 @@ export interface ExplainCounterResponse {
   leftMs: number;
   /** The number of the counter's open reservations. */
   openCount: number;
-  /** The counter's last few reservations that expired or were settled late at this owner, newest first. */
+  /** The counter's last few reservations that expired or ended late at this owner, newest first. */
   overdue: ExplainedReservation[];
+  /** Its last reservation that stayed open for a second or more, but ended in time. */
+  slow?:
+    | ExplainedReservation
+    | undefined;
+  /** The time since a plain number last held one of its readers back. Absent if none is known. */
+  plainAgoMs?:
+    | number
+    | undefined;
+  /** The time since the wait after its last takeover ended, or 0 during that wait. Absent if none is known. */
+  takeoverAgoMs?:
+    | number
+    | undefined;
+  /** How far back this node knows the counter's delays, at most ten minutes. Absent before release 0.12.0. */
+  knownForMs?: number | undefined;
 }
 
 export interface ExplainedReservation {
@@ -56,7 +72,7 @@ export interface ExplainedReservation {
   seq: bigint;
   /** The time since this owner allocated the number, or received it in a handoff. */
   ageMs: number;
-  /** The time from the reserve to a late settle. Absent if the writer has not settled. */
+  /** The time from the reserve to the settle or cancel. Absent if the writer has sent neither. */
   settledAfterMs?:
     | number
     | undefined;
@@ -69,7 +85,15 @@ export interface ExplainedReservation {
     | string
     | undefined;
   /** Who reserved the number, or which node forwarded the call. Absent like `id`, and after a handoff. */
-  caller?: string | undefined;
+  caller?:
+    | string
+    | undefined;
+  /** True if the writer has cancelled the number. */
+  isCancelled?:
+    | boolean
+    | undefined;
+  /** The time since the reservation expired, or was settled or cancelled. Absent while it is open. */
+  endedAgoMs?: number | undefined;
 }
 
 export interface SampleCallsRequest {
@@ -109,7 +133,7 @@ export interface SampledCounter {
 }
 
 export interface SampledCaller {
-  /** The caller's names and its address. Empty for the callers beyond the limit of a counter. */
+  /** The caller's names and its address. Empty for the sum of a counter's least busy callers. */
   caller: string;
   /** The process that has forwarded these calls, and counts them in its own sample. Empty for direct calls. */
   forwarder: string;
@@ -124,7 +148,7 @@ export interface SampledCaller {
 }
 
 function createBaseExplainCounterRequest(): ExplainCounterRequest {
-  return { counter: undefined };
+  return { counter: undefined, isPastOnly: undefined };
 }
 
 export const ExplainCounterRequest: MessageFns<ExplainCounterRequest> = {
@@ -139,6 +163,9 @@ export const ExplainCounterRequest: MessageFns<ExplainCounterRequest> = {
       case "key":
         writer.uint32(18).string(message.counter.value);
         break;
+    }
+    if (message.isPastOnly !== undefined) {
+      writer.uint32(24).bool(message.isPastOnly);
     }
     return writer;
   },
@@ -172,6 +199,14 @@ export const ExplainCounterRequest: MessageFns<ExplainCounterRequest> = {
             message.counter = { $case: "key", value: reader.string() };
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isPastOnly = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -186,7 +221,19 @@ export const ExplainCounterRequest: MessageFns<ExplainCounterRequest> = {
 };
 
 function createBaseExplainCounterResponse(): ExplainCounterResponse {
-  return { owner: "", keySlot: undefined, hold: "", reservation: undefined, leftMs: 0, openCount: 0, overdue: [] };
+  return {
+    owner: "",
+    keySlot: undefined,
+    hold: "",
+    reservation: undefined,
+    leftMs: 0,
+    openCount: 0,
+    overdue: [],
+    slow: undefined,
+    plainAgoMs: undefined,
+    takeoverAgoMs: undefined,
+    knownForMs: undefined,
+  };
 }
 
 export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
@@ -211,6 +258,18 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
     }
     for (const v of message.overdue) {
       ExplainedReservation.encode(v!, writer.uint32(58).fork()).join();
+    }
+    if (message.slow !== undefined) {
+      ExplainedReservation.encode(message.slow, writer.uint32(66).fork()).join();
+    }
+    if (message.plainAgoMs !== undefined) {
+      writer.uint32(73).double(message.plainAgoMs);
+    }
+    if (message.takeoverAgoMs !== undefined) {
+      writer.uint32(81).double(message.takeoverAgoMs);
+    }
+    if (message.knownForMs !== undefined) {
+      writer.uint32(89).double(message.knownForMs);
     }
     return writer;
   },
@@ -284,6 +343,38 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
             message.overdue.push(ExplainedReservation.decode(reader, reader.uint32()));
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.slow = ExplainedReservation.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 73) {
+              break;
+            }
+
+            message.plainAgoMs = reader.double();
+            continue;
+          }
+          case 10: {
+            if (tag !== 81) {
+              break;
+            }
+
+            message.takeoverAgoMs = reader.double();
+            continue;
+          }
+          case 11: {
+            if (tag !== 89) {
+              break;
+            }
+
+            message.knownForMs = reader.double();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -298,7 +389,16 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
 };
 
 function createBaseExplainedReservation(): ExplainedReservation {
-  return { seq: 0n, ageMs: 0, settledAfterMs: undefined, id: undefined, key: undefined, caller: undefined };
+  return {
+    seq: 0n,
+    ageMs: 0,
+    settledAfterMs: undefined,
+    id: undefined,
+    key: undefined,
+    caller: undefined,
+    isCancelled: undefined,
+    endedAgoMs: undefined,
+  };
 }
 
 export const ExplainedReservation: MessageFns<ExplainedReservation> = {
@@ -323,6 +423,12 @@ export const ExplainedReservation: MessageFns<ExplainedReservation> = {
     }
     if (message.caller !== undefined) {
       writer.uint32(50).string(message.caller);
+    }
+    if (message.isCancelled !== undefined) {
+      writer.uint32(56).bool(message.isCancelled);
+    }
+    if (message.endedAgoMs !== undefined) {
+      writer.uint32(65).double(message.endedAgoMs);
     }
     return writer;
   },
@@ -386,6 +492,22 @@ export const ExplainedReservation: MessageFns<ExplainedReservation> = {
             }
 
             message.caller = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.isCancelled = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 65) {
+              break;
+            }
+
+            message.endedAgoMs = reader.double();
             continue;
           }
         }
@@ -739,7 +861,7 @@ export const InspectServiceService = {
   },
   /**
    * Counts the calls that reach this process on any port during the next moments. It needs the role admin.
-   * Fails with RESOURCE_EXHAUSTED while four other samples are running.
+   * Fails with RESOURCE_EXHAUSTED while four other samples are running. A sample ends when its call is cancelled.
    */
   sampleCalls: {
     path: "/seqsvr.v1.InspectService/SampleCalls" as const,
@@ -760,7 +882,7 @@ export interface InspectServiceServer extends UntypedServiceImplementation {
   explainCounter: handleUnaryCall<ExplainCounterRequest, ExplainCounterResponse>;
   /**
    * Counts the calls that reach this process on any port during the next moments. It needs the role admin.
-   * Fails with RESOURCE_EXHAUSTED while four other samples are running.
+   * Fails with RESOURCE_EXHAUSTED while four other samples are running. A sample ends when its call is cancelled.
    */
   sampleCalls: handleUnaryCall<SampleCallsRequest, SampleCallsResponse>;
 }
@@ -787,7 +909,7 @@ export interface InspectServiceClient extends Client {
   ): ClientUnaryCall;
   /**
    * Counts the calls that reach this process on any port during the next moments. It needs the role admin.
-   * Fails with RESOURCE_EXHAUSTED while four other samples are running.
+   * Fails with RESOURCE_EXHAUSTED while four other samples are running. A sample ends when its call is cancelled.
    */
   sampleCalls(
     request: SampleCallsRequest,

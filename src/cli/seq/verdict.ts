@@ -1,0 +1,138 @@
+import { formatAge } from '../../base/duration.js';
+import { quote } from '../../base/quote.js';
+import { DELAYS_KEPT_MS, SLOW_WRITE_MS } from '../../model/stable.js';
+import type { ExplainCounterResponse, ExplainedReservation } from '../../rpc/gen/seqsvr/v1/inspect.js';
+import type { CounterName } from '../connect/connection.js';
+import type { Explanations } from './explanation.js';
+
+const PAGE = 'docs/late-messages.md';
+
+/** What `seq stable` can conclude. `anchor` names a section of PAGE. */
+const CAUSES = {
+  unfinishedWriter: {
+    summary: 'a writer has not finished, and the owner cannot tell whether it is dead, slow or stuck in a transaction',
+    next:
+      "with the mark, run 'SELECT * FROM seqsvr_mark.holders(ID)' in the database (MySQL: 'CALL " +
+      "seqsvr_mark_holders(ID)'): a row is a stuck transaction. Otherwise the writer is slow if its process still runs",
+    anchor: 'a-writer-has-not-finished',
+  },
+  slowWriter: {
+    summary: 'a writer was slow',
+    next: "look for locks and full connection pools in that caller's database",
+    anchor: 'a-writer-is-slow',
+  },
+  plainNumber: {
+    summary: 'somebody takes plain numbers, as next, INCR, advance and imports do',
+    next: "find the caller in the column PLAIN of 'seqctl seq busiest --for 1m', for the same key or uid",
+    anchor: 'somebody-takes-plain-numbers',
+  },
+  takeover: {
+    summary: 'a takeover, after the previous owner had crashed or lost its lease',
+    next: "run 'seqctl cluster status' to see which node is down or has restarted",
+    anchor: 'the-owner-has-crashed',
+  },
+  serviceDown: {
+    summary: 'the service does not answer for this counter',
+    next: "check the endpoints, and run 'seqctl cluster status'",
+    anchor: 'the-service-is-down',
+  },
+  unusedCounter: {
+    summary: 'this counter has no numbers yet',
+    next: "check that writers and readers use this key and this cluster; 'seqctl seq busiest' lists the keys in use",
+    anchor: 'the-record-never-arrives',
+  },
+  none: {
+    summary: 'none that the owner can see',
+    next: "read the library's warnings in the application's log, because only it sees the database",
+    anchor: 'the-owner-sees-no-cause',
+  },
+} as const;
+
+export type DelayKind = keyof typeof CAUSES;
+
+/** Why a counter's readers wait, or have last waited. */
+export interface DelayVerdict {
+  readonly cause: DelayKind;
+  readonly summary: string;
+  readonly next: string;
+  /** The manual's page and anchor. */
+  readonly section: string;
+  /** The present state, and then the past delays, newest first. */
+  readonly evidence: readonly string[];
+}
+
+interface Delay {
+  readonly cause: DelayKind;
+  /** The time since it ended. */
+  readonly agoMs: number;
+  readonly text: string;
+}
+
+export function verdictOf(cause: DelayKind, evidence: readonly string[] = []): DelayVerdict {
+  const { summary, next, anchor } = CAUSES[cause];
+  return { cause, summary, next, section: `${PAGE}#${anchor}`, evidence };
+}
+
+/** Blames the present hold, or else the delay that ended last. `latest` is `undefined` if it is not known. */
+export function judge(name: CounterName, { present, former }: Explanations, latest: bigint | undefined): DelayVerdict {
+  const all = [present, ...former];
+  const delays = all.flatMap((one) => delaysOf(name, one)).sort((one, other) => one.agoMs - other.agoMs);
+  const evidence = [presentText(name, present), ...delays.map(({ agoMs, text }) => `${formatAge(agoMs)} ago, ${text}`)];
+  const { owner, knownForMs = 0 } = present;
+  if (knownForMs < DELAYS_KEPT_MS)
+    evidence.push(`${owner} knows only the last ${formatAge(knownForMs)}, so earlier delays may be missing`);
+  if (all.flatMap((one) => [one.reservation ?? [], one.overdue, one.slow ?? []].flat()).some(({ id }) => !id))
+    evidence.push('only the role admin sees the ids and callers of reservations');
+  const past = delays.find(({ agoMs }) => agoMs <= DELAYS_KEPT_MS)?.cause;
+  return verdictOf(presentCauseOf(present) ?? past ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
+}
+
+export function verdictLines({ evidence, summary, next, section }: DelayVerdict): string[] {
+  return [...evidence, `cause: ${summary}`, `next:  ${next}`, `see:   ${section}`];
+}
+
+/** A young reservation is an ordinary write. */
+function presentCauseOf({ hold, reservation }: ExplainCounterResponse): DelayKind | undefined {
+  if (reservation !== undefined) return reservation.ageMs >= SLOW_WRITE_MS ? 'unfinishedWriter' : undefined;
+  if (hold === 'takeover') return 'takeover';
+  return hold === 'plain' ? 'plainNumber' : undefined;
+}
+
+function presentText(name: CounterName, explanation: ExplainCounterResponse): string {
+  const { owner, keySlot, hold, reservation, openCount, leftMs } = explanation;
+  const what = name.key === undefined ? `uid ${name.uid}` : `key ${quote(name.key)} in key slot ${keySlot}`;
+  if (hold === '') return `${what} on ${owner} is not held back now`;
+  const held = `${what} on ${owner} is held back for up to ${secondsText(leftMs)} more`;
+  if (reservation === undefined) return `${held}, by a ${hold === 'plain' ? 'plain number' : hold}`;
+  const others = openCount > 1 ? `, and by ${openCount - 1} later ones` : '';
+  return `${held}, by ${reservationText(name, reservation)}, open for ${secondsText(reservation.ageMs)}${others}`;
+}
+
+/** Leaves out the present hold. */
+function delaysOf(name: CounterName, explanation: ExplainCounterResponse): Delay[] {
+  const { owner, hold, overdue, slow, plainAgoMs, takeoverAgoMs } = explanation;
+  const delays = [...overdue, ...(slow ? [slow] : [])].map((reservation): Delay => {
+    const { settledAfterMs, isCancelled, ageMs, endedAgoMs: agoMs = ageMs } = reservation;
+    const what = reservationText(name, reservation);
+    if (settledAfterMs === undefined) return { cause: 'unfinishedWriter', agoMs, text: `${what} expired` };
+    const end = `${isCancelled ? 'cancelled' : 'settled'} ${reservation === slow ? 'in time' : 'late'}`;
+    return { cause: 'slowWriter', agoMs, text: `${what} was ${end}, after ${secondsText(settledAfterMs)}` };
+  });
+  if (plainAgoMs !== undefined && hold !== 'plain')
+    delays.push({ cause: 'plainNumber', agoMs: plainAgoMs, text: 'readers last waited for a plain number' });
+  if (takeoverAgoMs !== undefined && hold !== 'takeover')
+    delays.push({ cause: 'takeover', agoMs: takeoverAgoMs, text: `readers last waited for a takeover by ${owner}` });
+  return delays;
+}
+
+function reservationText(name: CounterName, { seq, id, key, caller }: ExplainedReservation): string {
+  const facts = [
+    ...(key === name.key || key === undefined ? [] : [`for the key ${quote(key)} in the same slot`]),
+    ...(id === undefined ? [] : [`id ${quote(id)}`, caller ? `caller ${caller}` : 'made at the previous owner']),
+  ];
+  return `the reservation of ${seq}${facts.length === 0 ? '' : ` (${facts.join(', ')})`}`;
+}
+
+function secondsText(ms: number): string {
+  return `${(ms / 1_000).toFixed(1)}s`;
+}
