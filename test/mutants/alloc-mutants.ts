@@ -978,15 +978,15 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('owner-open-means-in-time', {
     rule: 'a writer has the timeout that came with its number',
     file: 'alloc/readers/stability.ts',
-    from: 'reservation.leftMsAt(now) >= 0',
+    from: 'tookMs <= reservation.lastsMs',
     to: 'reservation.track !== undefined',
     test: ['alloc/api/readers.test.ts', 'expires by its original timeout'],
   }),
   mutant('owner-verdict-by-one-clock', {
     rule: 'a writer is late as soon as any clock says so',
     file: 'alloc/readers/stability.ts',
-    from: 'longestMs(this.at, now)',
-    to: '(now.monoMs - this.at.monoMs)',
+    from: 'longestMs(reservation.at, now)',
+    to: '(now.monoMs - reservation.at.monoMs)',
     test: [
       'alloc/readers/stability.test.ts',
       'marks a settle late once any clock passes the timeout, but holds the number until all do',

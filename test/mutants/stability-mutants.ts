@@ -32,8 +32,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('cancel-is-in-time', {
     rule: 'a cancel records the verdict late',
     file: TRACKER,
-    from: '!cancel && reservation.leftMsAt(now)',
-    to: 'reservation.leftMsAt(now)',
+    from: '!cancel && tookMs',
+    to: 'tookMs',
     test: [TRACKER_TEST, 'makes a cancelled number stable, and returns late for a later settle of its id'],
   }),
   mutant('cancel-of-unknown-id-forgotten', {
