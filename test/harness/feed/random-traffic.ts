@@ -12,8 +12,10 @@ const SHARING_DEVICES_PER_INBOX = 8;
 /** The number of rows that concurrent edits and deletes are spread over. */
 const EDITED_COUNT = 5;
 const CATCH_UP_LIMIT_MS = 60_000;
-/** Beside faults, writers go on until those have ended, with pauses of up to this long. A replica lags as much. */
+/** Beside faults, writers go on until those have ended, with pauses of up to this long. */
 const PACE_MAX_MS = 600;
+/** With a shorter lag beside faults, the devices of a slow process would never be ahead of the replica. */
+const REPLICA_LAG_MS = 2_000;
 /** A writer that an outage has delayed for this long gives up, because its number could expire before it commits. */
 const WRITE_LIMIT_MS = 7_000;
 
@@ -39,7 +41,7 @@ export async function runRandomTraffic(
   const random = new SeededRandom(seed);
   const [hasMark, early, shared, isCut] = [seed % 2 === 0, seed % 4 < 2, seed % 16 >= 8, seed % 3 > 0];
   const feed = await scene.open({ hasMark, early, shared, trustSettles, mapsIds: true, pageSize: 1 + random.below(3) });
-  table.lagMs = seed % 5 < 2 ? (faults === undefined ? 50 : PACE_MAX_MS) : 0;
+  table.lagMs = seed % 5 < 2 ? (faults === undefined ? 50 : REPLICA_LAG_MS) : 0;
   const other = seed % 7 < 2 ? `${scene.a}#other` : scene.b;
   const ids = [scene.a, other, ...(usesSyncMany ? [`${scene.a}/2`, `${scene.b}/2`] : [])];
   const delay = () => pause(random.below(random.chance(0.03) ? 700 : 15));
