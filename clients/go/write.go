@@ -182,7 +182,8 @@ func (c *Client) reserveAndStore(
 	ctx context.Context, counters []Counter, isRepeat bool, store func([]int64) error,
 ) (*Reservation, error) {
 	reservation, err := c.storeInTurn(ctx, counters, isRepeat, store)
-	if reservation != nil && errors.Is(err, ErrRolledBack) {
+	// Once the time is over, a cancel only shows the owner that this writer was slow, and not dead.
+	if reservation != nil && err != nil && (errors.Is(err, ErrRolledBack) || reservation.lateByClock(time.Now()) != nil) {
 		_ = reservation.Cancel(ctx) // It logs its failure, and the caller needs the error of store.
 	}
 	return reservation, err

@@ -206,6 +206,26 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     await Promise.all([play('ok', 'ok 2'), play('rollBack', 'error late')]);
   });
 
+  itEach('shows the owner a write that has failed after its number expired', async (library) => {
+    const key = newKey();
+    const write = library.begin('write', key);
+    await write.expect('store 1');
+    await library.begin('follow', key, 0).expect('read 0 1 1', 'ok', PATIENT_MS);
+    write.reply('fail');
+    expect(await write.take()).to.match(/^error/);
+    const { stdout } = await cluster.run(
+      'seq',
+      'stable',
+      '--key',
+      key,
+      '-o',
+      'json',
+      '--endpoints',
+      cluster.endpoints.join(),
+    );
+    expect(JSON.parse(stdout).verdict.cause).to.equal('slowWriter');
+  });
+
   itEach('follow retries a failed read', async (library) => {
     const key = newKey();
     await library.commit(key);

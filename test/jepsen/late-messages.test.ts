@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
-import { RolledBack, SeqClient, type SeqClientOptions } from '../../src/client/client.js';
+import { SeqClient, type SeqClientOptions } from '../../src/client/client.js';
 import { blocksOf } from '../harness/blocks.js';
 import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
@@ -235,7 +235,7 @@ describe('the page "A message is late or missing"', function () {
       stageWithMark('names a slow writer whose row was rejected, afterwards', async () => {
         const write = client.key(key).write(async (seq) => {
           await delivered(await send());
-          await store(seq).catch((error: unknown) => Promise.reject(new RolledBack(error)));
+          await store(seq);
         });
         expect(await outcomeOf(write)).to.equal('40001');
         await expectSection('a-writer-is-slow', /ago, .* was cancelled late/);

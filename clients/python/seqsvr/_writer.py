@@ -157,6 +157,11 @@ class Write:
             # After any other error the record may still be committed, so the ticket must expire.
             await self._io.shield(ticket.cancel())
             raise
+        except Exception:
+            # Once the time is over, a cancel only shows the owner that this writer is not dead.
+            if outcome.lasts_s and ticket.has_expired():
+                await ticket.cancel()
+            raise
         return ticket
 
     async def _is_nested(self) -> bool:

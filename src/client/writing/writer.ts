@@ -281,7 +281,12 @@ export class Writer<Handle> {
         } catch (error) {
           limiter.end(run, false);
           // Any other error leaves the reservations open, because the records may still be committed.
-          if (!RolledBack.is(error)) throw error;
+          if (!RolledBack.is(error)) {
+            // Once their time is over, a cancel only shows the owner that this writer was slow, and not dead.
+            if (longestMs(round.askedAt, this.#options.clock.now()) >= longestLastsMsOf(late))
+              await this.#cancel(round);
+            throw error;
+          }
           await this.#cancel(round);
           throw isCommitted ? lateRecordError(late, error.cause) : error.cause;
         } finally {
@@ -525,6 +530,10 @@ export class Writer<Handle> {
     }
     return `${this.#idPrefix}${this.#idCount++}`;
   }
+}
+
+function longestLastsMsOf(claims: readonly WriteClaim[]): number {
+  return Math.max(...claims.map(({ lastsMs }) => lastsMs));
 }
 
 function claimOf(target: Target): WriteClaim {

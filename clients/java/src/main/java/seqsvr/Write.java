@@ -98,7 +98,8 @@ final class Write<Failure extends Exception> {
       var pending = new Pending(reservation, Outcome.of(error));
       if (scope != null) scope.hold(pending);
       // After any other error the record may still be committed, so the reservation must expire.
-      else if (error instanceof RolledBack) reservation.cancel();
+      // Once it has, a cancel only shows the owner that this writer was slow, and not dead.
+      else if (error instanceof RolledBack || reservation.isOverdue()) reservation.cancel();
       throw error;
     }
   }
