@@ -39,7 +39,7 @@ describe('a feed in every language', function () {
   });
 
   for (const [call, seed] of Object.entries(SEEDS))
-    it(`keeps all copies equal to the table with ${call} in random traffic, through drains and crashes (long)`, async () => {
+    it(`keeps all copies equal to the table with ${call} through drains and crashes (long)`, async () => {
       const faults = drainAndCrash();
       const outcomes = await inEach((scene) =>
         runRandomTraffic(scene, seed, { usesSyncMany: call === 'syncMany', faults }),

@@ -4,7 +4,7 @@ import type { Page } from './paging.js';
 import { parsePosition } from './position.js';
 
 /** The follows that have taken the same pages from one reader. */
-interface Group<Row, Id> {
+interface FollowGroup<Row, Id> {
   readonly reader: DeviceReader<Row, Id>;
   readonly members: Set<GroupedFollow<Row, Id>>;
   /** Set while the next page is being read or waited for. */
@@ -12,7 +12,7 @@ interface Group<Row, Id> {
 }
 
 /** The groups of one feed that wait at a cursor without early rows. Any follow at that place needs their next page. */
-export type OpenGroups<Row, Id> = Map<string, Group<Row, Id>>;
+export type OpenGroups<Row, Id> = Map<string, FollowGroup<Row, Id>>;
 
 interface Waiter<Row> {
   readonly resolve: (page: Page<Row> | undefined) => void;
@@ -29,7 +29,7 @@ export class GroupedFollow<Row, Id> {
   readonly #device: Device<Row, Id>;
   /** That of the last page, or `undefined` before the first. */
   #resume: string | undefined;
-  #group: Group<Row, Id> | undefined;
+  #group: FollowGroup<Row, Id> | undefined;
   #waiter: Waiter<Row> | undefined;
   #detach: (() => void) | undefined;
   #hasEnded = false;
@@ -83,7 +83,7 @@ export class GroupedFollow<Row, Id> {
     );
   }
 
-  #answer(group: Group<Row, Id>, tell: (member: GroupedFollow<Row, Id>) => void): void {
+  #answer(group: FollowGroup<Row, Id>, tell: (member: GroupedFollow<Row, Id>) => void): void {
     this.#close(group);
     for (const member of group.members) {
       if (member.#waiter === undefined) member.#leave();
@@ -113,7 +113,7 @@ export class GroupedFollow<Row, Id> {
   }
 
   /** Ends the group's request, so that no further follow joins it. */
-  #close(group: Group<Row, Id>): void {
+  #close(group: FollowGroup<Row, Id>): void {
     if (group.request?.place !== undefined) this.#openGroups.delete(group.request.place);
     group.request = undefined;
   }

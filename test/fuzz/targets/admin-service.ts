@@ -57,6 +57,7 @@ export const adminServiceTarget: Target = {
         stateHash: node.stateHash,
         isRemoved: false,
         level: node.level,
+        age: node.age,
         raft: group.raft,
         members,
         work: { stalledMs: 0 },
