@@ -181,32 +181,35 @@ func checkAndSettle(ctx context.Context, reservation *Reservation) (late []Count
 func (c *Client) reserveAndStore(
 	ctx context.Context, counters []Counter, isRepeat bool, store func([]int64) error,
 ) (*Reservation, error) {
-	reservation, err := c.storeInTurn(ctx, counters, isRepeat, store)
+	reservation, result := c.storeInTurn(ctx, counters, isRepeat, store)
 	// Once the time is over, a cancel only shows the owner that this writer was slow, and not dead.
-	if reservation != nil && err != nil && (errors.Is(err, ErrRolledBack) || reservation.lateByClock(time.Now()) != nil) {
+	isOver := result.err != nil && result.took >= result.lasts
+	if reservation != nil && (errors.Is(result.err, ErrRolledBack) || isOver) {
 		_ = reservation.Cancel(ctx) // It logs its failure, and the caller needs the error of store.
 	}
-	return reservation, err
+	return reservation, result.err
 }
 
 // storeInTurn is the part of a round that the limiter counts. It returns the reservation also if store fails.
 func (c *Client) storeInTurn(
 	ctx context.Context, counters []Counter, isRepeat bool, store func([]int64) error,
-) (reservation *Reservation, err error) {
+) (*Reservation, storeResult) {
 	var permit *window
 	// A nested write never waits, because its caller may hold what the running writes need.
 	if c.limiter.isActive() && len(scopesOf(ctx).chain.open()) == 0 && !isInsideStore() {
+		var err error
 		if permit, err = c.limiter.acquire(ctx, isRepeat); err != nil {
-			return nil, err
+			return nil, storeResult{err: err}
 		}
 	}
 	var result storeResult
 	defer func() { c.limiter.release(permit, result) }()
-	if reservation, err = c.Reserve(ctx, counters...); err != nil {
-		return nil, err
+	reservation, err := c.Reserve(ctx, counters...)
+	if err != nil {
+		return nil, storeResult{err: err}
 	}
 	result = runStore(reservation, store)
-	return reservation, result.err
+	return reservation, result
 }
 
 func runStore(reservation *Reservation, store func([]int64) error) storeResult {

@@ -59,7 +59,7 @@ export class UnknownMessage extends Error {}
 /** Shorter than the feed's timeout and the write timeout. */
 const QUERY_TIMEOUT_MS = 8_000;
 
-/** An edit has its own column, because a resend is compared with the original text. Older tables lack the added ones. */
+/** An edit has its own column, because a resend is compared with the original text. Older tables get it here. */
 const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
   uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
   PRIMARY KEY (uid, id), UNIQUE (uid, seq));

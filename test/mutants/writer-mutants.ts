@@ -50,8 +50,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-settles-an-error', {
     rule: 'an error of unknown outcome is never settled',
     file: 'client/writing/writer.ts',
-    from: 'if (!RolledBack.is(error)) throw error;',
-    to: 'if (!RolledBack.is(error)) throw (await this.#cancel(round), error);',
+    from: 'if (RolledBack.is(error) || isOver)',
+    to: 'if (true)',
     isForSim: true,
     test: ['client/counter.test.ts', 'never settles after the write callback fails'],
   }),

@@ -159,7 +159,7 @@ class Write:
             raise
         except Exception:
             # Once the time is over, a cancel only shows the owner that this writer is not dead.
-            if outcome.lasts_s and ticket.has_expired():
+            if 0 < outcome.lasts_s <= outcome.store_s:
                 await ticket.cancel()
             raise
         return ticket

@@ -3,7 +3,7 @@ import type { Clock, Instant } from '../../base/clock.js';
 import { invalid, messageOf, optional, SeqError, show } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
-import { longestMs } from '../../model/lease.js';
+import { longestMs, shortestMs } from '../../model/lease.js';
 import type { Calls } from '../calls.js';
 import type { DelayWarnings } from '../delay-warnings.js';
 import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
@@ -280,14 +280,11 @@ export class Writer<Handle> {
           limiter.end(run, true);
         } catch (error) {
           limiter.end(run, false);
-          // Any other error leaves the reservations open, because the records may still be committed.
-          if (!RolledBack.is(error)) {
-            // Once their time is over, a cancel only shows the owner that this writer was slow, and not dead.
-            if (longestMs(round.askedAt, this.#options.clock.now()) >= longestLastsMsOf(late))
-              await this.#cancel(round);
-            throw error;
-          }
-          await this.#cancel(round);
+          // Any other error leaves the reservations open, because the records may still be committed. Once their time
+          // is certainly over, a cancel only shows the owner that this writer was slow, and not dead.
+          const isOver = shortestMs(round.askedAt, this.#options.clock.now()) >= mostMsOf(late);
+          if (RolledBack.is(error) || isOver) await this.#cancel(round);
+          if (!RolledBack.is(error)) throw error;
           throw isCommitted ? lateRecordError(late, error.cause) : error.cause;
         } finally {
           deadline.leave();
@@ -532,7 +529,7 @@ export class Writer<Handle> {
   }
 }
 
-function longestLastsMsOf(claims: readonly WriteClaim[]): number {
+function mostMsOf(claims: readonly WriteClaim[]): number {
   return Math.max(...claims.map(({ lastsMs }) => lastsMs));
 }
 

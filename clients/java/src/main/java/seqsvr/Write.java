@@ -31,6 +31,9 @@ final class Write<Failure extends Exception> {
   private final Store<Failure> store;
   private final Map<Counter, Long> seqs = new HashMap<>();
 
+  /** Whether the last store has certainly used up its time, even if the wall clock has jumped. */
+  private boolean isTimeOver;
+
   Write(SeqClient client, List<Counter> counters, Store<Failure> store) {
     this.client = client;
     this.scope = Scope.of(client);
@@ -79,6 +82,7 @@ final class Write<Failure extends Exception> {
       throws Failure, InterruptedException {
     Deadline deadline = client.deadline();
     Reservation reservation = null;
+    isTimeOver = false;
     boolean isInScope = scope != null || Scope.CURRENT.get() != null;
     boolean isNested = isInScope || IS_IN_STORE.get() || Spring.isInTransaction();
     try (var permit = client.limiter.request(isRepeat, isNested)) {
@@ -99,7 +103,7 @@ final class Write<Failure extends Exception> {
       if (scope != null) scope.hold(pending);
       // After any other error the record may still be committed, so the reservation must expire.
       // Once it has, a cancel only shows the owner that this writer was slow, and not dead.
-      else if (error instanceof RolledBack || reservation.isOverdue()) reservation.cancel();
+      else if (error instanceof RolledBack || isTimeOver) reservation.cancel();
       throw error;
     }
   }
@@ -115,7 +119,9 @@ final class Write<Failure extends Exception> {
       hasThrown = false;
     } finally {
       IS_IN_STORE.set(wasInStore);
-      permit.report(client.clock.now().monotonicMs() - startMs, lastsMs, hasThrown);
+      long tookMs = client.clock.now().monotonicMs() - startMs;
+      isTimeOver = tookMs >= lastsMs;
+      permit.report(tookMs, lastsMs, hasThrown);
     }
   }
 
