@@ -217,7 +217,7 @@ BEGIN
   ORDER BY open_for DESC NULLS LAST;
 END $$;
 
--- Takes one step of a counter's move between databases, and returns the ticket for the next one. See existing-schema.md.
+-- Takes one step of a counter's move between databases, and returns the next one's ticket. See existing-schema.md.
 --
 --   step     runs in                        state afterwards   returns
 --   expect   the new database               expected           expected MOVE, or arrived MOVE if only forget is left

@@ -80,7 +80,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     await expectEqual(device, 1);
   });
 
-  it('fails a read, an edit that finds no row and an insert that finds no parent in a database that the workspace has left', async () => {
+  it('fails reads, edits without a row and inserts without a parent where a workspace has left', async () => {
     const { east } = recipes.shards;
     const device = await openWorkspace('gone', { commentCount: 1 });
     await recipes.move('gone', 'east', 'west');
@@ -141,7 +141,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     await expectEqual(device, 100_000);
   });
 
-  it('keeps every device equal to the tables through moves and kills of the node, a process and the mover', async () => {
+  it('keeps devices equal to the tables through moves and kills of the node, a process and the mover', async () => {
     console.log(`      SEQSVR_MARK_SEED=${SEED}`);
     const random = new SeededRandom(SEED);
     const workspaces = Array.from({ length: WORKSPACE_COUNT }, (_, at) => `team/${at}`);
@@ -265,7 +265,9 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
   /** Syncs a device until its cursor has passed every number, and compares it with both databases. */
   async function expectEqual(device: Device, rowCount?: number): Promise<void> {
     const { workspace } = device;
-    const last = await recipes.client.key(workspace).write(() => undefined);
+    const counter = recipes.client.key(workspace);
+    const { id, seq: last } = await counter.reserve();
+    await counter.settle(id, { seq: last, cancel: true });
     await eventually('the device has caught up', async () => {
       let page: Page<Change>;
       do page = await recipes.syncWorkspace(workspace, device.cursor, 0);
