@@ -63,6 +63,7 @@ export const adminServiceTarget: Target = {
         work: { stalledMs: 0 },
         transferLeader: (name: string | undefined) => Promise.resolve({ name: name ?? 's2' }),
         confirmLeadership: () => Promise.resolve(),
+        createCluster: () => Promise.resolve({ clusterId: node.identity.clusterId, isCreated: false }),
       };
       // The state is another object after each restore, so it is asked for each time.
       const administered: AdministeredNode = Object.defineProperty(own as unknown as AdministeredNode, 'state', {
