@@ -105,8 +105,10 @@ export async function runRandomTraffic(
   }
 
   let endMs = Number.POSITIVE_INFINITY;
+  const allCopies: (readonly [id: string, copy: Copy])[] = [];
   async function runDevice(ownId: string): Promise<void> {
     const copies = new Map((usesSyncMany ? ids : [ownId]).map((id) => [id, new Copy()]));
+    allCopies.push(...copies);
     while ([...copies].some(([id, { cursor }]) => !lasts.has(id) || BigInt(cursor) < BigInt(lasts.get(id)!))) {
       expect(scene.nowMs(), 'the device catches up').to.be.below(endMs);
       // A device that waits for a gap to age would otherwise poll without a pause.
@@ -118,8 +120,16 @@ export async function runRandomTraffic(
       expect([...rows.values()].sort(), differs).to.deep.equal(table.rowsOf(id).sort());
   }
 
+  /** Lets the devices of a slow process reach the newest number, so that their next read is ahead of the replica. */
+  async function catchUp(id: string): Promise<void> {
+    const [last, limitMs] = [BigInt(await scene.write(id)), scene.nowMs() + CATCH_UP_LIMIT_MS];
+    const isBehind = () => allCopies.some(([own, { cursor }]) => own === id && BigInt(cursor) < last);
+    while (isBehind() && scene.nowMs() < limitMs) await pause(100);
+  }
+
   const deviceCount = usesSyncMany ? 1 : shared ? SHARING_DEVICES_PER_INBOX : DEVICES_PER_INBOX;
   const writing = Promise.all(times(WRITER_COUNT, writeAll))
+    .then(() => Promise.all(faults === undefined ? [] : ids.map(catchUp)))
     .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
   await Promise.all([calm, writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
