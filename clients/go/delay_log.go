@@ -32,7 +32,7 @@ func (l *delayLog) noteLateRecord(counter Counter) {
 func (l *delayLog) noteHeldMark(key string, mark int64, since time.Time) {
 	if held := time.Since(since); held >= heldMarkAfter {
 		l.log("the mark of %s has stayed at %d for %d s, because an open transaction has written to that counter. "+
-			"Its devices wait until you end that transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and "+
+			"Its cursors wait until you end that transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and "+
 			"seqsvr_mark_holders(id) in MySQL", showID(key), mark, held/time.Second)
 	}
 }
@@ -51,7 +51,7 @@ func (l *delayLog) noteFrequentGaps(key string, haveRowsAppeared bool) {
 			"feed reads a replica: use Transaction, and read the primary", showID(key))
 	} else {
 		l.log(waits+"never appear. Probably rows are filtered, edited or deleted, or several ids share its counter: "+
-			"keep early rows on and give devices a Resume, or consider TrustSettles", showID(key))
+			"early rows with a Resume avoid the delay", showID(key))
 	}
 }
 

@@ -17,8 +17,8 @@ const MISSING_ROW_CAUSES: Readonly<Record<MissingRow, string>> = {
     'appear late. Probably a write runs inside a transaction that the client does not know, or the feed reads a ' +
     'replica: use transaction(), and read the primary',
   never:
-    'never appear. Probably rows are filtered, edited or deleted, or several ids share its counter: keep early rows ' +
-    'on and give devices a resume, or consider trustSettles',
+    'never appear. Probably rows are filtered, edited or deleted, or several ids share its counter: early rows ' +
+    'with a resume avoid the delay',
 };
 
 /** Warns of the causes of late messages that no server can see. */
@@ -45,7 +45,7 @@ export class DelayWarnings {
     if (heldMs < HELD_MARK_MS || !this.#isDue('heldMark')) return;
     this.#onWarning?.(
       `the mark of ${showId(id)} has stayed at ${mark} for ${Math.floor(heldMs / 1_000)} s, because an open ` +
-        'transaction has written to that counter. Its devices wait until you end that transaction, which ' +
+        'transaction has written to that counter. Its cursors wait until you end that transaction, which ' +
         'seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL',
     );
   }

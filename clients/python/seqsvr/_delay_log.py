@@ -16,7 +16,7 @@ LATE_ROWS = (
 )
 MISSING_ROWS = (
     "never appear. Probably rows are filtered, edited or deleted, or several ids share its "
-    "counter: keep early rows on and give devices a resume, or consider trust_settles"
+    "counter: early rows with a resume avoid the delay"
 )
 
 
@@ -37,7 +37,7 @@ class DelayLog:
         if held_s >= HELD_MARK_S:
             self._log(
                 "the mark of %a has stayed at %d for %d s, because an open transaction has written "
-                "to that counter. Its devices wait until you end that transaction, which "
+                "to that counter. Its cursors wait until you end that transaction, which "
                 "seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
                 id,
                 mark,

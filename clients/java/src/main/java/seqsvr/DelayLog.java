@@ -36,7 +36,7 @@ final class DelayLog {
     if (heldMs < HELD_MARK_MS) return;
     log(
         "the mark of %s has stayed at %d for %d s, because an open transaction has written to that"
-            + " counter. Its devices wait until you end that transaction, which"
+            + " counter. Its cursors wait until you end that transaction, which"
             + " seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
         Texts.printable(id), mark, heldMs / 1_000);
   }
@@ -55,8 +55,7 @@ final class DelayLog {
             ? "appear late. Probably a write runs inside a transaction that the client does not"
                 + " know, or the feed reads a replica: use transaction(), and read the primary"
             : "never appear. Probably rows are filtered, edited or deleted, or several ids share"
-                + " its counter: keep early rows on and give devices a resume, or consider"
-                + " trustSettles";
+                + " its counter: early rows with a resume avoid the delay";
     log("the cursor of %s often waits for numbers whose rows " + cause, Texts.printable(id));
   }
 
