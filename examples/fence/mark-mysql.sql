@@ -146,6 +146,7 @@ CREATE PROCEDURE seqsvr_mark_move(
 BEGIN
   DECLARE literal text CHARSET utf8mb4;
   DECLARE is_outdated bool;
+  DECLARE child text CHARSET utf8mb4;
   DECLARE is_in_copy bool DEFAULT step IN ('receive', 'arrive');
   DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
   DECLARE form text CHARSET utf8mb4 DEFAULT CASE step
@@ -184,6 +185,12 @@ BEGIN
             AND LOCATE(CONCAT(' seqsvr_mark_writers_', feed_name, ' '), action_statement))));
     CALL _seqsvr_mark_require(NOT is_outdated,
       CONCAT('feed ', feed_name, ' has an older trigger: repeat protect for each of its tables'));
+    IF step = 'leave' THEN
+      SET child = (SELECT MIN(table_name) FROM seqsvr_mark_tables
+        JOIN information_schema.referential_constraints ON _seqsvr_mark_is_same_table(name, referenced_table_name)
+        WHERE feed = feed_name AND unique_constraint_schema = DATABASE() AND delete_rule REGEXP 'CASCADE|SET');
+      CALL _seqsvr_mark_require(child IS NULL, CONCAT('a move would change the rows of ', child, ': use RESTRICT'));
+    END IF;
     CALL _seqsvr_mark_step(feed_name, literal, step, ticket);
     IF NOT is_in_copy THEN COMMIT; END IF;
     SET innodb_lock_wait_timeout = old_timeout;

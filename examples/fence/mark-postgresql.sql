@@ -188,7 +188,8 @@ BEGIN
     WHERE tables.feed = purge.feed AND to_regclass(table_name) = target;
   IF counter IS NULL THEN RAISE 'feed % has no table %: protect it with this file', feed, target; END IF;
   IF id IS NULL OR condition IS NULL THEN RAISE 'the id and the condition must not be NULL'; END IF;
-  PERFORM set_config('seqsvr_mark.allow', 'purge', TRUE);
+  -- A foreign key's action runs one trigger deeper, so it stays rejected.
+  PERFORM set_config('seqsvr_mark.allow', 'purge at ' || pg_trigger_depth() + 1, TRUE);
   EXECUTE format('DELETE FROM %s WHERE %s %s AND (%s)', target, counter, names->>'is_id', condition) USING id;
   PERFORM set_config('seqsvr_mark.allow', coalesce(allowed, ''), TRUE);
 END $$;
@@ -278,6 +279,7 @@ BEGIN
     SELECT 'expected', gen_random_uuid() INTO state, move_id;
     ticket := 'expected ' || move_id;
   ELSIF step = 'leave' AND (state IS NULL OR (state = 'leaving' AND move_id = given[2])) THEN
+    CALL seqsvr_mark._require_no_cascade(feed);
     SELECT 'leaving', given[2] INTO state, move_id;
     ticket := concat_ws(' ', 'left', move_id, mark, seqsvr_mark._count_rows(feed, id));
   ELSIF step = 'receive' AND is_awaited AND move_id = given[2] THEN
@@ -306,6 +308,18 @@ BEGIN
     'UPDATE seqsvr_mark.marks_{feed} SET mark = $2, state = $3, move_id = $4 WHERE counter {is_id}')
     USING id, mark, state, move_id;
   RETURN ticket;
+END $$;
+
+-- Fails if deleting a feed's rows would change those of another table, which a move does not count.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._require_no_cascade(feed text) LANGUAGE plpgsql AS $$
+DECLARE
+  members oid[] := ARRAY(SELECT to_regclass(table_name) FROM seqsvr_mark.tables WHERE tables.feed = $1);
+  child regclass;
+BEGIN
+  SELECT conrelid INTO child FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd')
+    AND members && ARRAY[confrelid, pg_partition_root(confrelid)]
+    AND NOT members && ARRAY[conrelid, pg_partition_root(conrelid)];
+  IF FOUND THEN RAISE 'a move would change the rows of %: add it to feed %, or use RESTRICT', child, feed; END IF;
 END $$;
 
 -- Returns, for each table of a feed, the clause that selects the rows of the counter $1.
@@ -362,7 +376,9 @@ BEGIN
       move_state text;
     BEGIN
       IF TG_OP IN ('DELETE', 'TRUNCATE') THEN
-        IF current_setting('seqsvr_mark.allow', TRUE) IN ('purge', 'relocate') THEN RETURN OLD; END IF;
+        IF current_setting('seqsvr_mark.allow', TRUE) IN ('purge', 'relocate', 'purge at ' || pg_trigger_depth()) THEN
+          RETURN OLD;
+        END IF;
         -- An update that moves a row to another partition deletes it right after its BEFORE UPDATE trigger.
         IF TG_OP = 'DELETE' THEN
           IF current_setting('seqsvr_mark.updating', TRUE) = concat(TG_RELID, OLD.ctid) THEN RETURN OLD; END IF;

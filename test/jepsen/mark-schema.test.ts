@@ -93,6 +93,25 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     await expectEqual(device, 3);
   });
 
+  it('moves every value unchanged, and does not begin if the columns differ', async () => {
+    const { east, west } = databases;
+    const added = `page jsonb DEFAULT 'null', ADD size float8[] DEFAULT '[2:3]={-0,NaN}', ADD raw json DEFAULT ' 1.0 ',
+      ADD lowered text GENERATED ALWAYS AS (lower(id)) STORED, ADD place int GENERATED ALWAYS AS IDENTITY`;
+    await east.admin.query(`ALTER TABLE projects ADD ${added}`);
+    await openWorkspace('typed', { commentCount: 0 });
+    expect(await recipes.move('typed', 'east', 'west').catch(String)).to.include('projects has the columns');
+    expect(await recipes.renameIssue('typed', 'i0', 'still here')).to.equal(1);
+    await west.admin.query(`ALTER TABLE projects ADD ${added}`);
+    const select = "SELECT projects::text FROM projects WHERE workspace = 'typed'";
+    const rows = await east.admin.query(select);
+    await recipes.move('typed', 'east', 'west');
+    expect(await west.admin.query(select))
+      .to.deep.equal(rows)
+      .and.have.length(1);
+    for (const { admin } of [east, west])
+      await admin.query('ALTER TABLE projects DROP page, DROP size, DROP raw, DROP lowered, DROP place');
+  });
+
   it('merges the rows of two databases, and passes no open writer in either', async () => {
     const { east, west } = recipes.shards;
     const feed = recipes.feedOver(recipes.sourceOf(east!, ['projects']), recipes.sourceOf(west!, ['issues']));

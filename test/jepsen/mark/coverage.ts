@@ -127,6 +127,17 @@ export function describeCoverage(product: Product, current: () => Database): voi
       expect(await tryQuery('TRUNCATE bodies CASCADE')).to.equal('23514');
     });
 
+    it('does not let a purge cascade to rows that it did not name', async () => {
+      await database.createTable('receipts');
+      await admin.query(
+        'ALTER TABLE receipts ADD FOREIGN KEY (inbox, id) REFERENCES messages (inbox, id) ON DELETE CASCADE',
+      );
+      await database.protect({ table: 'receipts' });
+      await insert(admin, 1, { table: 'receipts' });
+      const purge = (table: string) => tryQuery(`CALL seqsvr_mark.purge('inboxes', '${table}', 'ada', 'TRUE')`);
+      expect([await purge('messages'), await purge('receipts'), await purge('messages')]).to.eql(['23514', 'ok', 'ok']);
+    });
+
     it('lets an edit move its row to another partition, but rejects a DELETE there', async () => {
       await admin.query(`CREATE TABLE parts (LIKE messages) PARTITION BY RANGE (seq);
         CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (200)`);

@@ -135,6 +135,15 @@ export function describeMoves(product: Product, current: () => Database): void {
       expect(await failure(fresh, 'cancel', '')).to.include('does not fit');
     });
 
+    it('does not begin if it would delete the rows of a table outside the feed', async () => {
+      await old.createTable('files');
+      await old.admin.query(
+        'ALTER TABLE files ADD FOREIGN KEY (inbox, id) REFERENCES messages (inbox, id) ON DELETE CASCADE',
+      );
+      expect(await move(old, fresh).catch(String)).to.match(/would change the rows of files/);
+      await insert(old.admin, 101);
+    });
+
     it('is cancelled in the new database first, and can begin again', async () => {
       const left = await leave(old, fresh);
       expect(await moveStep(old.admin, 'cancel', '').catch(String)).to.include('does not fit');
