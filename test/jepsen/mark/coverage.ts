@@ -133,7 +133,7 @@ export function describeCoverage(product: Product, current: () => Database): voi
         'ALTER TABLE receipts ADD FOREIGN KEY (inbox, id) REFERENCES messages (inbox, id) ON DELETE CASCADE',
       );
       await database.protect({ table: 'receipts' });
-      await insert(admin, 1, { table: 'receipts' });
+      for (const table of ['messages', 'receipts']) await insert(admin, 101, { table });
       const purge = (table: string) => tryQuery(`CALL seqsvr_mark.purge('inboxes', '${table}', 'ada', 'TRUE')`);
       expect([await purge('messages'), await purge('receipts'), await purge('messages')]).to.eql(['23514', 'ok', 'ok']);
     });
