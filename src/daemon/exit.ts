@@ -1,5 +1,6 @@
 import { userInfo } from 'node:os';
 import { type ConnectionFault, type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js';
+import { NO_CLUSTER } from '../model/no-cluster.js';
 import { mainFaultOf } from '../rpc/connection-fault.js';
 import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.js';
 
@@ -181,8 +182,8 @@ function endpointOf(error: unknown): string | undefined {
 
 function adviceOn(error: unknown, isSingleNode = false): string | undefined {
   if (isSingleNode && error instanceof SeqError) return hasListenCause(error) ? SERVE_ADDRESSES : undefined;
-  // A failure to listen carries its own advice.
-  if (isListenFailure(error)) return undefined;
+  // These carry their own advice.
+  if (isListenFailure(error) || messageOf(error).includes(NO_CLUSTER)) return undefined;
   if (error instanceof ExternalSystemError || permissionErrorOf(error) !== undefined) return undefined;
   const onTls = tlsAdvice(error);
   if (onTls !== undefined) return onTls;

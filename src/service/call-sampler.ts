@@ -95,8 +95,12 @@ export class CallSampler {
   }
 }
 
-/** `caller` is `undefined` for the sum of the callers that were displaced. */
-type CallerTally = Omit<SampledCaller, 'caller'> & { caller: CallSource | undefined };
+interface CallerTally extends Omit<SampledCaller, 'caller'> {
+  /** The connection that has made most of the calls, if one has. `undefined` for the sum of the displaced callers. */
+  caller: CallSource | undefined;
+  /** Its lead in Boyer and Moore's majority vote. */
+  lead: number;
+}
 
 class RunningSample {
   readonly #only: Name | undefined;
@@ -135,20 +139,23 @@ class CounterTally {
 
   add(call: SampledCall, caller: CallSource | undefined): void {
     const { forwarder = '', name, clientName, host } = caller ?? {};
-    // The connections of one caller differ only in their ports, so they count together and show the latest.
-    const counts = this.#callers.tallyOf([forwarder, name, host, clientName].join('\n'), () => noCallsBy(forwarder));
     const numberCount = call.type === 'advance' ? 1 : costOf(call).numberCount;
+    const isPlain = numberCount > 0 && call.type !== 'reserve';
+    // Connections that differ only in their ports count together. Plain numbers may come from another process.
+    const group = [forwarder, name, host, isPlain, clientName].join('\n');
+    const counts = this.#callers.tallyOf(group, () => noCallsBy(forwarder));
     this.callCount += 1;
-    counts.caller = caller;
+    if (counts.lead === 0) counts.caller = caller;
+    counts.lead += counts.caller?.port === caller?.port ? 1 : -1;
     counts.callCount += 1;
     counts.numberCount += numberCount;
-    if (call.type !== 'reserve') counts.plainCount += numberCount;
+    if (isPlain) counts.plainCount += numberCount;
     if (call.type === 'settle') counts.settleCount += 1;
   }
 
   callers(): SampledCaller[] {
     return [...this.#callers.busiest().map(([, counts]) => counts), ...this.#othersByForwarder.values()].map(
-      ({ caller, ...counts }) => ({ caller: caller ? describeCaller(caller) : '', ...counts }),
+      ({ caller, lead: _lead, ...counts }) => ({ caller: caller ? describeCaller(caller) : '', ...counts }),
     );
   }
 
@@ -162,5 +169,5 @@ class CounterTally {
 }
 
 function noCallsBy(forwarder: string): CallerTally {
-  return { caller: undefined, forwarder, callCount: 0, numberCount: 0, plainCount: 0, settleCount: 0 };
+  return { caller: undefined, lead: 0, forwarder, callCount: 0, numberCount: 0, plainCount: 0, settleCount: 0 };
 }

@@ -140,24 +140,36 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
 } {
   const byNode = new Map(samples.map((sample) => [sample.node, sample]));
   const unsampled = new Set<string>();
-  const byCounter = new Map<bigint | string, Map<string, BusyCaller>>();
+  const byCounter = new Map<bigint | string, BusyCaller[]>();
   for (const { counter, callers } of [...byNode.values()].flatMap(({ counters }) => counters)) {
     for (const { caller, forwarder, callCount, numberCount, plainCount, settleCount } of callers) {
       if (counter === undefined || byNode.has(forwarder)) continue;
       if (forwarder !== '') unsampled.add(forwarder);
-      const known = byCounter.get(counter.value) ?? new Map<string, BusyCaller>();
+      const known = byCounter.get(counter.value) ?? [];
       const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount, settles: settleCount };
-      // A reply has the caller only as text. Its connections to different nodes differ in the port.
-      const group = caller.replace(/:\d+$/, '');
-      known.set(group, { caller: caller || OTHERS, ...sumOf([counts, known.get(group) ?? []].flat()) });
+      known.push({ caller: caller || OTHERS, ...counts });
       byCounter.set(counter.value, known);
     }
   }
   const counters = [...byCounter].map(([name, known]): BusyCounter => {
-    const callers = [...known.values()].sort((one, other) => byCalls(one, other) || byPlainNumbers(one, other));
+    // A reply has the caller only as text. Its connections to different nodes differ in the port.
+    const byHost = joinBy(known, ({ caller, plainNumbers }) => `${plainNumbers > 0} ${caller.replace(/:\d+$/, '')}`);
+    const callers = joinBy(byHost, ({ caller }) => caller).sort(
+      (one, other) => byCalls(one, other) || byPlainNumbers(one, other),
+    );
     return { ...(typeof name === 'string' ? { key: name } : { uid: name }), ...sumOf(callers), callers };
   });
   return { counters: counters.sort(byCalls), unsampled };
+}
+
+/** Adds up the callers of each group, under the name of its busiest one. */
+function joinBy(callers: readonly BusyCaller[], groupOf: (caller: BusyCaller) => string): BusyCaller[] {
+  const groups = new Map<string, BusyCaller>();
+  for (const one of [...callers].sort(byCalls)) {
+    const busier = groups.get(groupOf(one));
+    groups.set(groupOf(one), busier === undefined ? one : { caller: busier.caller, ...sumOf([busier, one]) });
+  }
+  return [...groups.values()];
 }
 
 function sumOf(all: readonly CallTotals[]): CallTotals {

@@ -13,7 +13,7 @@ const CAUSES = {
     summary: 'a writer has not finished, and the owner cannot tell whether it is dead, slow or stuck in a transaction',
     next:
       "with the mark, run 'SELECT * FROM seqsvr_mark.holders(ID)' in the database (MySQL: 'CALL " +
-      "seqsvr_mark_holders(ID)'): a row is a stuck transaction. Otherwise the writer is slow if its process still runs",
+      "seqsvr_mark_holders(ID)'): a row is a stuck transaction. Otherwise the writer's log shows if it has failed",
     anchor: 'a-writer-has-not-finished',
   },
   slowWriter: {
@@ -28,7 +28,9 @@ const CAUSES = {
   },
   takeover: {
     summary: 'a takeover, after the previous owner had crashed or lost its lease',
-    next: "run 'seqctl cluster status' to see which node is down or has restarted",
+    next:
+      "run 'seqctl cluster status' to see which node is down or has a short UPTIME. A takeover delays every counter " +
+      "once, so if its time does not fit, read 'The owner sees no cause' instead",
     anchor: 'the-owner-has-crashed',
   },
   serviceDown: {
@@ -66,6 +68,8 @@ interface Delay {
   /** The time since it ended. */
   readonly agoMs: number;
   readonly text: string;
+  /** Marks a write that was slow, but in time. */
+  readonly isInTime?: boolean;
 }
 
 export function verdictOf(cause: DelayKind, evidence: readonly string[] = []): DelayVerdict {
@@ -83,7 +87,10 @@ export function judge(name: CounterName, { present, former }: Explanations, late
     evidence.push(`${owner} knows only the last ${formatAge(knownForMs)}, so earlier delays may be missing`);
   if (all.flatMap((one) => [one.reservation ?? [], one.overdue, one.slow ?? []].flat()).some(({ id }) => !id))
     evidence.push('only the role admin sees the ids and callers of reservations');
-  const past = delays.find(({ agoMs }) => agoMs <= DELAYS_KEPT_MS)?.cause;
+  const recent = delays.filter(({ agoMs }) => agoMs <= DELAYS_KEPT_MS);
+  // An unfinished writer's transaction may still be open, and later writers then queue behind the mark.
+  const mayBeStuck = recent.some(({ cause }) => cause === 'unfinishedWriter');
+  const past = recent.find(({ isInTime }) => !(mayBeStuck && isInTime))?.cause;
   return verdictOf(presentCauseOf(present) ?? past ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
 }
 
@@ -115,8 +122,9 @@ function delaysOf(name: CounterName, explanation: ExplainCounterResponse): Delay
     const { settledAfterMs, isCancelled, ageMs, endedAgoMs: agoMs = ageMs } = reservation;
     const what = reservationText(name, reservation);
     if (settledAfterMs === undefined) return { cause: 'unfinishedWriter', agoMs, text: `${what} expired` };
-    const end = `${isCancelled ? 'cancelled' : 'settled'} ${reservation === slow ? 'in time' : 'late'}`;
-    return { cause: 'slowWriter', agoMs, text: `${what} was ${end}, after ${secondsText(settledAfterMs)}` };
+    const isInTime = reservation === slow;
+    const end = `${isCancelled ? 'cancelled' : 'settled'} ${isInTime ? 'in time' : 'late'}`;
+    return { cause: 'slowWriter', agoMs, isInTime, text: `${what} was ${end}, after ${secondsText(settledAfterMs)}` };
   });
   if (plainAgoMs !== undefined && hold !== 'plain')
     delays.push({ cause: 'plainNumber', agoMs: plainAgoMs, text: 'readers last waited for a plain number' });

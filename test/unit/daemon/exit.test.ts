@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { InvariantError } from '../../../src/base/assert.js';
 import { type ConnectionFault, SeqError } from '../../../src/base/errors.js';
 import { EXIT, exitCodeOf, explain, RefusedError } from '../../../src/daemon/exit.js';
+import { NO_CLUSTER } from '../../../src/model/no-cluster.js';
 import { cannotListen } from '../../../src/model/address.js';
 import { CorruptionError } from '../../../src/store/storage/errors.js';
 
@@ -30,6 +31,10 @@ describe('exitCodeOf and explain', () => {
       'error UNAVAILABLE: nobody at 127.0.0.1:7070',
       "is the cluster running? 'seqctl cluster status' shows its health",
     ]);
+  });
+
+  it('does not ask whether the cluster runs if a node says that it has none', () => {
+    expect(explain(new SeqError('UNAVAILABLE', NO_CLUSTER), { debug: false })).not.to.include('is the cluster running');
   });
 
   it('suggests a dev cluster only if no cluster was named and nothing listens', () => {

@@ -20,6 +20,8 @@ describe('CallSampler', () => {
 
   it('counts calls, numbers and plain numbers, and joins the connections of a caller', async () => {
     const sample = await sampleOf('alloc', (sampler) => {
+      sampler.note(['inbox'], NEXT, { host: '10.0.0.1', port: 2 });
+      sampler.note(['inbox'], NEXT, { host: '10.0.0.1', port: 2 });
       sampler.note(['inbox'], NEXT, { host: '10.0.0.1', port: 1 });
       sampler.note(['inbox', 7n], { type: 'reserve' }, { host: '10.0.0.1', port: 2 });
       sampler.note(['inbox'], { type: 'settle' }, { host: '10.0.0.2', port: 1 });
@@ -27,12 +29,12 @@ describe('CallSampler', () => {
     expect(mergeSamples([sample]).counters).to.deep.equal([
       {
         key: 'inbox',
-        calls: 3,
-        numbers: 6,
-        plainNumbers: 5,
+        calls: 5,
+        numbers: 16,
+        plainNumbers: 15,
         settles: 1,
         callers: [
-          { caller: '10.0.0.1:2', calls: 2, numbers: 6, plainNumbers: 5, settles: 0 },
+          { caller: '10.0.0.1:2', calls: 4, numbers: 16, plainNumbers: 15, settles: 0 },
           { caller: '10.0.0.2:1', calls: 1, numbers: 0, plainNumbers: 0, settles: 1 },
         ],
       },
@@ -45,6 +47,23 @@ describe('CallSampler', () => {
         callers: [{ caller: '10.0.0.1:2', calls: 1, numbers: 1, plainNumbers: 0, settles: 0 }],
       },
     ]);
+  });
+
+  it('does not blame a writer for the plain numbers of another process on its host', async () => {
+    const sample = await sampleOf('alloc', (sampler) => {
+      sampler.note(['inbox'], NEXT, { host: 'host', port: 1 });
+      for (let at = 0; at < 9; at++) sampler.note(['inbox'], { type: 'reserve' }, { host: 'host', port: 2 });
+    });
+    const rows = rowsOf(mergeSamples([sample]).counters[0]!, 3);
+    expect(rows.map(({ caller, plainNumbers }) => `${caller} ${plainNumbers}`)).to.deep.equal(['host:2 0', 'host:1 5']);
+  });
+
+  it("shows the port that makes most of a host's calls, also across nodes", async () => {
+    const callsFrom = (ports: number[]) => (sampler: CallSampler) => {
+      for (const port of ports) sampler.note(['inbox'], NEXT, { host: 'host', port });
+    };
+    const samples = [await sampleOf('one', callsFrom([1, 2, 2, 2, 3])), await sampleOf('other', callsFrom([4]))];
+    expect(mergeSamples(samples).counters[0]!.callers.map(({ caller }) => caller)).to.deep.equal(['host:2']);
   });
 
   it('finds a hot key among 100,000 others, and returns few of them', async () => {

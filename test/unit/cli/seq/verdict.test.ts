@@ -22,6 +22,11 @@ describe('the verdict of seq stable', () => {
     ['slowWriter', 'a late settle', { overdue: [ended(60_000, 15_000)] }],
     ['slowWriter', 'a late cancel', { overdue: [{ ...ended(60_000, 15_000), isCancelled: true }] }],
     ['slowWriter', 'a slow write that was in time', { slow: ended(60_000, 8_000) }],
+    [
+      'unfinishedWriter',
+      'a stuck transaction, behind which a later write was slow',
+      { overdue: [ended(53_000)], slow: ended(27_000, 3_100) },
+    ],
     ['takeover', 'a present takeover after a plain number', { hold: 'takeover', plainAgoMs: 0 }],
     ['takeover', 'a takeover nine minutes ago', { takeoverAgoMs: 540_000 }],
     ['plainNumber', 'a plain number after a takeover', { takeoverAgoMs: 9_000, plainAgoMs: 1_000 }],
