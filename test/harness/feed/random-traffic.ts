@@ -127,10 +127,11 @@ export async function runRandomTraffic(
     while (isBehind() && scene.nowMs() < limitMs) await pause(100);
   }
 
+  const lastNames = faults === undefined ? [] : ['last'];
   const deviceCount = usesSyncMany ? 1 : shared ? SHARING_DEVICES_PER_INBOX : DEVICES_PER_INBOX;
   const writing = Promise.all(times(WRITER_COUNT, writeAll))
     .then(() => Promise.all(faults === undefined ? [] : ids.map(catchUp)))
-    .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id)))))
+    .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id, ...lastNames)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
   await Promise.all([calm, writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
   if (faults === undefined) expect(feed.warnings.filter((text) => !text.includes('often waits'))).to.deep.equal([]);
