@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { measureIdleTurns } from './chores/turns.js';
 import { closedLoop } from './clients/closed-loop.js';
 import { parseWrk } from './clients/generators.js';
+import { featureCell } from './features/loads.js';
 import { checkGuards, type Guard, GUARDS, isGuarded } from './guards.js';
 import { SYSTEMS } from './loads.js';
 import { Inboxes } from './online/inboxes.js';
@@ -41,6 +42,17 @@ describe('bench', () => {
     for (const callsPerSecond of [100, 200, 400]) results.add([load, SYSTEMS.replicated], { callsPerSecond });
     expect(report(results).match(/^\| (50|p).*/gm)).to.deep.equal([
       '| 50 × 8, calls/s | 300 | 200 | 1.10 | 0.90 to 3.00 | 3.00, 0.90, 1.10 |',
+    ]);
+  });
+
+  it('report compares each interface with the cheapest one for a feature', () => {
+    const results = new Results();
+    const load = { feature: 'writeMany', size: 500, callerCount: 8 } as const;
+    results.add(featureCell('one node', load, 'Go'), { totalUs: 200 });
+    results.add(featureCell('one node', load, 'HTTP'), { totalUs: 500 });
+    expect(report(results).match(/^(##|\| `).*/gm)).to.deep.equal([
+      '## Every feature on one node',
+      '| `writeMany`, 500 keys | 8 | 200 | - | 1.0 | - | - | - | 2.5 | - |',
     ]);
   });
 

@@ -8,6 +8,7 @@ import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureCallers, measurePipelinedCommands } from './callers.js';
 import { measureTail } from './chores/tail.js';
 import { measureChoreTurns } from './chores/turns.js';
+import { measureFeatures } from './features/features.js';
 import { measureBusyCounter, measureForwarded } from './forwarded.js';
 import { measureGrowth } from './growth.js';
 import { checkGuards, isGuarded } from './guards.js';
@@ -36,6 +37,7 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['layouts'], measureLayouts],
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['previous'], measureBesidePrevious],
+  [['features'], measureFeatures],
   [['go', 'asyncio', 'threads'], (stage) => measureCallers(stage, stage.options.isGuardRun ? isGuarded : () => true)],
   [['forwarded'], measureForwarded],
   [['busy-counter'], measureBusyCounter],

@@ -12,6 +12,7 @@ export const PARTS = [
   'redis',
   'http',
   'previous',
+  'features',
   'go',
   'asyncio',
   'threads',
@@ -98,6 +99,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      notify: a write and its notification, on the small cluster and on a spread one
                      redis, http: those ports, at the owner and through a gateway
                      previous: the CPU time of calls, beside the newest release
+                     features: every feature through every interface, on one node and on three machines
                      go, asyncio, threads: those libraries with 256 callers and with one, beside 0.9.0 and Redis
                      forwarded: the libraries through a gateway that is 5 ms from the owner, beside 0.9.0
                      busy-counter: bursts for one counter through that gateway, beside 0.9.0 and 0.10.0
@@ -117,8 +119,8 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
   --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured
-                     (default ${LOAD_ROUNDS} for loads and growth, ${LONG_ROUNDS} for tails and beside a release,
-                     else ${ROUNDS})
+                     (default ${LOAD_ROUNDS} for loads and growth, ${LONG_ROUNDS} for tails, features and
+                     beside a release, else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
   --minutes M        the same for the tails (default ${TAIL_MINUTES})
   --release VERSION  runs the servers of that release instead, in all parts but layouts and turns

@@ -10,6 +10,7 @@ import {
 import { CHORES } from './chores/deployment.js';
 import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.js';
 import { CHORE_LAYOUTS } from './chores/turns.js';
+import { FEATURE_LOADS, featureCell, featureName, INTERFACES, type Layout, LAYOUTS } from './features/loads.js';
 import {
   BUSY_COUNTER_BUILDS,
   BUSY_COUNTER_LOADS,
@@ -52,6 +53,7 @@ export function report(results: Results): string {
     ['The Redis protocol and HTTP', portTable(results)],
     ['Through a gateway', gatewayTable(results)],
     ['Calls beside the newest release', previousTable(results)],
+    ...LAYOUTS.map((layout) => [`Every feature on ${layout}`, featureTable(results, layout)] as const),
     ['The libraries', callerTable(results)],
     ['The libraries through a distant gateway', forwardedTable(results)],
     ['A busy counter through a distant gateway', busyCounterTable(results)],
@@ -270,6 +272,16 @@ function gatewayTable(results: Results): Table {
       row('HTTP', 'HTTP'),
     ],
   };
+}
+
+/** A cell is the CPU time of the client and the servers, relative to the interface with the least. */
+function featureTable(results: Results, layout: Layout): Table {
+  const rows = FEATURE_LOADS.map((load) => {
+    const costs = INTERFACES.map((name) => results.median('totalUs', featureCell(layout, load, name)));
+    const [best = Number.NaN] = costs.filter(Number.isFinite).sort((one, other) => one - other);
+    return [featureName(load), `${load.callerCount}`, showRounded(best), ...costs.map((us) => showFixed(us / best, 1))];
+  });
+  return { columns: ['call', 'callers', 'least CPU, µs', ...INTERFACES], labelCount: 2, rows };
 }
 
 function previousTable(results: Results): Table {
