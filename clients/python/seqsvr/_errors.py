@@ -189,13 +189,18 @@ def name_argument(error: SeqError, argument: FeedArgument) -> None:
         error.argument = argument
 
 
-@contextlib.contextmanager
-def checking(argument: FeedArgument) -> Iterator[None]:
-    try:
-        yield
-    except SeqError as error:
-        name_argument(error, argument)
-        raise
+class checking:
+    """Names the argument in a SeqError. A generator would cost more than the checks in it."""
+
+    def __init__(self, argument: FeedArgument) -> None:
+        self._argument = argument
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _type: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, SeqError):
+            name_argument(error, self._argument)
 
 
 @contextlib.contextmanager

@@ -315,7 +315,7 @@ def input_error(counter: Counter, cursor: object) -> SeqError | None:
             f"got {name[:40]!r} with {len(encoded)} bytes"
         )
     # A database driver may return a saved cursor as a Decimal.
-    if not isinstance(cursor, numbers.Real | Decimal) or cursor != cursor:
+    if not isinstance(cursor, (int, numbers.Real, Decimal)) or cursor != cursor:
         return ArgumentError(f"INVALID_ARGUMENT: a cursor must be an integer, got {cursor!r}")
     if not cursor <= SEQ_MAX:
         return CursorAheadError(f"OUT_OF_RANGE: a cursor must be at most {SEQ_MAX}, got {cursor}")

@@ -15,7 +15,7 @@ from .._errors import ArgumentError, ClosedError, SeqError, checking, name_argum
 from .._subscriptions import input_error
 from .._transport.commands import Counter
 from .device_reader import DeviceReader, check_caller
-from .owners import QUESTIONS_MAX
+from .owners import QUESTIONS_MAX, Question
 from .position import Cursor
 from .results import IdFailure, IdPage, SyncManyResult
 from .runtime import Outcome
@@ -32,6 +32,7 @@ READ_TIMEOUTS_MAX = 3
 UID_MAX = 2**64 - 1
 
 Cursors = Mapping[Any, Cursor] | Iterable[tuple[Id, Cursor]]
+_Asked = tuple[Id, Cursor, Question]
 
 
 @dataclass
@@ -52,6 +53,7 @@ class BatchPoll:
         self._movable: list[DeviceReader] = []  # Their cursors can move after their raises.
         self._uncertain: list[DeviceReader] = []  # They need the row of a recent number.
         self._unmoved: list[DeviceReader] = []
+        self._has_idle_reader = False
         self._errors: list[IdFailure] = []
         self._failed_raise_count = 0
 
@@ -77,8 +79,8 @@ class BatchPoll:
         for at in range(0, len(pairs), QUESTIONS_MAX):
             if self._has_enough():
                 return True
-            readers = self._readers_of(pairs[at : at + QUESTIONS_MAX], is_test=is_test)
-            with_news = await self._ask(readers)
+            asked = self._questions_of(pairs[at : at + QUESTIONS_MAX])
+            with_news = await self._ask(asked, is_test=is_test)
             if with_news is None:
                 return True
             for first in range(0, len(with_news), READ_IDS_MAX):
@@ -90,34 +92,40 @@ class BatchPoll:
     def _has_enough(self) -> bool:
         return len(self._movable) + self._failed_raise_count >= READ_IDS_MAX
 
-    def _readers_of(self, group: list[tuple[Id, Cursor]], *, is_test: bool) -> list[DeviceReader]:
-        readers = []
+    def _questions_of(self, group: list[tuple[Id, Cursor]]) -> list[_Asked]:
+        asked = []
         for id, cursor in group:
-            with self._recording_failure(id):
-                reader = DeviceReader(self._table, id, cursor, self._context)
+            try:
+                _, counter, position = self._table.parse(id, cursor)
                 with checking("id"):
-                    _check_counter(reader.question[0])
-                if is_test:
-                    reader.stay_in_test()
-                readers.append(reader)
-        return readers
+                    _check_counter(counter)
+                asked.append((id, cursor, (counter, position.cursor)))
+            except Exception as error:
+                self._record_failure(id, error)
+        return asked
 
-    async def _ask(self, readers: list[DeviceReader]) -> list[DeviceReader] | None:
+    async def _ask(self, asked: list[_Asked], *, is_test: bool) -> list[DeviceReader] | None:
         """Returns the readers whose stable numbers are above their cursors.
 
         If seqsvr answers none, further questions would wait as long. It then returns None, or
         raises if the call has no news to deliver.
         """
-        answers = await self._table.owners.ask_all([it.question for it in readers])
+        answers = await self._table.owners.ask_all([question for _, _, question in asked])
         self._table.check_open()
         with_news: list[DeviceReader] = []
-        for reader in readers:
-            if isinstance(answer := answers[reader.question], SeqError):
+        for id, cursor, question in asked:
+            if isinstance(answer := answers[question], SeqError):
                 name_argument(answer, "id")
-                self._errors.append(IdFailure._of(reader.id, answer))
-            else:
-                reader.note_answer(answer)
-                (with_news if reader.has_stable_news else self._unmoved).append(reader)
+                self._errors.append(IdFailure._of(id, answer))
+            # Most ids are idle, and only one of those needs a reader, for the sample.
+            elif max(answer.latest, answer.up_to) > question[1] or not self._has_idle_reader:
+                with self._recording_failure(id):
+                    reader = DeviceReader(self._table, id, cursor, self._context)
+                    if is_test:
+                        reader.stay_in_test()
+                    reader.note_answer(answer)
+                    self._has_idle_reader |= reader.is_idle
+                    (with_news if reader.has_stable_news else self._unmoved).append(reader)
         outages = [it for it in answers.values() if isinstance(it, SeqError) and not it.argument]
         if not outages or len(outages) < len(answers):
             return with_news
@@ -193,10 +201,13 @@ class BatchPoll:
     def _recording_failure(self, id: Id) -> Iterator[None]:
         try:
             yield
-        except ClosedError:
-            raise
         except Exception as error:
-            self._errors.append(IdFailure._of(id, error))
+            self._record_failure(id, error)
+
+    def _record_failure(self, id: Id, error: Exception) -> None:
+        if isinstance(error, ClosedError):
+            raise error
+        self._errors.append(IdFailure._of(id, error))
 
 
 def _pairs_of(cursors: Cursors) -> list[tuple[Id, Cursor]]:
@@ -208,7 +219,7 @@ def _pairs_of(cursors: Cursors) -> list[tuple[Id, Cursor]]:
     pairs = list(islice(items, SYNC_IDS_MAX + 1))
     if len(pairs) > SYNC_IDS_MAX:
         raise ArgumentError(f"sync_many takes at most {SYNC_IDS_MAX} cursors, got more")
-    for pair in pairs:
+    for pair in () if isinstance(cursors, Mapping) else pairs:
         if not isinstance(pair, Sequence) or isinstance(pair, str | bytes) or len(pair) != 2:
             raise ArgumentError(f"{rule}, got the item {pair!r:.80}")
     return pairs

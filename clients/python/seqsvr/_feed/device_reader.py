@@ -18,7 +18,6 @@ from .._errors import (
     CursorAheadError,
     SeqError,
     UsageError,
-    checking,
     name_argument,
     naming,
 )
@@ -30,11 +29,11 @@ from .counter_check import row_above_error
 from .marks import Marks
 from .owners import Question
 from .paging import Page, Paging
-from .position import Cursor, parse_position
+from .position import Cursor
 from .reads import Read
 from .runtime import Job, Outcome, Runtime, Wait
 from .scan import Groups, Scan
-from .table import Id, Table, copy_id, encode_id
+from .table import Id, Table, copy_id
 
 FULL_SCAN_EVERY_S = 1
 """How often a device that waits behind a gap in vain checks that a short result is the end."""
@@ -67,20 +66,14 @@ class DeviceReader:
         self.runtime = table.get_runtime()
         self._table = table
         self.id = copy_id(id) if table.shared else id
-        with checking("id"):
-            self._key = encode_id(id)
+        self._key, self._counter, self._position = table.parse(id, cursor)
         self._context = context
         may_block = self._unshared_mode is ReadMode.IN_REQUEST and not table.can_await
         self._runs_on = RunsOn.CALLER if may_block else RunsOn.RUNTIME
         self._read_mode = ReadMode.SHARED if table.shared else self._unshared_mode
         self._marks = table.marks_on(self.runtime)
         self._gaps = None if table.trust_settles else table.gaps.get()
-        self._counter = table.counter_of(id)
         self._subscriber = Subscriber(self._counter, self._wake, wants_recent=True)
-        with checking("id"):
-            table.commands.check_spelling(self._counter)
-        with checking("cursor"):
-            self._position = parse_position(cursor)
         self._start = self._position.cursor
         self._paging = self._new_paging()
         self._answer: Answer | None = None  # The one with the highest number.

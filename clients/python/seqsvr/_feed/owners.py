@@ -46,10 +46,10 @@ class Owners:
             except SeqError as error:
                 replies = dict.fromkeys(lowest, error)
             for counter, cursor in rest:
-                if isinstance(reply := replies[counter], SeqError):
+                if isinstance(reply := replies[counter], SeqError) or cursor <= reply.up_to:
                     answers[counter, cursor] = reply
-                elif cursor <= max(reply.up_to, reply.latest):
-                    answers[counter, cursor] = reply._replace(up_to=max(cursor, reply.up_to))
+                elif cursor <= reply.latest:
+                    answers[counter, cursor] = reply._replace(up_to=cursor)
         return answers
 
     async def _send(self, cursors: dict[Counter, int]) -> dict[Counter, Answer | SeqError]:

@@ -73,8 +73,10 @@ def resume_of(cursor: int, early: Iterable[int]) -> str:
 
 
 def parse_seq(name: str, value: object, advice: str = "") -> int:
-    text = str(value) if isinstance(value, str) else ""
-    if isinstance(value, Decimal) and value.is_finite() and 0 <= value <= SEQ_MAX:
+    text = ""
+    if isinstance(value, str) or type(value) is int:
+        text = str(value)
+    elif isinstance(value, Decimal) and value.is_finite() and 0 <= value <= SEQ_MAX:
         text = str(int(value)) if value == int(value) else ""
     elif isinstance(value, numbers.Integral) and not isinstance(value, bool):
         text = str(int(value))

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from .. import _sqlalchemy
 from .._callbacks import check_callback, finish
-from .._errors import ArgumentError, ClosedError, log
+from .._errors import ArgumentError, ClosedError, checking, log
 from .._transport.commands import Commands, Counter, plain
 from .._transport.io import PerProcess
 from .._waiting import Latch
@@ -21,6 +21,7 @@ from .gaps import Gaps
 from .marks import Marks
 from .owners import Owners
 from .paging import ROWS_PER_NUMBER_MAX
+from .position import Cursor, Position, parse_position
 from .raises import Raises
 from .runtime import Outcome, Runtime, result_of
 from .scan import Groups, Row
@@ -32,6 +33,7 @@ CONCURRENCY_MAX = 1_000
 WAIT_MAX_S = 600
 WARN_EVERY_S = 1
 """One outage can fail thousands of devices, so a feed warns at most this often."""
+_JSON = json.JSONEncoder(ensure_ascii=False)
 
 Id = str | int | bytes | UUID
 
@@ -82,7 +84,17 @@ class Table:
         if self.closed.is_set:
             raise ClosedError("the feed is closed")
 
-    def counter_of(self, id: Id) -> Counter:
+    def parse(self, id: Id, cursor: Cursor) -> tuple[str, Counter, Position]:
+        """Returns the id as JSON, its counter and the position. Raises for a bad id or cursor."""
+        with checking("id"):
+            key = encode_id(id)
+        counter = self._counter_of(id)
+        with checking("id"):
+            self.commands.check_spelling(counter)
+        with checking("cursor"):
+            return key, counter, parse_position(cursor)
+
+    def _counter_of(self, id: Id) -> Counter:
         given: Any = self.counter(id) if self.counter else id
         counter = plain(given)
         if type(counter) not in (str, int):
@@ -142,4 +154,4 @@ def encode_id(id: Id) -> str:
     value = str(id) if isinstance(id, UUID) else plain(id)
     if type(value) not in (str, int):
         raise ArgumentError(f"an id must be a str, an int, bytes or a UUID, got {id!r:.80}")
-    return json.dumps(str(value), ensure_ascii=False)
+    return _JSON.encode(str(value))
