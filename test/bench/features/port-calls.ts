@@ -81,8 +81,15 @@ export function httpPort(address: string): Port {
 export function grpcPort(address: string): Port {
   const stub = new SeqServiceClient(address, credentials.createInsecure());
   const messageOf = ({ key, items, ...fields }: Fields): object => ({
-    ...{ key, counter: { $case: 'key', value: key }, floor: 0n, floors: [], strict: false },
-    ...{ cancel: false, waitMs: 0, token: 0n, items: items?.map(messageOf) },
+    floor: 0n,
+    floors: [],
+    strict: false,
+    cancel: false,
+    waitMs: 0,
+    token: 0n,
+    key,
+    counter: { $case: 'key', value: key },
+    items: items?.map(messageOf),
     ...fields,
   });
   return (method, fields) => {
