@@ -32,16 +32,21 @@ export interface EndedReservation {
   readonly endedAtMs: number;
 }
 
+export interface Period {
+  readonly beganAtMs: number;
+  readonly endedAtMs: number;
+}
+
 /** What has held one counter's readers back at this node. */
 export interface PastDelays {
   /** The reservations that expired or ended late, newest first. */
   readonly overdue: readonly EndedReservation[];
   /** The last reservation that took seconds, but ended in time. */
   readonly slow: EndedReservation | undefined;
-  /** When a plain number was last seen to hold a reader back. */
-  readonly plainAtMs: number | undefined;
-  /** When the wait after the last takeover ends or has ended. */
-  readonly takeoverAtMs: number | undefined;
+  /** When plain numbers were first and last seen to hold a reader back. */
+  readonly plain: Period | undefined;
+  /** The wait after the last takeover, whose end may lie ahead. */
+  readonly takeover: Period | undefined;
   /** Earlier delays may be missing, because the section had another owner or the log was full. */
   readonly completeFromMs: number;
 }
@@ -50,7 +55,7 @@ export interface PastDelays {
 export class DelayLog {
   readonly #overdue = new Map<number, readonly EndedReservation[]>();
   readonly #slow = new Map<number, EndedReservation>();
-  readonly #plainAtMs = new Map<number, number>();
+  readonly #plain = new Map<number, Period>();
   /** Oldest first. `handedOver` has the sections whose previous owner has ended the wait by a handoff. */
   #arrivals: (Arrival & { readonly handedOver: Set<SectionId> })[] = [];
   #displacedAtMs = Number.NEGATIVE_INFINITY;
@@ -68,7 +73,9 @@ export class DelayLog {
   }
 
   notePlain(address: number, nowMs: number): void {
-    this.#noteDisplaced(setNewest(this.#plainAtMs, address, nowMs));
+    const known = this.#plain.get(address);
+    const beganAtMs = known !== undefined && nowMs - known.endedAtMs < DELAYS_KEPT_MS ? known.beganAtMs : nowMs;
+    this.#noteDisplaced(setNewest(this.#plain, address, { beganAtMs, endedAtMs: nowMs })?.endedAtMs);
   }
 
   noteArrival(arrival: Arrival): void {
@@ -89,8 +96,8 @@ export class DelayLog {
     return {
       overdue: this.#overdue.get(address) ?? [],
       slow: this.#slow.get(address),
-      plainAtMs: this.#plainAtMs.get(address),
-      takeoverAtMs: takeover?.heldUntilMs,
+      plain: this.#plain.get(address),
+      takeover: takeover && { beganAtMs: takeover.atMs, endedAtMs: takeover.heldUntilMs },
       completeFromMs: Math.max(this.#displacedAtMs, this.#lastArrivalOf(section)?.atMs ?? Number.NEGATIVE_INFINITY),
     };
   }

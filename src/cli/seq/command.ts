@@ -129,6 +129,11 @@ export const seqCommand = defineNoun({
       summary: 'Show how far a reader may read, and why readers wait or have waited in the last ten minutes',
       positionals: { uid: UID },
       options: {
+        sent: {
+          type: 'string',
+          describe: 'When the late message was sent, as in 2026-01-31T12:00:00Z; the verdict is then on that time',
+          requiresArg: true,
+        },
         after: {
           type: 'string',
           default: '0',
@@ -159,9 +164,10 @@ export const seqCommand = defineNoun({
             `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`,
           );
         const token = args.afterToken === undefined ? undefined : parseSeqText('--after-token', args.afterToken);
-        const { seqStable } = await import('./stable.js');
+        const { parseSentAtMs, seqStable } = await import('./stable.js');
+        const sentAtMs = args.sent === undefined ? undefined : parseSentAtMs(args.sent, systemClock.now().wallMs);
         return seqStable(
-          { ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token },
+          { ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token, sentAtMs },
           output,
         );
       },

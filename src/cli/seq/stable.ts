@@ -1,15 +1,16 @@
-import { type Clock, sleep, systemClock } from '../../base/clock.js';
+import { type Clock, isoTime, sleep, systemClock, wallMsOf } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
-import { invalid, SeqError } from '../../base/errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
 import type { Counter } from '../../client/client.js';
 import { CounterHandle } from '../../client/counter.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseKey } from '../../model/keys.js';
+import { DELAYS_KEPT_MS } from '../../model/stable.js';
 import type { CounterArgs } from '../connect/connection.js';
 import { type ClusterSession, withSession } from '../connect/session.js';
 import { isHumanReadable, type Output, print } from '../print/output.js';
 import { fetchExplanations } from './explanation.js';
-import { judge, verdictLines, verdictOf } from './verdict.js';
+import { judge, SENT_TOLERANCE_MS, verdictLines, verdictOf } from './verdict.js';
 
 /** The longest that the verdict may take. Before a wait, it gets at most half of the time that the wait leaves. */
 const VERDICT_LIMIT_MS = 3_000;
@@ -18,6 +19,8 @@ interface StableArgs extends CounterArgs {
   readonly after: bigint;
   readonly waitMs: number;
   readonly token: bigint | undefined;
+  /** When the late message was sent, in ms since 1970. */
+  readonly sentAtMs: number | undefined;
 }
 
 /** `seqctl seq stable UID` prints the stable number, and says why readers wait or have last waited. */
@@ -40,7 +43,7 @@ export async function seqStable(args: StableArgs, output: Output): Promise<numbe
 
 /** People get the verdict before any wait. Programs get it afterwards, so that it fits the numbers beside it. */
 async function printStable(session: ClusterSession, args: StableArgs, output: Output): Promise<void> {
-  const { counter, after, waitMs, token, isTimeoutGiven } = args;
+  const { counter, after, waitMs, token, sentAtMs, isTimeoutGiven } = args;
   const isHuman = isHumanReadable(args.output);
   const endMs = isTimeoutGiven ? systemClock.nowMs() + session.leftMs : Number.POSITIVE_INFINITY;
   const core = await session.newClientCore();
@@ -53,7 +56,8 @@ async function printStable(session: ClusterSession, args: StableArgs, output: Ou
       output.talk(`no verdict: ${found.message}`);
       return undefined;
     }
-    const verdict = judge(counter, found, latest);
+    const sentAgoMs = sentAtMs === undefined ? undefined : Math.max(0, systemClock.now().wallMs - sentAtMs);
+    const verdict = judge(counter, found, { latest, sentAgoMs });
     if (isHuman) for (const line of verdictLines(verdict)) output.talk(line);
     return { explanation: found.present, verdict };
   };
@@ -70,6 +74,16 @@ async function printStable(session: ClusterSession, args: StableArgs, output: Ou
   });
   if (latest > stable && isHuman)
     output.talk(`the latest number is ${latest}; it is stable in ${formatDuration(latestStableInMs)} at most`);
+}
+
+/** Parses `--sent` into ms since 1970. Throws INVALID_ARGUMENT unless the owner can still know that time. */
+export function parseSentAtMs(text: string, nowWallMs: number): number {
+  const sentAtMs = wallMsOf(text);
+  if (sentAtMs >= nowWallMs - DELAYS_KEPT_MS && sentAtMs <= nowWallMs + SENT_TOLERANCE_MS) return sentAtMs;
+  throw invalid(
+    `--sent must be a date and time within the last ${formatDuration(DELAYS_KEPT_MS)}, such as ` +
+      `${isoTime(nowWallMs)}, got ${show(text)}`,
+  );
 }
 
 /** A timeout although the owner has answered. */

@@ -6,6 +6,8 @@ import type { CounterName } from '../connect/connection.js';
 import type { Explanations } from './explanation.js';
 
 const PAGE = 'docs/late-messages.md';
+/** How far the time of a message may lie outside a delay. It allows for the failover before a takeover. */
+export const SENT_TOLERANCE_MS = 5_000;
 
 /** What `seq stable` can conclude. `anchor` names a section of PAGE. */
 const CAUSES = {
@@ -28,9 +30,7 @@ const CAUSES = {
   },
   takeover: {
     summary: 'a takeover, after the previous owner had crashed or lost its lease',
-    next:
-      "run 'seqctl cluster status' to see which node is down or has a short UPTIME. A takeover delays every counter " +
-      "once, so if its time does not fit, read 'The owner sees no cause' instead",
+    next: "run 'seqctl cluster status' to see which node is down or has a short UPTIME",
     anchor: 'the-owner-has-crashed',
   },
   serviceDown: {
@@ -67,6 +67,8 @@ interface Delay {
   readonly cause: DelayKind;
   /** The time since it ended. */
   readonly agoMs: number;
+  /** The time since it began. */
+  readonly beganAgoMs: number;
   readonly text: string;
   /** Marks a write that was slow, but in time. */
   readonly isInTime?: boolean;
@@ -77,8 +79,15 @@ export function verdictOf(cause: DelayKind, evidence: readonly string[] = []): D
   return { cause, summary, next, section: `${PAGE}#${anchor}`, evidence };
 }
 
-/** Blames the present hold, or else the delay that ended last. `latest` is `undefined` if it is not known. */
-export function judge(name: CounterName, { present, former }: Explanations, latest: bigint | undefined): DelayVerdict {
+/**
+ * Blames the present hold, or else the delay that ended last. With `sentAgoMs`, it considers only the delays that a
+ * message of that age has met. `latest` is `undefined` if it is not known.
+ */
+export function judge(
+  name: CounterName,
+  { present, former }: Explanations,
+  { latest, sentAgoMs }: { readonly latest: bigint | undefined; readonly sentAgoMs?: number | undefined },
+): DelayVerdict {
   const all = [present, ...former];
   const delays = all.flatMap((one) => delaysOf(name, one)).sort((one, other) => one.agoMs - other.agoMs);
   const evidence = [presentText(name, present), ...delays.map(({ agoMs, text }) => `${formatAge(agoMs)} ago, ${text}`)];
@@ -87,11 +96,17 @@ export function judge(name: CounterName, { present, former }: Explanations, late
     evidence.push(`${owner} knows only the last ${formatAge(knownForMs)}, so earlier delays may be missing`);
   if (all.flatMap((one) => [one.reservation ?? [], one.overdue, one.slow ?? []].flat()).some(({ id }) => !id))
     evidence.push('only the role admin sees the ids and callers of reservations');
-  const recent = delays.filter(({ agoMs }) => agoMs <= DELAYS_KEPT_MS);
+  const hold = presentDelayOf(present);
+  const recent = [...(hold ? [hold] : []), ...delays.filter(({ agoMs }) => agoMs <= DELAYS_KEPT_MS)];
+  const suspects = sentAgoMs === undefined ? recent : delaysMetBy(sentAgoMs, recent);
   // An unfinished writer's transaction may still be open, and later writers then queue behind the mark.
-  const mayBeStuck = recent.some(({ cause }) => cause === 'unfinishedWriter');
-  const past = recent.find(({ isInTime }) => !(mayBeStuck && isInTime))?.cause;
-  return verdictOf(presentCauseOf(present) ?? past ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
+  const mayBeStuck = suspects.some(({ cause }) => cause === 'unfinishedWriter');
+  const blamed = suspects.find(({ isInTime }) => !(mayBeStuck && isInTime));
+  if (sentAgoMs !== undefined)
+    evidence.push(`the message was sent ${formatAge(sentAgoMs)} ago${blamed ? '' : ', when there was no delay'}`);
+  else if (blamed !== undefined && blamed !== hold)
+    evidence.push('this verdict is on the last delay; --sent TIME gives the one for a particular message');
+  return verdictOf(blamed?.cause ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
 }
 
 export function verdictLines({ evidence, summary, next, section }: DelayVerdict): string[] {
@@ -99,10 +114,22 @@ export function verdictLines({ evidence, summary, next, section }: DelayVerdict)
 }
 
 /** A young reservation is an ordinary write. */
-function presentCauseOf({ hold, reservation }: ExplainCounterResponse): DelayKind | undefined {
-  if (reservation !== undefined) return reservation.ageMs >= SLOW_WRITE_MS ? 'unfinishedWriter' : undefined;
-  if (hold === 'takeover') return 'takeover';
-  return hold === 'plain' ? 'plainNumber' : undefined;
+function presentDelayOf(explanation: ExplainCounterResponse): Delay | undefined {
+  const { hold, reservation, takeoverBeganAgoMs = 0, plainBeganAgoMs = 0 } = explanation;
+  const since = (cause: DelayKind, beganAgoMs: number): Delay => ({ cause, beganAgoMs, agoMs: 0, text: '' });
+  if (reservation !== undefined)
+    return reservation.ageMs >= SLOW_WRITE_MS ? since('unfinishedWriter', reservation.ageMs) : undefined;
+  if (hold === 'takeover') return since('takeover', takeoverBeganAgoMs);
+  return hold === 'plain' ? since('plainNumber', plainBeganAgoMs) : undefined;
+}
+
+/** Returns the delays around that time. Those that surely include it come first, and then the shortest. */
+function delaysMetBy(sentAgoMs: number, delays: readonly Delay[]): Delay[] {
+  const distanceMsOf = ({ agoMs, beganAgoMs }: Delay): number => Math.max(0, agoMs - sentAgoMs, sentAgoMs - beganAgoMs);
+  const lengthMsOf = ({ agoMs, beganAgoMs }: Delay): number => beganAgoMs - agoMs;
+  return delays
+    .filter((delay) => distanceMsOf(delay) <= SENT_TOLERANCE_MS)
+    .sort((one, other) => distanceMsOf(one) - distanceMsOf(other) || lengthMsOf(one) - lengthMsOf(other));
 }
 
 function presentText(name: CounterName, explanation: ExplainCounterResponse): string {
@@ -119,17 +146,28 @@ function presentText(name: CounterName, explanation: ExplainCounterResponse): st
 function delaysOf(name: CounterName, explanation: ExplainCounterResponse): Delay[] {
   const { owner, hold, overdue, slow, plainAgoMs, takeoverAgoMs } = explanation;
   const delays = [...overdue, ...(slow ? [slow] : [])].map((reservation): Delay => {
-    const { settledAfterMs, isCancelled, ageMs, endedAgoMs: agoMs = ageMs } = reservation;
+    const { settledAfterMs, isCancelled, ageMs: beganAgoMs, endedAgoMs: agoMs = beganAgoMs } = reservation;
     const what = reservationText(name, reservation);
-    if (settledAfterMs === undefined) return { cause: 'unfinishedWriter', agoMs, text: `${what} expired` };
+    if (settledAfterMs === undefined) return { cause: 'unfinishedWriter', agoMs, beganAgoMs, text: `${what} expired` };
     const isInTime = reservation === slow;
     const end = `${isCancelled ? 'cancelled' : 'settled'} ${isInTime ? 'in time' : 'late'}`;
-    return { cause: 'slowWriter', agoMs, isInTime, text: `${what} was ${end}, after ${secondsText(settledAfterMs)}` };
+    const text = `${what} was ${end}, after ${secondsText(settledAfterMs)}`;
+    return { cause: 'slowWriter', agoMs, beganAgoMs, isInTime, text };
   });
-  if (plainAgoMs !== undefined && hold !== 'plain')
-    delays.push({ cause: 'plainNumber', agoMs: plainAgoMs, text: 'readers last waited for a plain number' });
-  if (takeoverAgoMs !== undefined && hold !== 'takeover')
-    delays.push({ cause: 'takeover', agoMs: takeoverAgoMs, text: `readers last waited for a takeover by ${owner}` });
+  if (plainAgoMs !== undefined && hold !== 'plain') {
+    const beganAgoMs = explanation.plainBeganAgoMs ?? plainAgoMs;
+    delays.push({
+      cause: 'plainNumber',
+      agoMs: plainAgoMs,
+      beganAgoMs,
+      text: 'readers last waited for a plain number',
+    });
+  }
+  if (takeoverAgoMs !== undefined && hold !== 'takeover') {
+    const beganAgoMs = explanation.takeoverBeganAgoMs ?? takeoverAgoMs;
+    const text = `readers last waited for a takeover by ${owner}`;
+    delays.push({ cause: 'takeover', agoMs: takeoverAgoMs, beganAgoMs, text });
+  }
   return delays;
 }
 

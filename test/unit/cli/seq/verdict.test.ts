@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { parseSentAtMs } from '../../../../src/cli/seq/stable.js';
 import { judge } from '../../../../src/cli/seq/verdict.js';
 import type { ExplainCounterResponse } from '../../../../src/rpc/gen/seqsvr/v1/inspect.js';
 
@@ -8,9 +9,12 @@ const QUIET = { owner: 'a1', keySlot: 7, hold: '', leftMs: 0, openCount: 0, over
 const open = (ageMs: number) => ({ seq: 5n, id: 'm-5', caller: '10.0.0.7:1', ageMs });
 const ended = (endedAgoMs: number, settledAfterMs?: number) => ({ ...open(endedAgoMs), endedAgoMs, settledAfterMs });
 
-function verdictFor(present: Facts, { former = [] as Facts[], latest = 5n, key = 'ada' } = {}) {
+function verdictFor(
+  present: Facts,
+  { former = [] as Facts[], latest = 5n, key = 'ada', sentAgoMs = undefined as number | undefined } = {},
+) {
   const explanations = { present: { ...QUIET, ...present }, former: former.map((one) => ({ ...QUIET, ...one })) };
-  return judge({ key }, explanations, latest);
+  return judge({ key }, explanations, { latest, sentAgoMs });
 }
 
 describe('the verdict of seq stable', () => {
@@ -40,6 +44,45 @@ describe('the verdict of seq stable', () => {
   for (const [cause, situation, facts] of rows)
     it(`is ${cause} for ${situation}`, () => expect(verdictFor(facts).cause).to.equal(cause));
 
+  describe('with the time of a message', () => {
+    const facts: Facts = {
+      takeoverBeganAgoMs: 512_000,
+      takeoverAgoMs: 500_000,
+      plainBeganAgoMs: 400_000,
+      plainAgoMs: 200_000,
+      slow: { ...ended(300_000, 8_000), ageMs: 308_000 },
+      overdue: [{ ...ended(100_000), ageMs: 112_000 }],
+    };
+    const present: Facts = { ...facts, hold: 'reservation', reservation: open(3_000) };
+    for (const [cause, sentAgoMs] of [
+      ['none', 560_000],
+      ['takeover', 515_000],
+      ['takeover', 505_000],
+      ['none', 450_000],
+      ['plainNumber', 350_000],
+      ['slowWriter', 305_000],
+      ['plainNumber', 297_000],
+      ['unfinishedWriter', 110_000],
+      ['none', 50_000],
+      ['unfinishedWriter', 2_000],
+    ] as const)
+      it(`is ${cause} for one sent ${sentAgoMs} ms ago`, () =>
+        expect(verdictFor(present, { sentAgoMs }).cause).to.equal(cause));
+
+    it('takes the time as JSON, PostgreSQL and date print it', () => {
+      const sentAtMs = Date.UTC(2026, 0, 31, 12);
+      for (const text of ['2026-01-31T12:00:00Z', '2026-01-31 13:00:00.000123+01', 'Sat Jan 31 12:00:00 UTC 2026'])
+        expect(parseSentAtMs(text, sentAtMs + 60_000), text).to.equal(sentAtMs);
+    });
+
+    it('refuses a time that is no date, too old or in the future', () => {
+      for (const text of ['12:00', '5', '2026-01-31T11:49:00Z', '2026-01-31T13:00:00Z'])
+        expect(() => parseSentAtMs(text, Date.UTC(2026, 0, 31, 12)), text).to.throw(
+          /within the last 10m, such as 2026/,
+        );
+    });
+  });
+
   it('says that a counter has no numbers', () =>
     expect(verdictFor({}, { latest: 0n }).cause).to.equal('unusedCounter'));
 
@@ -54,6 +97,7 @@ describe('the verdict of seq stable', () => {
       'takeover',
       '1m5s ago, readers last waited for a takeover by a2',
       'a1 knows only the last 5s, so earlier delays may be missing',
+      'this verdict is on the last delay; --sent TIME gives the one for a particular message',
     ]);
   });
 

@@ -64,7 +64,15 @@ export interface ExplainCounterResponse {
     | number
     | undefined;
   /** How far back this node knows the counter's delays, at most ten minutes. Absent before release 0.12.0. */
-  knownForMs?: number | undefined;
+  knownForMs?:
+    | number
+    | undefined;
+  /** The time since plain numbers first held one of its readers back. Absent like `plain_ago_ms`. */
+  plainBeganAgoMs?:
+    | number
+    | undefined;
+  /** The time since its last takeover. Absent like `takeover_ago_ms`. */
+  takeoverBeganAgoMs?: number | undefined;
 }
 
 export interface ExplainedReservation {
@@ -233,6 +241,8 @@ function createBaseExplainCounterResponse(): ExplainCounterResponse {
     plainAgoMs: undefined,
     takeoverAgoMs: undefined,
     knownForMs: undefined,
+    plainBeganAgoMs: undefined,
+    takeoverBeganAgoMs: undefined,
   };
 }
 
@@ -270,6 +280,12 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
     }
     if (message.knownForMs !== undefined) {
       writer.uint32(89).double(message.knownForMs);
+    }
+    if (message.plainBeganAgoMs !== undefined) {
+      writer.uint32(97).double(message.plainBeganAgoMs);
+    }
+    if (message.takeoverBeganAgoMs !== undefined) {
+      writer.uint32(105).double(message.takeoverBeganAgoMs);
     }
     return writer;
   },
@@ -373,6 +389,22 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
             }
 
             message.knownForMs = reader.double();
+            continue;
+          }
+          case 12: {
+            if (tag !== 97) {
+              break;
+            }
+
+            message.plainBeganAgoMs = reader.double();
+            continue;
+          }
+          case 13: {
+            if (tag !== 105) {
+              break;
+            }
+
+            message.takeoverBeganAgoMs = reader.double();
             continue;
           }
         }
