@@ -271,7 +271,7 @@ func (d *deviceReader[ID, Row]) read(isWaiting bool) (page Page[Row], err error)
 	}
 	hasNextRow := len(found.groups) > 0 && found.groups[0].seq == found.cursor+1
 	if d.cursor > found.cursor && d.feed.gaps.notePassed(d.counter, found.cursor, hasNextRow) {
-		d.feed.client.delays.noteFrequentGaps(d.key, hasNextRow)
+		d.feed.client.delays.noteGaps(d.key, hasNextRow)
 	}
 	d.gapDueAt = time.Time{}
 	// The numbers beyond a full page are missing only because they were not read.

@@ -21,6 +21,8 @@ const (
 	// A cursor waits often if it has passed oftenCount gaps of one kind within oftenWindow.
 	oftenCount  = 5
 	oftenWindow = time.Minute
+	// A single row that appears this late deserves a warning. One that never appears may just have been edited.
+	lateRowAfter = 2 * time.Second
 )
 
 // gaps remembers the gaps of a feed's counters from one call to the next. Without that, a device that polls would never
@@ -77,7 +79,7 @@ func (g *gaps) hasStopped(counter Counter, cursor int64) bool {
 	return known != nil && known.first == cursor+1
 }
 
-// notePassed takes a cursor from which a read has moved on. It reports whether such gaps often stop the counter.
+// notePassed takes a cursor from which a read has moved on. It reports whether the gaps deserve a warning.
 func (g *gaps) notePassed(counter Counter, cursor int64, hasRow bool) bool {
 	if g == nil {
 		return false
@@ -93,7 +95,7 @@ func (g *gaps) notePassed(counter Counter, cursor int64, hasRow bool) bool {
 		known.passed, known.passedSince = map[bool]int{}, time.Now()
 	}
 	known.passed[hasRow]++
-	return known.passed[hasRow] >= oftenCount
+	return known.passed[hasRow] >= oftenCount || hasRow && time.Since(known.lastFoundAt) >= lateRowAfter
 }
 
 // note takes the gap that a read has found, and returns when to read again.

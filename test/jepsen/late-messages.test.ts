@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
+import { SENT_TOLERANCE_MS } from '../../src/cli/seq/verdict.js';
 import { SeqClient, type SeqClientOptions } from '../../src/client/client.js';
 import { blocksOf } from '../harness/blocks.js';
 import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
@@ -75,10 +76,10 @@ describe('the page "A message is late or missing"', function () {
       }
 
       /** Checks the first section that the page leads to: that of the library's warning, or else the verdict's. */
-      async function expectSection(section: string, evidence: RegExp): Promise<void> {
-        const { stderr } = await seqctl(STABLE);
+      async function expectSection(section: string, evidence: RegExp, flags = ''): Promise<void> {
+        const { stderr } = await seqctl(`${STABLE.trim()} ${flags}`);
         const text = [...warnings, stderr].join('\n');
-        expect(sectionInTable(warnings.join()) ?? sectionOfVerdict(stderr), text).to.equal(section);
+        expect(sectionIn(warnings.join()) ?? sectionIn(stderr), text).to.equal(section);
         expect(text).to.match(evidence);
       }
 
@@ -86,7 +87,7 @@ describe('the page "A message is late or missing"', function () {
         void (db === undefined ? rows.push(seq) : await insert(db, seq, { inbox: key }));
       const send = (): Promise<bigint> => client.key(key).write((seq) => store(seq));
       const delivered = (seq: bigint) => until('the cursor has moved', LIMIT_MS, () => cursor >= seq || undefined);
-      const warned = () => until('the library has warned', LIMIT_MS, () => sectionInTable(warnings.join()));
+      const warned = () => until('the library has warned', LIMIT_MS, () => sectionIn(warnings.join()));
 
       /** Lets a device follow the inbox until the case ends, and waits until it has a first message. */
       async function connectDevice(): Promise<void> {
@@ -200,7 +201,7 @@ describe('the page "A message is late or missing"', function () {
         await until('the library has warned', LIMIT_MS, async () => {
           await client.key(key).write(() => undefined);
           await send();
-          return sectionInTable(warnings.join());
+          return sectionIn(warnings.join());
         });
         await expectSection('a-number-has-no-row', /rows never appear/);
       });
@@ -303,6 +304,18 @@ describe('the page "A message is late or missing"', function () {
         await expectSection('the-owner-has-crashed', /not held back now\n.* ago, .* a takeover/);
       });
 
+      stageWithMark('blames a takeover only for the messages of its time', async () => {
+        await site.crashOwner();
+        const seq = await send();
+        const sent = `--sent ${new Date().toISOString()}`;
+        await delivered(seq);
+        await pause(SENT_TOLERANCE_MS + 1_000);
+        await expectSection('the-owner-sees-no-cause', /there was no delay/, `--sent ${new Date().toISOString()}`);
+        await client.key(key).next();
+        await delivered(await send());
+        await expectSection('the-owner-has-crashed', /the message was sent/, sent);
+      });
+
       if (start === startMachines)
         stage('names a delay at the former owner after a planned move', async () => {
           await client.key(key).next();
@@ -374,7 +387,7 @@ describe('the page "A message is late or missing"', function () {
           const flags = ['--timeout', '2s', '--endpoints', `127.0.0.1:${site.port + offset}`];
           const { code, stderr } = await runProgram(PROGRAM, [...command.split(' '), ...flags]);
           expect([code > 0, stderr.includes('quarantined')], stderr).to.deep.equal([true, true]);
-          if (command !== 'cluster status') expect(sectionOfVerdict(stderr)).to.equal('the-service-is-down');
+          if (command !== 'cluster status') expect(sectionIn(stderr)).to.equal('the-service-is-down');
         }
     } finally {
       await site.stop();
@@ -403,17 +416,10 @@ describe('the page "A message is late or missing"', function () {
     });
 });
 
-/** Returns the anchor of the first row in the page's table whose quoted words the text has. */
-function sectionInTable(text: string): string | undefined {
-  return [...PAGE.matchAll(/^\| (.*) \| \[.*\]\(#(.*)\) \|$/gm)].find(([, signs = '']) =>
-    [...signs.matchAll(/`(.*?)`/g)].some(([, words = '']) => new RegExp(words.replace('ID', '.*')).test(text)),
-  )?.[2];
-}
-
-/** Returns the anchor that `seq stable` has printed. The page's table must agree with it. */
-function sectionOfVerdict(stderr: string): string | undefined {
-  const anchor = /^see: +docs\/late-messages\.md#(.*)/m.exec(stderr)?.[1];
-  expect(sectionInTable(/^cause: .*/m.exec(stderr)?.[0] ?? ''), stderr).to.equal(anchor);
+/** Returns the first anchor that the text names, which must be a heading of the page. */
+function sectionIn(text: string): string | undefined {
+  const anchor = /docs\/late-messages\.md#([a-z-]+)/.exec(text)?.[1];
+  if (anchor !== undefined) expect(PAGE.toLowerCase()).to.include(`\n### ${anchor.replaceAll('-', ' ')}\n`);
   return anchor;
 }
 

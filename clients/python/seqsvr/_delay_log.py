@@ -6,27 +6,31 @@ import time
 from ._errors import log
 
 LOG_EVERY_S = 60
-"""A client logs each cause at most this often."""
+"""A client logs each cause at most this often for one counter."""
+LOGGED_COUNTERS_MAX = 10
+"""How many counters it names for one cause in that time."""
 HELD_MARK_S = 15
 """Ordinary transactions end within the write timeout, which is 10 s by default."""
 SLOW_SLOT_S = 2
 LATE_ROWS = (
-    "appear late. Probably a write runs inside a transaction that the client does not know, or "
-    "the feed reads a replica: use transaction(), and read the primary"
+    "the cursor of %s waits often or long for numbers whose rows appear late. Probably a write "
+    "runs inside a transaction that the client does not know, or the feed reads a replica: use "
+    "transaction(), and read the primary"
 )
 MISSING_ROWS = (
-    "never appear. Probably rows are filtered, edited or deleted, or several ids share its "
-    "counter: early rows with a resume avoid the delay"
+    "the cursor of %s often waits for numbers whose rows never appear. Probably rows are filtered, "
+    "edited or deleted, or several ids share its counter: early rows with a resume avoid the delay"
 )
 
 
 class DelayLog:
     def __init__(self) -> None:
-        self._logged_at: dict[str, float] = {}
+        self._logged: dict[str, tuple[float, set[str]]] = {}
 
     def note_late_record(self, name: str) -> None:
         self._log(
-            "a record of %a was late, so it is stored again under a new number. Look for locks "
+            "a-writer-is-slow",
+            "a record of %s was late, so it is stored again under a new number. Look for locks "
             "and a full connection pool in its database, or allow more time with "
             "'seqctl lease set --write-timeout'",
             name,
@@ -36,7 +40,8 @@ class DelayLog:
         """A device waits for a mark that has not moved for `held_s`."""
         if held_s >= HELD_MARK_S:
             self._log(
-                "the mark of %a has stayed at %d for %d s, because an open transaction has written "
+                "a-transaction-holds-the-mark",
+                "the mark of %s has stayed at %d for %d s, because an open transaction has written "
                 "to that counter. Its cursors wait until you end that transaction, which "
                 "seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
                 id,
@@ -47,18 +52,22 @@ class DelayLog:
     def note_slot_wait(self, id: object, waited_s: float) -> None:
         if waited_s >= SLOW_SLOT_S:
             self._log(
-                "a read of %a waited %d s for a slot of its feed. Make the feed's query faster, "
+                "reads-wait-for-a-slot",
+                "a read of %s waited %d s for a slot of its feed. Make the feed's query faster, "
                 "or raise its concurrency",
                 id,
                 waited_s,
             )
 
-    def note_frequent_gaps(self, id: object, *, have_rows_appeared: bool) -> None:
-        cause = LATE_ROWS if have_rows_appeared else MISSING_ROWS
-        self._log(f"the cursor of %a often waits for numbers whose rows {cause}", id)
+    def note_gaps(self, id: object, *, have_rows_appeared: bool) -> None:
+        self._log("a-number-has-no-row", LATE_ROWS if have_rows_appeared else MISSING_ROWS, id)
 
-    def _log(self, text: str, *values: object) -> None:
-        now = time.monotonic()
-        if now - self._logged_at.get(text, -math.inf) >= LOG_EVERY_S:
-            self._logged_at[text] = now
-            log.warning(text, *values)
+    def _log(self, section: str, text: str, id: object, *values: object) -> None:
+        """Takes each text for one cause."""
+        now, shown = time.monotonic(), ascii(id)
+        since, ids = self._logged.get(text, (-math.inf, set()))
+        if now - since >= LOG_EVERY_S:
+            since, ids = self._logged[text] = now, set()
+        if shown not in ids and len(ids) < LOGGED_COUNTERS_MAX:
+            ids.add(shown)
+            log.warning(text + ". See docs/late-messages.md#%s", shown, *values, section)

@@ -364,8 +364,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
   #notePassed({ groups, terms: { cursor } }: Scan<Row>): void {
     const { clock, gaps, delays } = this.#feed;
     const row = groups[0]?.seq === cursor + 1n ? 'late' : 'never';
-    if (gaps?.notePassed(this.#device.target, cursor, { row, nowMs: clock.nowMs() }))
-      delays.noteFrequentGaps(this.id, row);
+    if (gaps?.notePassed(this.#device.target, cursor, { row, nowMs: clock.nowMs() })) delays.noteGaps(this.id, row);
   }
 
   async #scan(isWaiting: boolean): Promise<Scan<Row>> {

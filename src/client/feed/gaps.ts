@@ -16,6 +16,8 @@ const COUNTERS_MAX = 100_000;
 /** A cursor waits often if it has passed this many gaps of one kind within the window. */
 export const OFTEN_COUNT = 5;
 const OFTEN_WINDOW_MS = 60_000;
+/** A single row that appears this late deserves a warning. One that never appears may just have been edited. */
+export const LATE_ROW_MS = 2_000;
 
 /** The lowest and the highest of the recent numbers for which a read has returned no row. */
 export interface Gap {
@@ -81,7 +83,7 @@ export class Gaps {
     return this.#counters.get(target)?.first === cursor + 1n;
   }
 
-  /** Notes that a read has moved on from this cursor. Returns true if such gaps have often stopped the counter. */
+  /** Notes that a read has moved on from this cursor. Returns true if the counter's gaps deserve a warning. */
   notePassed(
     target: Target,
     cursor: bigint,
@@ -93,7 +95,7 @@ export class Gaps {
     counter.first = 0n;
     if (counter.passed === undefined || nowMs - counter.passed.sinceMs > OFTEN_WINDOW_MS)
       counter.passed = { sinceMs: nowMs, late: 0, never: 0 };
-    return ++counter.passed[row] >= OFTEN_COUNT;
+    return ++counter.passed[row] >= OFTEN_COUNT || (row === 'late' && nowMs - counter.lastFoundAtMs >= LATE_ROW_MS);
   }
 
   /** Notes the gap that a read has found. Returns the time after which to read again. */

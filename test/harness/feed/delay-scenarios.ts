@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { HELD_MARK_MS, SLOW_SLOT_MS } from '../../../src/client/delay-warnings.js';
-import { OFTEN_COUNT } from '../../../src/client/feed/gaps.js';
+import { HELD_MARK_MS, SLOW_SLOT_MS, WARNED_COUNTERS_MAX } from '../../../src/client/delay-warnings.js';
+import { LATE_ROW_MS, OFTEN_COUNT } from '../../../src/client/feed/gaps.js';
 import { Copy, failDatabase, type Scenarios, type Scene, type TestedFeed } from './scene.js';
 
 /** An earlier scenario may have used up the client's warning of this minute. */
@@ -15,16 +15,16 @@ const shownIdOf = (scene: Scene): RegExp => new RegExp(`${scene.a}#x{100}\\\\(u0
 /** Repeats `stop`, which makes the cursor wait once, until the library has warned. Returns the warnings. */
 async function warningsAfterGaps(scene: Scene, feed: TestedFeed, stop: () => Promise<unknown>): Promise<string[]> {
   const endMs = scene.nowMs() + WARNING_LIMIT_MS;
-  for (let count = 0; warningsOf(feed, 'often waits').length === 0 && scene.nowMs() < endMs; count++) {
+  for (let count = 0; warningsOf(feed, 'for numbers whose rows').length === 0 && scene.nowMs() < endMs; count++) {
     await stop();
-    if (count < OFTEN_COUNT - 1) expect(warningsOf(feed, 'often waits')).to.deep.equal([]);
+    if (count < OFTEN_COUNT - 1) expect(warningsOf(feed, 'for numbers whose rows')).to.deep.equal([]);
   }
-  return warningsOf(feed, 'often waits');
+  return warningsOf(feed, 'for numbers whose rows');
 }
 
 /** What a library says about the delays that no server can see. */
 export const DELAY_SCENARIOS: Scenarios = {
-  async 'warns once of marks that an open transaction holds, but not before 15 s (long)'(scene) {
+  async 'warns once of each mark that an open transaction holds, but not before 15 s (long)'(scene) {
     const { a, b, write, until, pause, nowMs } = scene;
     const feed = await scene.open();
     const startMs = nowMs();
@@ -38,10 +38,12 @@ export const DELAY_SCENARIOS: Scenarios = {
     }
     await until(() => warningsOf(feed, 'the mark of').length > 0, WARNING_LIMIT_MS);
     expect(nowMs() - startMs).to.be.at.least(HELD_MARK_MS);
+    await until(() => warningsOf(feed, 'the mark of').length > 1, WARNING_LIMIT_MS);
     await pause(1_000);
-    const [warning, ...others] = warningsOf(feed, 'the mark of');
-    expect(warning).to.match(new RegExp(`(${a}|${b}).* end that transaction.*seqsvr_mark\\.holders`));
-    expect([others, feed.reported]).to.deep.equal([[], []]);
+    const warnings = warningsOf(feed, 'the mark of');
+    for (const id of [a, b])
+      expect(warnings.join('\n')).to.match(new RegExp(`${id}.*seqsvr_mark\\.holders.*#a-transaction-holds-the-mark`));
+    expect([warnings.length, feed.reported]).to.deep.equal([2, []]);
   },
 
   async 'warns once of reads that wait seconds for a slot (long)'({ a, b, table, open, write, until, pause, nowMs }) {
@@ -56,7 +58,7 @@ export const DELAY_SCENARIOS: Scenarios = {
       await pause(200);
     }
     const [warning, ...others] = warningsOf(feed, 'for a slot');
-    expect(warning).to.match(new RegExp(`${b}.* waited \\d+ s .* raise its concurrency`, 'i'));
+    expect(warning).to.match(new RegExp(`${b}.* waited \\d+ s .* raise its concurrency.*#reads-wait-for-a-slot`, 'i'));
     expect([others, feed.reported]).to.deep.equal([[], []]);
   },
 
@@ -75,6 +77,28 @@ export const DELAY_SCENARIOS: Scenarios = {
       .to.match(shownIdOf(scene))
       .and.match(/appear late.* transaction .* replica/);
     expect(others).to.deep.equal([]);
+  },
+
+  async 'warns of a single row that appears seconds late, for a limited number of counters (long)'(scene) {
+    const feed = await scene.open({ hasMark: false });
+    const ids = Array.from({ length: 3 * WARNED_COUNTERS_MAX }, (_, index) => `${scene.a}-${index}`);
+    await Promise.all(
+      ids.map(async (id) => {
+        const copy = Copy.following(feed.follow(id, '0'));
+        await scene.write(id, 'first');
+        await scene.until(() => copy.cursor !== '0');
+        const { seq, settle } = await scene.reserve(id);
+        await settle();
+        await scene.pause(LATE_ROW_MS + 1_000);
+        (await scene.table.begin(id, seq, ['late']))!();
+        await scene.until(() => copy.cursor === `${seq}`);
+      }),
+    );
+    await scene.pause(200);
+    const warnings = warningsOf(feed, 'appear late');
+    // An earlier scenario may have named a counter in this minute, and the next minute may have begun.
+    expect(warnings.length).to.be.within(WARNED_COUNTERS_MAX - 1, 2 * WARNED_COUNTERS_MAX);
+    for (const warning of warnings) expect(warning).to.match(new RegExp(`${scene.a}-.*#a-number-has-no-row`));
   },
 
   async 'warns of a cursor that often waits for rows that never appear (long)'(scene) {

@@ -134,7 +134,8 @@ export async function runRandomTraffic(
     .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id, ...lastNames)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
   await Promise.all([calm, writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
-  if (faults === undefined) expect(feed.warnings.filter((text) => !text.includes('often waits'))).to.deep.equal([]);
+  const unexpected = feed.warnings.filter((text) => !text.includes('#a-number-has-no-row'));
+  if (faults === undefined) expect(unexpected).to.deep.equal([]);
 }
 
 /** Truncates a result at a random point, but never between rows with the same number. */

@@ -268,7 +268,7 @@ class DeviceReader:
         if self._gaps and self._paging.cursor > scan.cursor:
             has_row = scan.cursor + 1 in scan.groups
             if self._gaps.note_passed(self._counter, scan.cursor, has_row=has_row):
-                self._table.commands.delays.note_frequent_gaps(self.id, have_rows_appeared=has_row)
+                self._table.commands.delays.note_gaps(self.id, have_rows_appeared=has_row)
         self._has_hint, self._gap_due_at = False, math.inf
         # The numbers beyond a full page are missing only because they were not read.
         gap = scan.gap

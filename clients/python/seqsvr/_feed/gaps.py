@@ -24,6 +24,8 @@ WAITING_MAX = 128
 OFTEN_COUNT = 5
 """A cursor waits often if it has passed this many gaps of one kind within the window."""
 OFTEN_WINDOW_S = 60
+LATE_ROW_S = 2
+"""One row that appears this late deserves a warning. A missing one may just have been edited."""
 
 
 class Gap(NamedTuple):
@@ -111,7 +113,7 @@ class Gaps:
         return known is not None and known.first == cursor + 1
 
     def note_passed(self, counter: Counter, cursor: int, *, has_row: bool) -> bool:
-        """Notes that a read has moved on. Tells whether such gaps often stop the counter."""
+        """Notes that a read has moved on. Tells whether the counter's gaps deserve a warning."""
         known = self._counters.get(counter)
         if known is None or known.first != cursor + 1:
             return False
@@ -119,7 +121,8 @@ class Gaps:
         if time.monotonic() - known.passed_since > OFTEN_WINDOW_S:
             known.passed, known.passed_since = {}, time.monotonic()
         count = known.passed[has_row] = known.passed.get(has_row, 0) + 1
-        return count >= OFTEN_COUNT
+        is_long = has_row and time.monotonic() - known.last_found_at >= LATE_ROW_S
+        return count >= OFTEN_COUNT or is_long
 
     def note(self, counter: Counter, gap: Gap, answer: Answer) -> float:
         """Notes the gap that a read has found. Returns the monotonic time of the next read."""

@@ -233,7 +233,9 @@ describe('client/writing/writer', () => {
         counts.push(warnings.length);
       }
       expect(counts).to.deep.equal([1, 1, 2]);
-      expect(warnings[0]).to.match(/^a record of uid 7 was late, so it is stored again .* --write-timeout'$/);
+      expect(warnings[0]).to.match(
+        /^a record of uid 7 was late, so it is stored again .* --write-timeout'.*#a-writer-is-slow$/,
+      );
       await own.client.close();
     });
 

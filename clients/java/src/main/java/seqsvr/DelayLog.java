@@ -3,13 +3,18 @@ package seqsvr;
 import static java.lang.System.Logger.Level.WARNING;
 
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
 
 /** Logs the causes of late messages that no server can see. */
 final class DelayLog {
-  /** A client logs each cause at most this often. */
+  /** A client logs each cause at most this often for one counter. */
   private static final long LOG_EVERY_MS = 60_000;
+
+  /** How many counters it names for one cause in that time. */
+  private static final int LOGGED_COUNTERS_MAX = 10;
 
   /** Ordinary transactions end within the write timeout, which is 10 s by default. */
   private static final long HELD_MARK_MS = 15_000;
@@ -17,7 +22,7 @@ final class DelayLog {
   private static final long SLOW_SLOT_MS = 2_000;
 
   private final Clock clock;
-  private final Map<String, Long> quietUntilMs = new HashMap<>();
+  private final Map<String, Logged> logged = new HashMap<>();
 
   DelayLog(Clock clock) {
     this.clock = clock;
@@ -25,6 +30,7 @@ final class DelayLog {
 
   void noteLateRecord(Counter counter) {
     log(
+        "a-writer-is-slow",
         "a record of %s was late, so it is stored again under a new number. Look for locks"
             + " and a full connection pool in its database, or allow more time with"
             + " 'seqctl lease set --write-timeout'",
@@ -35,38 +41,53 @@ final class DelayLog {
   void noteHeldMark(String id, long mark, long heldMs) {
     if (heldMs < HELD_MARK_MS) return;
     log(
+        "a-transaction-holds-the-mark",
         "the mark of %s has stayed at %d for %d s, because an open transaction has written to that"
             + " counter. Its cursors wait until you end that transaction, which"
             + " seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
-        Texts.printable(id), mark, heldMs / 1_000);
+        Texts.printable(id),
+        mark,
+        heldMs / 1_000);
   }
 
   void noteSlotWait(String id, long waitedMs) {
     if (waitedMs < SLOW_SLOT_MS) return;
     log(
+        "reads-wait-for-a-slot",
         "a read of %s waited %d s for a slot of its feed. Make the feed's query faster, or raise"
             + " its concurrency",
-        Texts.printable(id), waitedMs / 1_000);
+        Texts.printable(id),
+        waitedMs / 1_000);
   }
 
-  void noteFrequentGaps(String id, boolean haveRowsAppeared) {
-    String cause =
+  void noteGaps(String id, boolean haveRowsAppeared) {
+    String format =
         haveRowsAppeared
-            ? "appear late. Probably a write runs inside a transaction that the client does not"
-                + " know, or the feed reads a replica: use transaction(), and read the primary"
-            : "never appear. Probably rows are filtered, edited or deleted, or several ids share"
-                + " its counter: early rows with a resume avoid the delay";
-    log("the cursor of %s often waits for numbers whose rows " + cause, Texts.printable(id));
+            ? "the cursor of %s waits often or long for numbers whose rows appear late. Probably a"
+                + " write runs inside a transaction that the client does not know, or the feed"
+                + " reads a replica: use transaction(), and read the primary"
+            : "the cursor of %s often waits for numbers whose rows never appear. Probably rows are"
+                + " filtered, edited or deleted, or several ids share its counter: early rows with"
+                + " a resume avoid the delay";
+    log("a-number-has-no-row", format, Texts.printable(id));
   }
 
-  private void log(String format, Object... values) {
-    if (isDue(format)) SeqClient.LOG.log(WARNING, String.format(Locale.ROOT, format, values));
+  /** Takes each format for one cause. The first value names the counter. */
+  private void log(String section, String format, Object... values) {
+    if (!isDue(format, values[0])) return;
+    String message = String.format(Locale.ROOT, format, values);
+    SeqClient.LOG.log(WARNING, message + ". See docs/late-messages.md#" + section);
   }
 
-  private synchronized boolean isDue(String cause) {
+  private synchronized boolean isDue(String cause, Object id) {
     long nowMs = clock.now().monotonicMs();
-    if (nowMs < quietUntilMs.getOrDefault(cause, nowMs)) return false;
-    quietUntilMs.put(cause, nowMs + LOG_EVERY_MS);
-    return true;
+    Logged known = logged.get(cause);
+    if (known == null || nowMs >= known.untilMs()) {
+      known = new Logged(nowMs + LOG_EVERY_MS, new HashSet<>());
+      logged.put(cause, known);
+    }
+    return known.ids().size() < LOGGED_COUNTERS_MAX && known.ids().add(id);
   }
+
+  private record Logged(long untilMs, Set<Object> ids) {}
 }

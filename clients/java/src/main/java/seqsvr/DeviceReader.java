@@ -278,7 +278,7 @@ abstract class DeviceReader<Id, Row> {
 
   private void notePassed(long cursor, boolean hasRow) {
     if (runtime.gaps.notePassed(counter, cursor, hasRow, nowMs()))
-      feed.client.delays.noteFrequentGaps(key, hasRow);
+      feed.client.delays.noteGaps(key, hasRow);
   }
 
   private void noteGap(Gap gap) {

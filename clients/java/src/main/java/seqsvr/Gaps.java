@@ -30,6 +30,9 @@ final class Gaps {
 
   private static final long OFTEN_WINDOW_MS = 60_000;
 
+  /** One row that appears this late deserves a warning. A missing one may have been edited. */
+  private static final long LATE_ROW_MS = 2_000;
+
   /**
    * The lowest and the highest of the recent numbers for which a read has returned no row, and the
    * time after which none of them is recent.
@@ -76,7 +79,7 @@ final class Gaps {
     return known != null && known.first == cursor + 1;
   }
 
-  /** Notes that a read has moved on. Returns whether such gaps often stop the counter. */
+  /** Notes that a read has moved on. Returns whether the counter's gaps deserve a warning. */
   boolean notePassed(Counter counter, long cursor, boolean hasRow, long nowMs) {
     if (!hasStopped(counter, cursor)) return false;
     CounterGaps known = counters.get(counter);
@@ -86,7 +89,8 @@ final class Gaps {
       known.lateCount = 0;
       known.neverCount = 0;
     }
-    return (hasRow ? ++known.lateCount : ++known.neverCount) >= OFTEN_COUNT;
+    int count = hasRow ? ++known.lateCount : ++known.neverCount;
+    return count >= OFTEN_COUNT || (hasRow && nowMs - known.lastFoundAtMs >= LATE_ROW_MS);
   }
 
   /** Notes the gap that a read has found. Returns the milliseconds after which to read again. */
