@@ -12,6 +12,7 @@ from .._callbacks import check_callback, finish, resolve_blocking
 from .._errors import SeqError, log
 from .._transport.blocking_io import run
 from .batch_poll import BatchPoll, Cursors
+from .grouped_follow import Group, GroupedFollow
 from .paging import Page
 from .poll import Poll
 from .position import Cursor
@@ -34,6 +35,7 @@ class Feed:
 
     def __init__(self, table: Table) -> None:
         self._table = table
+        self._open_groups: dict[object, Group] = {}
 
     def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Returns the next page for a device that polls, without a query if nothing is new.
@@ -80,7 +82,9 @@ class Feed:
         check_callback("on_error", on_error)
         context = copy_context()
         try:
-            device = Push(self._table, id, cursor, context)
+            terms = self._table, id, cursor, context
+            is_shared = self._table.shared
+            device = GroupedFollow(*terms, self._open_groups) if is_shared else Push(*terms)
             run(device.check_caller())
         except SeqError as error:
             on_error(error)
@@ -144,5 +148,8 @@ async def _deliver_pages(
                     page = None
                 except Exception as error:
                     await device.fail(error)
-    except SeqError as error:
+    except Exception as error:
         await call(on_error, error)
+    finally:
+        if isinstance(device, GroupedFollow):
+            device.leave_group()

@@ -1,10 +1,13 @@
-"""Lets the asyncio follows of a shared feed at one cursor use one reader."""
+"""Lets the follows of a shared feed at one cursor use one reader."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Awaitable
 from contextvars import Context
 from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
 
 from .._errors import SeqError
 from .._waiting import Latch
@@ -31,7 +34,7 @@ class GroupedFollow(Push):
     """A page is made once for the whole group, and this reader itself is never started.
 
     A follow that is still busy when its group gets the next page drops out, and continues from its
-    own resume.
+    own resume. Groups belong to the runtime's thread or loop.
     """
 
     def __init__(
@@ -61,7 +64,17 @@ class GroupedFollow(Push):
     def end(self, error: SeqError | None = None) -> None:
         super().end(error)
         self._left.set(None)
-        self._leave_group()
+        if self._table.can_await:  # Any thread may end a blocking follow, which then leaves itself.
+            self.leave_group()
+
+    def _is_running(self) -> bool:
+        """The closing of a client ends only the readers that listen."""
+        if self.runtime.is_closed:
+            self.end()
+        return super()._is_running()
+
+    def _wait_any(self, limit_s: float, *latches: Latch[Any]) -> Awaitable[None]:
+        return super()._wait_any(limit_s, self.runtime.closed, *latches)
 
     def _ask(self) -> Outcome[Page | None]:
         """Joins a group that already waits for the same page, or lets its own group read it."""
@@ -71,7 +84,7 @@ class GroupedFollow(Push):
         identity = self.runtime, type(self.id), self._key, self._counter
         place = None if position.early else (*identity, position.cursor)
         if group := self._open_groups.get(place):
-            self._leave_group()
+            self.leave_group()
         else:
             terms = self._table, self.id, self._resume, self._context
             group = self._group or Group(self._context.run(Push, *terms))
@@ -81,19 +94,18 @@ class GroupedFollow(Push):
             group.request, group.place = Outcome(), place
             if place:
                 self._open_groups[place] = group
-            group.reader.listen()
             self.runtime.spawn(self._serve(group, group.request))
         return group.request
 
     async def _serve(self, group: Group, request: Outcome[Page | None]) -> None:
         try:
-            await request.capture(group.reader.next)
+            await request.capture(partial(_next_page, group.reader))
         finally:
             self._close(group)
         for member in [it for it in group.members if it._request is not request]:
-            member._leave_group()
+            member.leave_group()
 
-    def _leave_group(self) -> None:
+    def leave_group(self) -> None:
         if group := self._group:
             self._group = None
             group.members.discard(self)
@@ -105,3 +117,8 @@ class GroupedFollow(Push):
         """Ends the group's request, so that no further follow joins it."""
         self._open_groups.pop(group.place, None)
         group.request = group.place = None
+
+
+async def _next_page(reader: Push) -> Page | None:
+    reader.listen()
+    return await reader.next()

@@ -37,11 +37,11 @@ class Runtime(ABC):
     def __init__(self, commands: Commands) -> None:
         self.io = commands.io
         self.subscriptions = Subscriptions(commands)
-        self._is_closed = False
+        self.closed: Latch[None] = Latch()
 
     @property
     def is_closed(self) -> bool:
-        return self._is_closed
+        return self.closed.is_set
 
     @abstractmethod
     def spawn(self, work: Work[None]) -> None:
@@ -63,7 +63,7 @@ class Runtime(ABC):
         return await job()
 
     def close(self) -> None:
-        self._is_closed = True
+        self.closed.set(None)
         self.subscriptions.end_all()
 
 
@@ -78,7 +78,7 @@ class LoopRuntime(Runtime):
 
     @property
     def is_closed(self) -> bool:
-        return self._is_closed or self._loop.is_closed()
+        return self.closed.is_set or self._loop.is_closed()
 
     def spawn(self, work: Work[None]) -> None:
         Context().run(self._start_task, work)

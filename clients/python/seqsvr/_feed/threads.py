@@ -4,6 +4,7 @@ An event loop cannot do this under gevent, where every greenlet would find it ru
 keeps its idle threads, and rejects all tasks once the main thread has ended.
 """
 
+import contextlib
 import functools
 import heapq
 import itertools
@@ -13,6 +14,7 @@ import queue
 import threading
 import time
 import types
+from collections import deque
 from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from contextvars import Context
@@ -104,48 +106,82 @@ class Scheduler:
 
 
 class Threads:
-    """Runs up to `count_max` calls at once. Each call ends as a request of Django does."""
+    """Runs up to `count_max` calls at once. Each call ends as a request of Django does.
+
+    While calls are queued, one thread is on its way to them, and wakes the next one. So a call that
+    blocks delays no other, and a burst of short calls needs few switches between threads.
+    """
 
     def __init__(self, count_max: float) -> None:
         self._lock = threading.Lock()
-        self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._calls: deque[Callable[[], None]] = deque()
+        self._wakes: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._count_max = count_max
         self._count = 0
-        self._call_count = 0  # Queued or running.
+        self._idle_count = 0
+        self._arriving_count = 0  # These threads are about to take a call.
 
     def submit(self, call: Callable[[], object]) -> Future[object]:
         """Raises RuntimeError if no thread can be started."""
         future: Future[object] = Future()
         with self._lock:
-            if self._count <= self._call_count and self._count < self._count_max:
-                _start_thread(self._run)
-                self._count += 1
-            self._call_count += 1
-        self._calls.put(functools.partial(self._serve, call, future, os.getpid()))
+            self._summon()
+            self._calls.append(functools.partial(self._serve, call, future))
         return future
+
+    def _summon(self) -> None:
+        if self._arriving_count:
+            return
+        if self._idle_count:
+            self._idle_count -= 1
+            self._wakes.put(None)
+        elif self._count < self._count_max:
+            _start_thread(self._run)
+            self._count += 1
+        else:
+            return
+        self._arriving_count += 1
 
     def _run(self, pid: int) -> None:
         while os.getpid() == pid:
-            try:
-                self._calls.get(timeout=IDLE_MAX_S)()
-            except queue.Empty:
-                with self._lock:
-                    if self._count <= self._call_count:
-                        continue
-                    self._count -= 1
+            if call := self._take():
+                call()
+            elif not self._is_woken():
                 _django.close_connections()
                 return
 
-    def _serve(self, call: Callable[[], object], future: Future[object], pid: int) -> None:
-        if os.getpid() != pid:
-            return
+    def _take(self) -> Callable[[], None] | None:
+        with self._lock:
+            self._arriving_count -= 1
+            if not self._calls:
+                self._idle_count += 1
+                return None
+            if len(self._calls) > 1:
+                with contextlib.suppress(RuntimeError):  # The calls then wait for a busy thread.
+                    self._summon()
+            return self._calls.popleft()
+
+    def _is_woken(self) -> bool:
+        while True:
+            try:
+                self._wakes.get(timeout=IDLE_MAX_S)
+            except queue.Empty:
+                with self._lock:
+                    if self._idle_count:  # Otherwise a wake for this thread is in the queue.
+                        self._idle_count -= 1
+                        self._count -= 1
+                        return False
+            else:
+                return True
+
+    def _serve(self, call: Callable[[], object], future: Future[object]) -> None:
         try:
             finish = functools.partial(future.set_result, call())
         except BaseException as error:
             finish = functools.partial(future.set_exception, error)
         _django.release_connections()
-        with self._lock:
-            self._call_count -= 1
+        with self._lock:  # The call that follows from this one needs no further thread.
+            self._arriving_count += 1
         finish()
 
 
