@@ -1,7 +1,7 @@
 import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
 import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.js';
 import { notifiedWrites } from './clients/notified-writes.js';
-import type { Part } from './options.js';
+import type { BenchOptions, Part } from './options.js';
 import type { Cell, Figures } from './results.js';
 import { echoServer, redisServer, replicatedRedisServer } from './servers/baselines.js';
 import {
@@ -64,8 +64,11 @@ interface Started {
 /**
  * Warms up every row, then measures all of them once a round. A row is next to its baseline, and the order alternates.
  */
-export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<void> {
-  const { loadRounds, seconds } = stage.options;
+export async function measureLoads(
+  stage: Stage,
+  rows: readonly Row[],
+  { loadRounds, seconds }: Pick<BenchOptions, 'loadRounds' | 'seconds'> = stage.options,
+): Promise<void> {
   // All servers start BEFORE the clients, so that the stage stops the clients first.
   for (const row of rows) await row.server();
   const started: Started[] = [];

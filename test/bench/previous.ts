@@ -40,13 +40,18 @@ export const PREVIOUS_LOADS: Readonly<Record<string, Load>> = {
   'HTTP at the owner': { node: 'alloc-1', protocol: 'http' },
 };
 
-/** Measures the same loads on this build and on the newest release, which take turns. */
+/**
+ * Measures the same loads on this build and on the newest release, which take turns. Each round has new processes,
+ * because V8 compiles the same code differently in each, and one unlucky process would decide all of its rounds.
+ */
 export async function measureBesidePrevious(stage: Stage): Promise<void> {
-  const [own, released] = [await start(stage, BUILDS[0]), await start(stage, BUILDS[1])];
-  await measureLoads(
-    stage,
-    Object.entries(PREVIOUS_LOADS).flatMap((load) => [own(...load), released(...load)]),
-  );
+  for (let round = 0; round < stage.options.loadRounds; round++) {
+    const builds = [await start(stage, BUILDS[0]), await start(stage, BUILDS[1])];
+    if (round % 2 === 1) builds.reverse();
+    const rows = Object.entries(PREVIOUS_LOADS).flatMap((load) => builds.map((rowOf) => rowOf(...load)));
+    await measureLoads(stage, rows, { ...stage.options, loadRounds: 1 });
+    await stage.clear();
+  }
 }
 
 /** Starts the servers of a build. One store is enough, because the idle time of more would only dilute the ratios. */

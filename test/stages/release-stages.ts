@@ -124,7 +124,7 @@ export const RELEASE: readonly Stage[] = [
   {
     name: 'guards',
     serial: timed(guardsJob, {
-      'previous --rounds 9 --seconds 1': 5,
+      'previous --rounds 9 --seconds 1': 8,
       'forwarded --seconds 0.5': 7,
       'connections,memory': 1,
     }),
