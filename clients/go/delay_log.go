@@ -13,8 +13,8 @@ const (
 	delayLogEvery = time.Minute
 	// delayLogCountersMax is how many counters are named for one cause in that time.
 	delayLogCountersMax = 10
-	// Ordinary transactions end within the write timeout, which is 10 s by default.
-	heldMarkAfter = 15 * time.Second
+	// A transaction that holds a mark for this long delays messages noticeably.
+	heldMarkAfter = 5 * time.Second
 	slowSlotAfter = 2 * time.Second
 )
 

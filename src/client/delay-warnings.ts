@@ -5,8 +5,8 @@ import { quote } from '../base/quote.js';
 const WARN_EVERY_MS = 60_000;
 /** How many counters it names for one cause in that time. */
 export const WARNED_COUNTERS_MAX = 10;
-/** Ordinary transactions end within the write timeout, which is 10 s by default. */
-export const HELD_MARK_MS = 15_000;
+/** A transaction that holds a mark for this long delays messages noticeably. */
+export const HELD_MARK_MS = 5_000;
 export const SLOW_SLOT_MS = 2_000;
 
 /** Whether the row of a number that stopped a cursor has appeared in the end. */

@@ -310,7 +310,7 @@ describe('the page "A message is late or missing"', function () {
         const sent = `--sent ${new Date().toISOString()}`;
         await delivered(seq);
         await pause(SENT_TOLERANCE_MS + 1_000);
-        await expectSection('the-owner-sees-no-cause', /there was no delay/, `--sent ${new Date().toISOString()}`);
+        await expectSection('the-owner-sees-no-cause', /the message was sent/, `--sent ${new Date().toISOString()}`);
         await client.key(key).next();
         await delivered(await send());
         await expectSection('the-owner-has-crashed', /the message was sent/, sent);

@@ -9,8 +9,8 @@ LOG_EVERY_S = 60
 """A client logs each cause at most this often for one counter."""
 LOGGED_COUNTERS_MAX = 10
 """How many counters it names for one cause in that time."""
-HELD_MARK_S = 15
-"""Ordinary transactions end within the write timeout, which is 10 s by default."""
+HELD_MARK_S = 5
+"""A transaction that holds a mark for this long delays messages noticeably."""
 SLOW_SLOT_S = 2
 LATE_ROWS = (
     "the cursor of %s waits often or long for numbers whose rows appear late. Probably a write "

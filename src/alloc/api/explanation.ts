@@ -18,7 +18,7 @@ export function explainCounter(
 ): ExplainCounterResponse {
   const counter = locateName(name, NO_VERSION, node);
   const { hold = '', reservation, leftMs = 0, openCount = 0 } = isPastOnly ? {} : node.explain(counter, now);
-  const { overdue, slow, plain, takeover, completeFromMs } = node.stability.pastDelaysOf(counter);
+  const { overdue, slow, plain, takeoverAtMs, completeFromMs } = node.stability.pastDelaysOf(counter);
   const agoMsOf = (atMs: number): number => Math.max(0, Math.round(now.monoMs - atMs));
   const toWire = ({ seq, at, id, caller }: KnownReservation): ExplainedReservation => ({
     seq,
@@ -43,8 +43,7 @@ export function explainCounter(
     slow: slow && endedToWire(slow),
     plainAgoMs: plain && agoMsOf(plain.endedAtMs),
     plainBeganAgoMs: plain && agoMsOf(plain.beganAtMs),
-    takeoverAgoMs: takeover && agoMsOf(takeover.endedAtMs),
-    takeoverBeganAgoMs: takeover && agoMsOf(takeover.beganAtMs),
+    takeoverAgoMs: takeoverAtMs === undefined ? undefined : agoMsOf(takeoverAtMs),
     knownForMs: Math.min(DELAYS_KEPT_MS, agoMsOf(completeFromMs)),
   };
 }

@@ -32,7 +32,7 @@ export interface EndedReservation {
   readonly endedAtMs: number;
 }
 
-export interface Period {
+interface Period {
   readonly beganAtMs: number;
   readonly endedAtMs: number;
 }
@@ -45,8 +45,8 @@ export interface PastDelays {
   readonly slow: EndedReservation | undefined;
   /** When plain numbers were first and last seen to hold a reader back. */
   readonly plain: Period | undefined;
-  /** The wait after the last takeover, whose end may lie ahead. */
-  readonly takeover: Period | undefined;
+  /** When the wait after the last takeover ends or has ended. */
+  readonly takeoverAtMs: number | undefined;
   /** Earlier delays may be missing, because the section had another owner or the log was full. */
   readonly completeFromMs: number;
 }
@@ -97,7 +97,7 @@ export class DelayLog {
       overdue: this.#overdue.get(address) ?? [],
       slow: this.#slow.get(address),
       plain: this.#plain.get(address),
-      takeover: takeover && { beganAtMs: takeover.atMs, endedAtMs: takeover.heldUntilMs },
+      takeoverAtMs: takeover?.heldUntilMs,
       completeFromMs: Math.max(this.#displacedAtMs, this.#lastArrivalOf(section)?.atMs ?? Number.NEGATIVE_INFINITY),
     };
   }

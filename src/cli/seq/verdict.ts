@@ -6,7 +6,7 @@ import type { CounterName } from '../connect/connection.js';
 import type { Explanations } from './explanation.js';
 
 const PAGE = 'docs/late-messages.md';
-/** How far the time of a message may lie outside a delay. It allows for the failover before a takeover. */
+/** How far the time of a message may lie outside a delay. */
 export const SENT_TOLERANCE_MS = 5_000;
 
 /** What `seq stable` can conclude. `anchor` names a section of PAGE. */
@@ -20,7 +20,7 @@ const CAUSES = {
   },
   slowWriter: {
     summary: 'a writer was slow',
-    next: "look for locks and full connection pools in that caller's database",
+    next: "look for locks, full connection pools and transactions that hang in that caller's database",
     anchor: 'a-writer-is-slow',
   },
   plainNumber: {
@@ -29,7 +29,7 @@ const CAUSES = {
     anchor: 'somebody-takes-plain-numbers',
   },
   takeover: {
-    summary: 'a takeover, after the previous owner had crashed or lost its lease',
+    summary: "a takeover, after the counter's node had crashed or lost its lease",
     next: "run 'seqctl cluster status' to see which node is down or has a short UPTIME",
     anchor: 'the-owner-has-crashed',
   },
@@ -45,7 +45,7 @@ const CAUSES = {
   },
   none: {
     summary: 'none that the owner can see',
-    next: "read the library's warnings in the application's log, because only it sees the database",
+    next: "search the application's log for this id: only the library sees the database, and it can take 20s to warn",
     anchor: 'the-owner-sees-no-cause',
   },
 } as const;
@@ -67,7 +67,7 @@ interface Delay {
   readonly cause: DelayKind;
   /** The time since it ended. */
   readonly agoMs: number;
-  /** The time since it began. */
+  /** The time since it began. A new owner cannot know when the outage before its takeover began. */
   readonly beganAgoMs: number;
   readonly text: string;
   /** Marks a write that was slow, but in time. */
@@ -103,7 +103,9 @@ export function judge(
   const mayBeStuck = suspects.some(({ cause }) => cause === 'unfinishedWriter');
   const blamed = suspects.find(({ isInTime }) => !(mayBeStuck && isInTime));
   if (sentAgoMs !== undefined)
-    evidence.push(`the message was sent ${formatAge(sentAgoMs)} ago${blamed ? '' : ', when there was no delay'}`);
+    evidence.push(
+      `the message was sent ${formatAge(sentAgoMs)} ago${sentAgoMs > knownForMs ? `, before ${owner} knew this counter` : ''}`,
+    );
   else if (blamed !== undefined && blamed !== hold)
     evidence.push('this verdict is on the last delay; --sent TIME gives the one for a particular message');
   return verdictOf(blamed?.cause ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
@@ -115,18 +117,18 @@ export function verdictLines({ evidence, summary, next, section }: DelayVerdict)
 
 /** A young reservation is an ordinary write. */
 function presentDelayOf(explanation: ExplainCounterResponse): Delay | undefined {
-  const { hold, reservation, takeoverBeganAgoMs = 0, plainBeganAgoMs = 0 } = explanation;
+  const { hold, reservation, plainBeganAgoMs = 0 } = explanation;
   const since = (cause: DelayKind, beganAgoMs: number): Delay => ({ cause, beganAgoMs, agoMs: 0, text: '' });
   if (reservation !== undefined)
     return reservation.ageMs >= SLOW_WRITE_MS ? since('unfinishedWriter', reservation.ageMs) : undefined;
-  if (hold === 'takeover') return since('takeover', takeoverBeganAgoMs);
+  if (hold === 'takeover') return since('takeover', Number.POSITIVE_INFINITY);
   return hold === 'plain' ? since('plainNumber', plainBeganAgoMs) : undefined;
 }
 
 /** Returns the delays around that time. Those that surely include it come first, and then the shortest. */
 function delaysMetBy(sentAgoMs: number, delays: readonly Delay[]): Delay[] {
   const distanceMsOf = ({ agoMs, beganAgoMs }: Delay): number => Math.max(0, agoMs - sentAgoMs, sentAgoMs - beganAgoMs);
-  const lengthMsOf = ({ agoMs, beganAgoMs }: Delay): number => beganAgoMs - agoMs;
+  const lengthMsOf = ({ agoMs, beganAgoMs }: Delay): number => Math.min(beganAgoMs - agoMs, Number.MAX_SAFE_INTEGER);
   return delays
     .filter((delay) => distanceMsOf(delay) <= SENT_TOLERANCE_MS)
     .sort((one, other) => distanceMsOf(one) - distanceMsOf(other) || lengthMsOf(one) - lengthMsOf(other));
@@ -164,9 +166,8 @@ function delaysOf(name: CounterName, explanation: ExplainCounterResponse): Delay
     });
   }
   if (takeoverAgoMs !== undefined && hold !== 'takeover') {
-    const beganAgoMs = explanation.takeoverBeganAgoMs ?? takeoverAgoMs;
     const text = `readers last waited for a takeover by ${owner}`;
-    delays.push({ cause: 'takeover', agoMs: takeoverAgoMs, beganAgoMs, text });
+    delays.push({ cause: 'takeover', agoMs: takeoverAgoMs, beganAgoMs: Number.POSITIVE_INFINITY, text });
   }
   return delays;
 }

@@ -24,7 +24,7 @@ async function warningsAfterGaps(scene: Scene, feed: TestedFeed, stop: () => Pro
 
 /** What a library says about the delays that no server can see. */
 export const DELAY_SCENARIOS: Scenarios = {
-  async 'warns once of each mark that an open transaction holds, but not before 15 s (long)'(scene) {
+  async 'warns once of each mark that an open transaction holds, but not before 5 s (long)'(scene) {
     const { a, b, write, until, pause, nowMs } = scene;
     const feed = await scene.open();
     const startMs = nowMs();

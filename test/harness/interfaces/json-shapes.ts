@@ -226,7 +226,6 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
       plainAgoMs: 'number?',
       plainBeganAgoMs: 'number?',
       takeoverAgoMs: 'number?',
-      takeoverBeganAgoMs: 'number?',
       knownForMs: 'number?',
     },
     'verdict?': { cause: 'text', summary: 'text', next: 'text', section: 'text', evidence: ['text'] },

@@ -95,13 +95,13 @@ describe('StabilityTracker', () => {
   it('remembers a takeover, but takes no handoff for one', () => {
     const owner = new Owner();
     owner.takeOver({ isNewProcess: true });
-    const takeover = { beganAtMs: owner.clock.nowMs(), endedAtMs: owner.clock.nowMs() + STABLE_AFTER_MS };
+    const takeoverAtMs = owner.clock.nowMs() + STABLE_AFTER_MS;
     owner.msUntilStable(0);
     owner.pass(300_000);
     owner.handOff({ isNewProcess: false });
-    expect(owner.past(0)).to.deep.include({ takeover, completeFromMs: owner.clock.nowMs() });
+    expect(owner.past(0)).to.include({ takeoverAtMs, completeFromMs: owner.clock.nowMs() });
     owner.handOff();
-    expect(owner.past(0).takeover).to.equal(undefined);
+    expect(owner.past(0).takeoverAtMs).to.equal(undefined);
   });
 
   it('says from when its past delays are complete once it has displaced some', () => {

@@ -46,7 +46,6 @@ describe('the verdict of seq stable', () => {
 
   describe('with the time of a message', () => {
     const facts: Facts = {
-      takeoverBeganAgoMs: 512_000,
       takeoverAgoMs: 500_000,
       plainBeganAgoMs: 400_000,
       plainAgoMs: 200_000,
@@ -55,8 +54,7 @@ describe('the verdict of seq stable', () => {
     };
     const present: Facts = { ...facts, hold: 'reservation', reservation: open(3_000) };
     for (const [cause, sentAgoMs] of [
-      ['none', 560_000],
-      ['takeover', 515_000],
+      ['takeover', 560_000],
       ['takeover', 505_000],
       ['none', 450_000],
       ['plainNumber', 350_000],
@@ -68,6 +66,14 @@ describe('the verdict of seq stable', () => {
     ] as const)
       it(`is ${cause} for one sent ${sentAgoMs} ms ago`, () =>
         expect(verdictFor(present, { sentAgoMs }).cause).to.equal(cause));
+
+    it('says that the owner has not seen a message from before its takeover', () => {
+      const { cause, evidence } = verdictFor({ takeoverAgoMs: 46_000, knownForMs: 58_000 }, { sentAgoMs: 70_000 });
+      expect([cause, evidence.at(-1)]).to.deep.equal([
+        'takeover',
+        'the message was sent 1m10s ago, before a1 knew this counter',
+      ]);
+    });
 
     it('takes the time as JSON, PostgreSQL and date print it', () => {
       const sentAtMs = Date.UTC(2026, 0, 31, 12);

@@ -68,11 +68,7 @@ export interface ExplainCounterResponse {
     | number
     | undefined;
   /** The time since plain numbers first held one of its readers back. Absent like `plain_ago_ms`. */
-  plainBeganAgoMs?:
-    | number
-    | undefined;
-  /** The time since its last takeover. Absent like `takeover_ago_ms`. */
-  takeoverBeganAgoMs?: number | undefined;
+  plainBeganAgoMs?: number | undefined;
 }
 
 export interface ExplainedReservation {
@@ -242,7 +238,6 @@ function createBaseExplainCounterResponse(): ExplainCounterResponse {
     takeoverAgoMs: undefined,
     knownForMs: undefined,
     plainBeganAgoMs: undefined,
-    takeoverBeganAgoMs: undefined,
   };
 }
 
@@ -283,9 +278,6 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
     }
     if (message.plainBeganAgoMs !== undefined) {
       writer.uint32(97).double(message.plainBeganAgoMs);
-    }
-    if (message.takeoverBeganAgoMs !== undefined) {
-      writer.uint32(105).double(message.takeoverBeganAgoMs);
     }
     return writer;
   },
@@ -397,14 +389,6 @@ export const ExplainCounterResponse: MessageFns<ExplainCounterResponse> = {
             }
 
             message.plainBeganAgoMs = reader.double();
-            continue;
-          }
-          case 13: {
-            if (tag !== 105) {
-              break;
-            }
-
-            message.takeoverBeganAgoMs = reader.double();
             continue;
           }
         }

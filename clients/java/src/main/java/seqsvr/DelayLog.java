@@ -16,8 +16,8 @@ final class DelayLog {
   /** How many counters it names for one cause in that time. */
   private static final int LOGGED_COUNTERS_MAX = 10;
 
-  /** Ordinary transactions end within the write timeout, which is 10 s by default. */
-  private static final long HELD_MARK_MS = 15_000;
+  /** A transaction that holds a mark for this long delays messages noticeably. */
+  private static final long HELD_MARK_MS = 5_000;
 
   private static final long SLOW_SLOT_MS = 2_000;
 
