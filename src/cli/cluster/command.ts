@@ -537,7 +537,7 @@ function levelText(view: ClusterLevelView): string {
       );
     else if (hold === undefined)
       lines.push(
-        `it rises automatically${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, ` +
+        `it rises automatically${risesInMs === undefined ? '' : ` in ${formatAge(risesInMs)}`}, ` +
           `or with 'seqctl cluster level raise'`,
       );
   }
