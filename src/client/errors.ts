@@ -1,7 +1,7 @@
 import { inspect } from 'node:util';
 import type { CancelSignal } from '../base/cancellation.js';
 import type { Clock } from '../base/clock.js';
-import { optional, SeqError } from '../base/errors.js';
+import { type FeedArgument, optional, SeqError } from '../base/errors.js';
 import { isDialable } from '../model/address.js';
 
 /** The retry delay suggested to a caller when too many calls are in flight. */
@@ -149,4 +149,10 @@ export class StartupWarning {
     this.#warn = undefined;
     this.#cancelTimer?.();
   }
+}
+
+/** Names the device's argument in an error that came from checking it, or from asking about its counter. */
+export function withArgument(error: unknown, argument: FeedArgument = 'id'): unknown {
+  if (SeqError.is(error, 'OUT_OF_RANGE')) return error.with({ argument: 'cursor' });
+  return SeqError.is(error, 'INVALID_ARGUMENT') ? error.with({ argument }) : error;
 }

@@ -526,3 +526,10 @@ async def test_cancelled_read_is_not_collected_before_it_frees_its_place(async_c
     gc.collect()
     cleanups.pop().set_result(None)
     assert await feed.sync("a") == PAGE
+
+
+@pytest.mark.parametrize("given", ["abc", "r1.x", -1])
+def test_position_of_names_the_cursor_as_the_wrong_argument(given):
+    with pytest.raises(seqsvr.SeqError) as caught:
+        seqsvr.position_of(given)
+    assert (caught.value.code, caught.value.argument) == ("INVALID_ARGUMENT", "cursor")

@@ -7,6 +7,7 @@ import { parseKey } from '../../model/keys.js';
 import type { ClientCore } from '../core.js';
 import { CounterHandle, targetOf } from '../counter.js';
 import { showId } from '../delay-warnings.js';
+import { withArgument } from '../errors.js';
 import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import { BatchPoll, type SyncManyResult } from './batch-poll.js';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
@@ -22,7 +23,6 @@ import {
   parseCursors,
   parseFeedOptions,
   type RowsRequest,
-  withArgument,
 } from './options.js';
 import type { Page } from './paging.js';
 import { parsePosition } from './position.js';

@@ -1,5 +1,6 @@
-import { type FeedArgument, invalid, SeqError, show } from '../../base/errors.js';
+import { invalid, show } from '../../base/errors.js';
 import type { Counter } from '../counter.js';
+import { withArgument } from '../errors.js';
 import { checkFunction, checkObject, parseBoolean, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
 import { ROWS_PER_NUMBER_MAX } from './paging.js';
 
@@ -112,12 +113,6 @@ export function parseCursors<Id>(cursors: FeedCursors<Id>): IdCursor<Id>[] {
     pairs.push([pair[0] as Id, pair[1] as SeqLike]);
   }
   return pairs;
-}
-
-/** Names the device's argument in an error that came from checking it, or from asking about its counter. */
-export function withArgument(error: unknown, argument: FeedArgument = 'id'): unknown {
-  if (SeqError.is(error, 'OUT_OF_RANGE')) return error.with({ argument: 'cursor' });
-  return SeqError.is(error, 'INVALID_ARGUMENT') ? error.with({ argument }) : error;
 }
 
 /** Returns an id as the JSON that the mark's procedure reads. Throws INVALID_ARGUMENT unless it is a FeedId. */

@@ -1,5 +1,6 @@
 import { invalid, show } from '../../base/errors.js';
 import { SEQ_MAX } from '../../model/ids.js';
+import { withArgument } from '../errors.js';
 import { cursorOf, parseCursor, type SeqLike } from '../options.js';
 
 /** How many early rows a device may have in all, with those that wait only for a recent gap. */
@@ -21,10 +22,14 @@ export interface Position {
 
 /**
  * Returns the decimal cursor in the `resume` of a page. It also accepts the other cursors that a feed does, and
- * throws INVALID_ARGUMENT for any other value.
+ * throws INVALID_ARGUMENT with the argument 'cursor' for any other value.
  */
 export function positionOf(resume: SeqLike | null | undefined): string {
-  return String(parsePosition(resume ?? 0n).cursor);
+  try {
+    return String(parsePosition(resume ?? 0n).cursor);
+  } catch (error) {
+    throw withArgument(error, 'cursor');
+  }
 }
 
 /** Throws INVALID_ARGUMENT unless the value is a cursor or a `resume`. */

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
-from .._errors import ArgumentError
+from .._errors import ArgumentError, checking
 from .._subscriptions import SEQ_MAX
 
 SENT_ROWS_MAX = 10_000
@@ -34,7 +34,8 @@ def position_of(resume: Cursor) -> str:
 
     It also accepts the other cursors that a feed does, and raises INVALID_ARGUMENT for the rest.
     """
-    return str(parse_position(resume).cursor)
+    with checking("cursor"):
+        return str(parse_position(resume).cursor)
 
 
 def parse_position(given: object) -> Position:
