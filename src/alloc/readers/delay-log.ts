@@ -32,7 +32,7 @@ export interface EndedReservation {
   readonly endedAtMs: number;
 }
 
-interface Period {
+interface PlainDelay {
   readonly beganAtMs: number;
   readonly endedAtMs: number;
 }
@@ -44,7 +44,7 @@ export interface PastDelays {
   /** The last reservation that took seconds, but ended in time. */
   readonly slow: EndedReservation | undefined;
   /** When plain numbers were first and last seen to hold a reader back. */
-  readonly plain: Period | undefined;
+  readonly plain: PlainDelay | undefined;
   /** When the wait after the last takeover ends or has ended. */
   readonly takeoverAtMs: number | undefined;
   /** Earlier delays may be missing, because the section had another owner or the log was full. */
@@ -55,7 +55,7 @@ export interface PastDelays {
 export class DelayLog {
   readonly #overdue = new Map<number, readonly EndedReservation[]>();
   readonly #slow = new Map<number, EndedReservation>();
-  readonly #plain = new Map<number, Period>();
+  readonly #plain = new Map<number, PlainDelay>();
   /** Oldest first. `handedOver` has the sections whose previous owner has ended the wait by a handoff. */
   #arrivals: (Arrival & { readonly handedOver: Set<SectionId> })[] = [];
   #displacedAtMs = Number.NEGATIVE_INFINITY;

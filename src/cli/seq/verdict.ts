@@ -102,10 +102,8 @@ export function judge(
   // An unfinished writer's transaction may still be open, and later writers then queue behind the mark.
   const mayBeStuck = suspects.some(({ cause }) => cause === 'unfinishedWriter');
   const blamed = suspects.find(({ isInTime }) => !(mayBeStuck && isInTime));
-  if (sentAgoMs !== undefined)
-    evidence.push(
-      `the message was sent ${formatAge(sentAgoMs)} ago${sentAgoMs > knownForMs ? `, before ${owner} knew this counter` : ''}`,
-    );
+  const unseen = sentAgoMs !== undefined && sentAgoMs > knownForMs ? `, before ${owner} knew this counter` : '';
+  if (sentAgoMs !== undefined) evidence.push(`the message was sent ${formatAge(sentAgoMs)} ago${unseen}`);
   else if (blamed !== undefined && blamed !== hold)
     evidence.push('this verdict is on the last delay; --sent TIME gives the one for a particular message');
   return verdictOf(blamed?.cause ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
