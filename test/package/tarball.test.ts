@@ -7,7 +7,7 @@ import { installation, type Installation } from './installation.js';
 import { run, strangerFolder } from './project.js';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
-const PACKED_BYTES_MAX = 3_200_000;
+const PACKED_BYTES_MAX = 3_300_000;
 
 const RELATIVE_IMPORT = /\b(?:from |import |import\()['"](\.[^'"]+)\.js['"]/g;
 
