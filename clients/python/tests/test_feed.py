@@ -20,7 +20,7 @@ import redis.asyncio
 from support import LIMIT_S, eventually, fail, until
 
 import seqsvr
-from seqsvr._feed.threads import Scheduler
+from seqsvr._feed.threads import Scheduler, Threads
 from seqsvr._waiting import Latch
 
 PAGE = {"rows": [{"seq": 1}], "cursor": "1", "resume": "r1", "more": False}
@@ -322,8 +322,47 @@ def test_waits_that_end_early_leave_no_timers_behind():
     assert counts.get(timeout=LIMIT_S) <= 2
 
 
-def test_follows_end_with_closed_even_if_the_client_is_closed_right_after_the_feed(client):
-    feed, pages, errors = client.feed(read), [], []
+def test_calls_that_block_delay_no_other_and_stay_within_the_limit():
+    threads, meeting = Threads(20), threading.Barrier(20, timeout=LIMIT_S)
+
+    def meet():
+        meeting.wait()
+        return threading.current_thread()
+
+    futures = [threads.submit(meet) for _ in range(60)]
+    assert len({it.result(LIMIT_S) for it in futures}) == 20
+
+
+def test_calls_that_follow_each_other_share_one_thread():
+    threads = Threads(20)
+    assert len({threads.submit(threading.current_thread).result(LIMIT_S) for _ in range(50)}) == 1
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_closing_the_client_ends_follows_that_wait_for_their_devices(client, shared):
+    before, feed, pages = feed_threads(), client.feed(read, shared=shared), []
+    for deliver in lambda _: Future(), fail(OSError()), lambda _: None:
+        feed.follow("a", 0, lambda it, deliver=deliver: pages.append(it) or deliver(it))
+    until(lambda: len(pages) >= 3)
+    client.close()
+    until(lambda: feed_threads() <= before)
+
+
+def test_shared_follows_get_their_own_pages_and_leave_nothing_behind(client):
+    feed, pages = client.feed(read, shared=True), []
+    follows = [feed.follow("a", 0, pages.append) for _ in range(20)]
+    until(lambda: len(pages) == 20)
+    assert pages == [PAGE] * 20
+    assert len({id(it.rows) for it in pages}) == 20
+    until(lambda: [len(it.members) for it in feed._open_groups.copy().values()] == [20])
+    for follow in follows:
+        follow.close()
+    until(lambda: not feed._open_groups)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_follows_end_with_closed_even_if_the_client_is_closed_after_the_feed(client, shared):
+    feed, pages, errors = client.feed(read, shared=shared), [], []
     for sent in None, Future():
         feed.follow("a", 0, lambda it, sent=sent: pages.append(it) or sent, on_error=errors.append)
     until(lambda: len(pages) == 2)

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import Context, copy_context
-from typing import Any
+from typing import Any, cast
 
 from .._callbacks import check_callback, finish, resolve_blocking
 from .._errors import SeqError, log
@@ -18,7 +18,7 @@ from .poll import Poll
 from .position import Cursor
 from .push import Push
 from .results import SyncManyResult
-from .runtime import result_of
+from .runtime import ThreadRuntime, result_of
 from .table import WAIT_MAX_S, Id, Table
 
 
@@ -136,8 +136,7 @@ async def _deliver_pages(
                 await finish(resolve_blocking, result, WAIT_MAX_S)
             return result
 
-        future = context.run(device.runtime.start, job, owns_connection=False)
-        return await result_of("a callback", future, device.runtime.wait)
+        return await cast(ThreadRuntime, device.runtime).deliver(job, context)
 
     try:
         while page := await device.next():

@@ -123,6 +123,18 @@ class ThreadRuntime(Runtime):
     def start_shared(self, job: Job[object]) -> Future:
         return self._queries.submit(lambda: call_on_new_thread(lambda: run(job())))
 
+    async def deliver(self, job: Job[object], context: Context) -> object:
+        """Runs a job that calls the application, in a copy of this context, from spawned work."""
+        outcome: Outcome[object] = Outcome()
+        own = context.copy()
+
+        def fail(error: BaseException) -> None:
+            outcome.fail(_as_exception("a callback", error))
+
+        self._deliveries.start(lambda: own.run(run, job()), outcome.set, fail)
+        await self.wait(outcome, math.inf)
+        return outcome.result()
+
     async def send(self, job: Job[T]) -> T:
         future = self._commands.submit(lambda: run(job()))
         return cast(T, await result_of("a command", future, self.wait))
@@ -159,11 +171,19 @@ async def result_of(name: str, future: Future, wait: Wait, limit_s: float = math
     finally:
         if asyncio.isfuture(future):
             future.cancel()
-    # A callback's CancelledError or SystemExit must not end work that other callers share.
     error = asyncio.CancelledError() if future.cancelled() else future.exception()
     if not isinstance(error, Exception | None):
-        raise AbortedError(f"{name} was stopped by {error!r}") from error
+        raise _as_exception(name, error)
     return future.result()
+
+
+def _as_exception(name: str, error: BaseException) -> Exception:
+    """A callback's CancelledError or SystemExit must not end work that other callers share."""
+    if isinstance(error, Exception):
+        return error
+    aborted = AbortedError(f"{name} was stopped by {error!r}")
+    aborted.__cause__ = error
+    return aborted
 
 
 def timeout_text(name: str, limit_s: float) -> str:

@@ -28,6 +28,7 @@ from .._waiting import Latch, add_waker, remove_waker, with_lock
 IDLE_MAX_S = 1
 """An idle thread ends after this long. PostgreSQL's DROP DATABASE waits 5 s for its connection."""
 
+Report = Callable[[Any], None]
 Parked = list[Work[None]]
 """Holds a waiting coroutine until its latch or its timer takes it out."""
 
@@ -124,10 +125,14 @@ class Threads:
     def submit(self, call: Callable[[], object]) -> Future[object]:
         """Raises RuntimeError if no thread can be started."""
         future: Future[object] = Future()
+        self.start(call, future.set_result, future.set_exception)
+        return future
+
+    def start(self, call: Callable[[], object], on_result: Report, on_error: Report) -> None:
+        """Does `submit` without a Future, which costs more than a short call."""
         with self._lock:
             self._summon()
-            self._calls.append(functools.partial(self._serve, call, future))
-        return future
+            self._calls.append(functools.partial(self._serve, call, on_result, on_error))
 
     def _summon(self) -> None:
         if self._arriving_count:
@@ -174,11 +179,11 @@ class Threads:
             else:
                 return True
 
-    def _serve(self, call: Callable[[], object], future: Future[object]) -> None:
+    def _serve(self, call: Callable[[], object], on_result: Report, on_error: Report) -> None:
         try:
-            finish = functools.partial(future.set_result, call())
+            finish = functools.partial(on_result, call())
         except BaseException as error:
-            finish = functools.partial(future.set_exception, error)
+            finish = functools.partial(on_error, error)
         _django.release_connections()
         with self._lock:  # The call that follows from this one needs no further thread.
             self._arriving_count += 1
