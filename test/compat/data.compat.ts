@@ -113,7 +113,10 @@ function defineStory(this: Mocha.Suite, release: Release, ending: 'a clean stop'
     await cluster.ended(gone, REMOVED_LIMIT_MS);
     cluster.forget(gone);
     await old.ok(`snapshot save ${cluster.path('old.snap')}`, cluster.storeEndpoints);
+    let moveCount = 128;
     const starts = await until('every log begins with a snapshot', COMPACTED_LIMIT_MS, async () => {
+      // The load alone may need no further raise, and so add no entry.
+      await old.ok(`policy set --moves ${(moveCount += 1)} --yes`, cluster.storeEndpoints);
       const firsts = await Promise.all(
         cluster.storeNames.map(async (name) => (await cluster.storeStatus(name)).firstIndex),
       );
