@@ -6,6 +6,9 @@ import { featureCell } from './features/loads.js';
 import { checkGuards, type Guard, GUARDS, isGuarded } from './guards.js';
 import { SYSTEMS } from './loads.js';
 import { Inboxes } from './online/inboxes.js';
+import { EXTRA_ROUNDS_MAX, measureOnlineTurns, onlineLoad, turnsOf } from './online/online.js';
+import { BUILDS } from './previous.js';
+import { Stage } from './stage.js';
 import { GUARDED_PARTS, parseOptions, type Part, PARTS } from './options.js';
 import { costsOf, report } from './report.js';
 import { Results } from './results.js';
@@ -66,6 +69,24 @@ describe('bench', () => {
       };
       expect([0.99, 1.01].flatMap(holdsAt)).to.deep.equal([true, false]);
     });
+
+  it("compares the longest turn of any round with the release's, which may play again to show it", async () => {
+    const outcomeOf = async (own: number[], released: number[]) => {
+      const stage = new Stage(parseOptions(['--rounds', '3'])!, '');
+      const turnsMs: Record<string, number[]> = { [BUILDS[0]]: own, [BUILDS[1]]: released };
+      await measureOnlineTurns(stage, (_, { library, deviceCount, system }) => {
+        if (library === 'Go')
+          stage.results.add([onlineLoad(library, deviceCount, 'restart'), turnsOf(system)], {
+            longestLessGcMs: turnsMs[system]!.shift() ?? 12,
+          });
+        return Promise.resolve();
+      });
+      return [checkGuards(stage.results).every(({ holds }) => holds), stage.results.samples.length];
+    };
+    expect(await outcomeOf([40, 40, 12], [12, 12, 30])).to.deep.equal([true, 6]);
+    expect(await outcomeOf([40, 40, 40], [12, 12, 12, 12, 30])).to.deep.equal([true, 8]);
+    expect(await outcomeOf([12, 70, 12], [30, 30, 30])).to.deep.equal([false, 6 + EXTRA_ROUNDS_MAX]);
+  });
 
   it('with --guards, measures only guarded loads and counts a guard without a measurement as broken', () => {
     expect(parseOptions(['--guards'])).to.include({ isGuardRun: true, parts: GUARDED_PARTS });

@@ -10,7 +10,7 @@ import {
 } from './forwarded.js';
 import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
-import { DEVICE_COUNTS, onlineLoad, turnsOf } from './online/online.js';
+import { DEVICE_COUNTS, onlineLoad, TURN_BOUND, turnsOf } from './online/online.js';
 import type { GUARDED_PARTS, Part } from './options.js';
 import { BUILDS, PREVIOUS_LOADS } from './previous.js';
 import type { Cell, Figure, Results } from './results.js';
@@ -20,6 +20,8 @@ interface Quantity {
   readonly figure: Figure;
   readonly cell: Cell;
   readonly per: Cell | number;
+  /** Compares the highest values of all rounds, instead of their median. */
+  readonly isPeak?: boolean;
 }
 
 /**
@@ -64,10 +66,10 @@ const IDLE_HTTP_MAX_MB = Number.parseInt(process.versions.node, 10) >= 24 ? 260 
 const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = SYSTEMS;
 
 /**
- * The factors by which the CPU time of a call, and the longest turn, may exceed those of the newest release. Two
- * processes with the same client can differ by a third for their whole life, because V8 has compiled them differently.
+ * The factors by which the CPU time of a call may exceed that of the newest release. Two processes with the same
+ * client can differ by a third for their whole life, because V8 has compiled them differently.
  */
-const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, write: 1.2, turn: 2 };
+const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, write: 1.2 };
 
 /** Behind a distant gateway, a rate may be lower by these factors than in 0.9.0, and than with fewer callers. */
 const FORWARDED_BOUNDS = { release: 1.3, callers: 2 };
@@ -161,7 +163,10 @@ export function checkGuards(
     guards
       .map((guard) => {
         const { figure, cell, per, bound } = guard;
-        const result = typeof per === 'number' ? results.median(figure, cell) / per : results.ratio(figure, cell, per);
+        const result =
+          typeof per === 'number'
+            ? results.median(figure, cell) / per
+            : results[guard.isPeak ? 'peakRatio' : 'ratio'](figure, cell, per);
         return { ...guard, result, holds: result <= bound };
       })
       .filter(({ result }) => requiredParts.some((required) => required === part) || !Number.isNaN(result)),
@@ -250,9 +255,9 @@ function pipelineGuard(load: string, bound: number): Guard {
 
 function onlineGuards(load: string): Guard[] {
   const [own, released] = [turnsOf(BUILDS[0]), turnsOf(BUILDS[1])];
-  const turn = ratio('longestLessGcMs', load, [own, released]);
+  const turn = { ...ratio('longestLessGcMs', load, [own, released]), isPeak: true };
   return [
-    atMost(`${load}: longest turn less GC relative to ${BUILDS[1]}`, PREVIOUS_BOUNDS.turn, turn),
+    atMost(`${load}: longest turn less GC relative to ${BUILDS[1]}`, TURN_BOUND, turn),
     atMost(`${load}: lost leases and extra elections`, 0.5, { figure: 'lapseCount', cell: [load, own], per: 1 }),
   ];
 }

@@ -64,6 +64,13 @@ export class Results {
     return medianOf(this.ratios(figure, cell, baseline));
   }
 
+  /** Divides the highest value of any round by that of the baseline. */
+  peakRatio(figure: Figure, cell: Cell, baseline: Cell): number {
+    const peakOf = (one: Cell): number =>
+      Math.max(...this.#roundsOf(one).map((sample) => sample[figure] ?? Number.NaN));
+    return this.ratios(figure, cell, baseline).length === 0 ? Number.NaN : peakOf(cell) / peakOf(baseline);
+  }
+
   /** Returns the ratio of each round that measured both cells. */
   ratios(figure: Figure, cell: Cell, baseline: Cell): number[] {
     const others = this.#roundsOf(baseline);
