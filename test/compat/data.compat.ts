@@ -112,7 +112,6 @@ function defineStory(this: Mocha.Suite, release: Release, ending: 'a clean stop'
     await old.ok(`member replace ${gone} store-4 ${address} --yes`, cluster.storeEndpoints);
     await cluster.ended(gone, REMOVED_LIMIT_MS);
     cluster.forget(gone);
-    await old.ok(`snapshot save ${cluster.path('old.snap')}`, cluster.storeEndpoints);
     let moveCount = 128;
     const starts = await until('every log begins with a snapshot', COMPACTED_LIMIT_MS, async () => {
       // The load alone may need no further raise, and so add no entry.
@@ -122,6 +121,7 @@ function defineStory(this: Mocha.Suite, release: Release, ending: 'a clean stop'
       );
       return firsts.every((index) => index > KEEP_LOG_ENTRIES) ? firsts : undefined;
     });
+    await old.ok(`snapshot save ${cluster.path('old.snap')}`, cluster.storeEndpoints);
     await remember(old);
     figure(this, `${decisions.length} decisions; the logs begin at entry ${starts.join(', ')}`);
   });
