@@ -53,7 +53,8 @@ describe('the program under a service manager or in a container', function () {
     const args = ['serve', '--data', join(folder, 'data'), '--port', '0'];
     const node = new ServedNode(args, { prefix, env: { NODE_OPTIONS: `--require ${hook}` } });
     try {
-      expect(await node.ended()).to.equal(143);
+      // If it has finished loading before Node delivers the signal, it stops gracefully. Process 1 could ignore it.
+      expect(await node.ended()).to.be.oneOf([143, 0]);
     } finally {
       await node.stop('SIGKILL');
     }
