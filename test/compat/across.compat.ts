@@ -40,6 +40,7 @@ for (const isReleased of [false, true]) {
   const [nodes, tools] = isReleased ? ['the released program', 'this one'] : ['this program', 'the released one'];
   describePreviousRelease(`nodes of ${nodes} with clients and tools of ${tools}`, function (release) {
     this.timeout(120_000);
+    let released: Released;
     let side: Side;
     let shapes: Readonly<Record<string, Shape>>;
     let cluster: TestCluster;
@@ -47,16 +48,20 @@ for (const isReleased of [false, true]) {
     let hasFailed = false;
 
     before(async function () {
-      const released = await releasedOrSkip(this, release);
+      released = await releasedOrSkip(this, release);
       side = await sideOf(released, isReleased);
       ({ shapes } = await loadVersion(released.root));
-      cluster = await TestCluster.prepare({ program: side.program, allocs: 2, storeConfig: { geometry: GEOMETRY } });
+      await startCluster(side.program);
+    });
+
+    async function startCluster(program: string): Promise<void> {
+      cluster = await TestCluster.prepare({ program, allocs: 2, storeConfig: { geometry: GEOMETRY } });
       const [port] = await freePorts(1);
       admin = `127.0.0.1:${port}`;
       cluster.editConfig('store-1', (config) => ({ ...config, adminListen: admin }));
       writeFileSync(cluster.path('counters.csv'), 'uid,seq\n7,70\n');
       await cluster.startAll();
-    });
+    }
 
     afterEach(function () {
       if (this.currentTest?.state !== 'failed') return;
@@ -137,6 +142,14 @@ for (const isReleased of [false, true]) {
     });
 
     it("executes every mutating command of the other version's seqctl", async function () {
+      if (!isReleased) {
+        // The released seqctl can save only the levels that it knows, so the cluster must be an upgraded one.
+        await cluster.dispose();
+        await startCluster(released.main);
+        await cluster.stopAll();
+        for (const name of [...cluster.storeNames, ...cluster.allocNames]) cluster.useProgram(name, PROGRAM);
+        await cluster.startAll();
+      }
       const problems: string[] = [];
       for (const step of CHANGES)
         problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));

@@ -1,3 +1,4 @@
+import { EXIT } from '../../src/daemon/exit.js';
 import type { Shape } from '../harness/interfaces/json-shapes.js';
 import { mismatches } from '../harness/interfaces/shape.js';
 import type { Told } from '../harness/releases/seqctl.js';
@@ -129,7 +130,8 @@ export function differences({ line, codes = [0], kind }: Step, { own, foreign, s
   const { code, out, talk } = foreign;
   if (!codes.includes(code)) return [`${line}: exit code ${code}, not ${codes.join(' or ')}: ${talk}`];
   if (own !== undefined && own.code !== code) return [`${line}: exit code ${code}, and ${own.code} for its own seqctl`];
-  if (kind === undefined) return out === '' ? [] : [`${line}: prints ${out}`];
+  const isOutage = code === EXIT.unreachable && out.includes('"kind": "Outage"');
+  if (kind === undefined) return isOutage || out === '' ? [] : [`${line}: prints ${out}`];
   const { apiVersion, kind: printed, ...body } = JSON.parse(out) as Record<string, unknown>;
   if (apiVersion !== 'seqsvr/v1' || printed !== kind)
     return [`${line}: prints a ${String(apiVersion)} ${String(printed)}`];
