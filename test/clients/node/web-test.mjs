@@ -7,10 +7,11 @@ const { test, expect } = globalThis;
 test("writes and syncs with jsdom's signals and with Node's", async () => {
   const server = await MemorySeqServer.start();
   const client = await SeqClient.connect({ endpoints: [server.address] });
-  const feed = client.feed({ read: () => [] });
+  const rows = [];
+  const feed = client.feed({ read: (_id, after) => rows.filter(({ seq }) => seq > after) });
   for (const controller of [new AbortController(), transferableAbortController()]) {
     const { signal } = controller;
-    const write = () => client.key('é').write(() => undefined, { signal });
+    const write = () => client.key('é').write((seq) => void rows.push({ seq }), { signal });
     const cursor = String(await client.transaction((run) => run(), write));
     expect((await feed.follow('é', 0, { signal }).next()).value.cursor).toBe(cursor);
     const waiting = feed.sync('é', cursor, { waitMs: 60_000, signal });
