@@ -281,8 +281,8 @@ describe('a cluster that is backed up, destroyed and restored', function () {
       second.clusterId,
     ];
     const { bump } = await bringUp(second, ['snapshot', 'restore', snapshot, ...where, '--bump', 'auto']);
-    // The minimum bump grows by 100 for each second of the snapshot's age.
-    expect(Number(bump)).to.be.within(10_000_000, 10_000_000 + (Date.now() - beforeSaveMs) / 10);
+    // The only traffic is the first windows, at most 20,000 numbers in a second. That rate counts ten times.
+    expect(Number(bump)).to.be.within(10_000_000, 10_000_000 + (Date.now() - beforeSaveMs) * 200);
     await using client = await SeqClient.connect({ endpoints: second.endpoints });
     expectSeq(await client.next(7), 10_001n + BigInt(String(bump)));
     expect(Number(await client.next(101)))
