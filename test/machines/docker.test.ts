@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -20,6 +20,7 @@ const [, START = '', CREATE = ''] = SET_UP.split('\n');
 const [COMPOSE_BACK_UP = '', COMPOSE_RESTORE = '', CLUSTER_RESTORE = ''] = scriptsOf('With Compose', [
   'deploy/README.md',
 ]);
+const [, HAND_OVER = ''] = /`sudo (install .*?)`/.exec(readFileSync(join(projectRoot, 'deploy/README.md'), 'utf8'))!;
 /** The manual of 0.6.0 told operators to schedule this. */
 const OLD_BACK_UP = 'docker exec NAME seqctl snapshot schedule --dir /tmp --once && docker cp NAME:/tmp/. old-backup';
 const PREVIOUS = RELEASES.at(-1)!;
@@ -111,7 +112,7 @@ describe('Docker in an emulated machine', function () {
     await engine.run(`docker compose -f ${file} up -d; docker exec ${name} seqctl cluster create --yes --timeout 5m`);
     expectSeq(await next(), 1n);
     await expectHealthy(1);
-    await engine.run(`${OLD_BACK_UP.replaceAll('NAME', name)}; mv old-backup/*.snap seq.snap`);
+    await engine.run(`${OLD_BACK_UP.replaceAll('NAME', name)}; ${HAND_OVER.replace('BACKUP', 'old-backup/*.snap')}`);
     const restore = await confirming(COMPOSE_RESTORE.replaceAll('FILE', file), name);
     await expectOrderAcross(() => engine.run(restore));
     await engine.run(`docker compose -f ${file} down`);
@@ -154,7 +155,7 @@ describe('Docker in an emulated machine', function () {
 
       it('is backed up and restored', async () => {
         const backUp = COMPOSE_BACK_UP.replace('FILE', file).replace('SERVICE', `${service}-1`);
-        await engine.run(`${backUp}; mv backup/*.snap seq.snap`);
+        await engine.run(`${backUp}; ${HAND_OVER.replace('BACKUP', 'backup/*.snap')}; rm backup/*.snap`);
         const setId = `sed -i -e "1a cluster: '${NEW_ID}'" -e /^cluster:/d ${home}/config/*.yaml`;
         const restore = withConfirmation(CLUSTER_RESTORE, NEW_ID)
           .replaceAll('FILE', file)
