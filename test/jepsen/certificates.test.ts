@@ -126,6 +126,7 @@ describe('certificates through simulated years', function () {
     await sh(commandsOf('three-machines', 'Connect an application').slice(0, 2).join(' && '));
     for (const machine of THREE) machines.install(machine);
     await Promise.all(THREE.map((machine) => machines.start(machine, env)));
+    await sh('seqctl cluster create --yes');
     // The name of an AllocSvr is unknown until it has joined the new cluster.
     await eventually('alloc-1 has joined', async () => expect(await sh(STATUS)).to.match(/^alloc-1 /m));
     await sh('seqctl cluster can-stop store-1 alloc-1 --wait');
@@ -152,6 +153,7 @@ describe('certificates through simulated years', function () {
     const flags = Object.entries(files).flatMap(([flag, name]) => [`--${flag}`, machines.path(name)]);
     machines.running.set(1, new ServedNode(['serve', '--port', `${machines.port}`, ...flags], { env }));
     await machines.running.get(1)!.logged('processReady');
+    env['SEQSVR_DATA'] = machines.path('data');
     env['SEQSVR_ENDPOINTS'] = `127.0.0.1:${machines.port + SERVE_OFFSETS.store}`;
     await startApplication('.', `127.0.0.1:${machines.port}`);
     const renew = () => sh(commandsOf('one-node', RENEW)[0]!);
