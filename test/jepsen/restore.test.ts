@@ -350,7 +350,8 @@ describe('snapshot restore', function () {
       snapshot = await save('second.snap');
       await machines.kill(1);
       const { out, talk } = await machines.offline(lineOf());
-      expect((JSON.parse(out) as { arithmetic: BumpEstimate }).arithmetic.meanPerSecond).to.be.at.most(10_000);
+      // A few windows of 10,000 have been opened in a few seconds. The bump was over 10,000,000.
+      expect((JSON.parse(out) as { arithmetic: BumpEstimate }).arithmetic.meanPerSecond).to.be.at.most(100_000);
       expect(talk).to.not.include('warning');
     });
 

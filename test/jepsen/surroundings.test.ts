@@ -35,9 +35,12 @@ describe('a node in faulty surroundings', function () {
   beforeEach(async () => {
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
     port = await freeServePort();
+    // With TLS, seqctl needs the token in the data directory.
+    process.env['SEQSVR_DATA'] = join(folder, 'data');
   });
   afterEach(async () => {
     for (const node of nodes.splice(0)) await node.stop('SIGKILL');
+    delete process.env['SEQSVR_DATA'];
     rmSync(folder, { recursive: true });
   });
 
@@ -60,6 +63,9 @@ describe('a node in faulty surroundings', function () {
   it('starts, serves and stops while its terminal is stopped', async function () {
     if (findProgram('python3') === undefined) skip(this, 'python3 is not installed');
     const node = launch({ prefix: ['python3', '-c', ON_STOPPED_TERMINAL] });
+    // The harness cannot see in the log that the node waits for its cluster.
+    const created = await runProgram(PROGRAM, ['cluster', 'create', '--yes', '--endpoints', at(store)]);
+    expect(created.code, created.stderr).to.equal(0);
     await eventually('the node serves', async () => expect(await increment()).to.be.a('bigint'));
     expect(await node.stop()).to.equal(0);
   });
