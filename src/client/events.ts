@@ -5,7 +5,7 @@ import type { MonotonicityViolation } from './order-checker.js';
 
 /** The events that a client emits. */
 export interface SeqClientEvents {
-  /** A newer routing table is in use. */
+  /** A newer routing table, or that of a restored cluster, is in use. */
   readonly route: { readonly version: Version; readonly previous: Version };
   /** A node stopped responding (`failing`, with the error) or recovered (`answering`). Emitted once per change. */
   readonly endpoint: {

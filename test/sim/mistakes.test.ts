@@ -56,6 +56,14 @@ describe('simulated sets under operator mistakes', function () {
     });
   }
 
+  it('follows a restored cluster whose generation is below that of a jump after its snapshot', async () => {
+    const faults = [
+      { atMs: 0, kind: 'rehearsalAtAddresses', dice: 57_368_723 },
+      { atMs: 0, kind: 'restore', dice: 1_356_467_154 },
+    ] as const;
+    expect((await simulate(drawMistakeOptions(417), faults)).violations, violation('seed 417')).to.deep.equal([]);
+  });
+
   it(`repeats no number and recovers with seeds 1 to ${SEEDS}`, async () => {
     const failures: string[] = [];
     await runSeeds({

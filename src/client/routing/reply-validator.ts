@@ -217,13 +217,14 @@ export class ReplyValidator {
 
   /** Applies the routing update of the node at `address`. Throws PROTOCOL if it is invalid. */
   applyRouting(address: string, { routing, routingDelta }: ReplyRouting): void {
-    const previous = this.#cache.version;
+    const { version: previous, clusterId } = this.#cache;
     const applied =
       routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing, address));
     if (routing !== undefined) this.#needsFullTable = false;
     const { table } = this.#cache;
     if (!applied || table === undefined) return;
-    if (table.version.generation === previous.generation) this.#watermarks.recordVersion(table.version);
+    if (table.clusterId === clusterId && table.version.generation === previous.generation)
+      this.#watermarks.recordVersion(table.version);
     else this.#watermarks.startGeneration(table.version);
     this.#onMoved();
     this.#events.onTable(table, previous);

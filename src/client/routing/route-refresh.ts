@@ -21,6 +21,8 @@ const FETCH_INTERVAL_MIN_MS = 50;
 const KNOWN_NODES_MAX = 8;
 /** One fetch in this many ignores failures. The only node that has not failed may be cut off, with an old table. */
 const RETRY_FAILING_EVERY = 4;
+/** One fetch in this many asks for the whole table. A restored cluster with a lower version would never send it. */
+export const WHOLE_TABLE_EVERY = 50;
 
 /** How long one node may take, and how long until another is queried as well. */
 export interface FetchWaits {
@@ -30,11 +32,16 @@ export interface FetchWaits {
   readonly isBusy?: boolean;
 }
 
+export interface FetchOptions extends ChannelCallOptions, FetchWaits {
+  /** Asks for the table even if the cached one has a higher version. */
+  readonly isWhole: boolean;
+}
+
 export interface RouteRefreshOptions {
   readonly clock: Clock;
   readonly random: Random;
   /** Fetches the table from one node. */
-  readonly fetchFrom: (address: string, options: ChannelCallOptions & FetchWaits) => Promise<void>;
+  readonly fetchFrom: (address: string, options: FetchOptions) => Promise<void>;
   readonly seeds: () => readonly string[];
   /** The addresses in the cached table. */
   readonly known: () => readonly string[];
@@ -113,6 +120,7 @@ export class RouteRefresh {
   #fetch(waits: FetchWaits): Promise<SeqError | undefined> {
     const { clock, fetchFrom } = this.#options;
     const queue = this.#candidates();
+    const isWhole = this.count % WHOLE_TABLE_EVERY === 0;
     const canceller = this.#canceller;
     /** Cancels the outstanding requests when one succeeds or the client closes. */
     const signal = new Canceller();
@@ -140,7 +148,7 @@ export class RouteRefresh {
         }
         openCount++;
         cancelHedge = clock.after(waits.hedgeMs, queryNext);
-        fetchFrom(address, { ...waits, signal }).then(
+        fetchFrom(address, { ...waits, signal, isWhole }).then(
           () => finish(() => resolve(undefined)),
           (thrown: unknown) => {
             openCount--;

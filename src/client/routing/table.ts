@@ -34,7 +34,7 @@ export type Target = Uid | string;
 /** Holds a key while it is hashed. */
 const KEY_BYTES = Buffer.alloc(KEY_BYTES_MAX);
 
-/** Holds the newest routing table received so far. Invariant: the version never decreases. */
+/** Holds the newest routing table received so far. Invariant: the version never decreases within one cluster. */
 export class RoutingCache {
   /** `undefined` until the options or a table name the cluster. */
   #clusterId: string | undefined;
@@ -175,19 +175,20 @@ export class RoutingCache {
   }
 
   /**
-   * Replaces the cached table if the given one is newer, and returns whether it did.
+   * Replaces the cached table if the given one is newer or from a restored cluster, and returns whether it did.
    *
    * Numbers of different clusters must never be mixed. Throws UNAVAILABLE (`misdirected`) if the table names another
    * cluster. Throws PROTOCOL if a newer table has a different geometry, which is fixed for the life of a cluster.
    */
   apply(table: RoutingTable): boolean {
     this.#requireCluster(table);
+    // Generations come from clocks, so one that began after the snapshot may be above that of the restore.
+    const known = table.clusterId === this.table?.clusterId ? this.version : NO_VERSION;
     if (this.#index !== undefined) {
       // Gateways serve the same versions, so this is how a client moves to another one.
       const [from, to] = [gatewayAddressOf(this.table), gatewayAddressOf(table)];
-      const isOtherGateway =
-        from !== undefined && to !== undefined && from !== to && isSame(table.version, this.version);
-      if (!isNewer(table.version, this.version) && !isOtherGateway) return false;
+      const isOtherGateway = from !== undefined && to !== undefined && from !== to && isSame(table.version, known);
+      if (!isNewer(table.version, known) && !isOtherGateway) return false;
       const { geometry } = this.#index.table;
       if (!isSameGeometry(geometry, table.geometry)) {
         throw new SeqError(
@@ -197,7 +198,7 @@ export class RoutingCache {
         );
       }
     }
-    this.#applyKeySlots(table);
+    this.#applyKeySlots(table, known);
     this.#index = new RoutingIndex(table);
     this.#isReplaced = false;
     this.#grid ??= toNumericGeometry(table.geometry);
@@ -207,10 +208,10 @@ export class RoutingCache {
   }
 
   /** Throws PROTOCOL if the hash changes within a generation, because every key would move to another counter. */
-  #applyKeySlots(table: RoutingTable): void {
+  #applyKeySlots(table: RoutingTable, known: Version): void {
     const slots = servedKeySlotsOf(table);
     if (isSameKeySlots(this.#keySlots, slots)) return;
-    if (this.#keySlots !== undefined && slots !== undefined && table.version.generation === this.version.generation)
+    if (this.#keySlots !== undefined && slots !== undefined && table.version.generation === known.generation)
       throw new SeqError('PROTOCOL', 'a table of another cluster: its key slots differ from those in use');
     this.#keySlots = slots;
     this.#keySlotsVersion += 1;

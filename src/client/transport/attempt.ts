@@ -19,7 +19,7 @@ import type { CallTerms } from '../options.js';
 import type { OrderChecker } from '../order-checker.js';
 import type { CallScope } from '../retry.js';
 import { type AttemptEvents, ReplyValidator } from '../routing/reply-validator.js';
-import type { FetchWaits } from '../routing/route-refresh.js';
+import type { FetchOptions } from '../routing/route-refresh.js';
 import type { RoutingCache, Target } from '../routing/table.js';
 import { FlushScheduler } from './flush-scheduler.js';
 import type { FrameOp } from './operations.js';
@@ -182,8 +182,9 @@ export class Attempts {
       strict,
       hedgeMs = 0,
       isBusy = false,
+      isWhole = false,
       ...options
-    }: ChannelCallOptions & Partial<FetchWaits> & { readonly strict?: true },
+    }: ChannelCallOptions & Partial<FetchOptions> & { readonly strict?: true },
   ): Promise<void> {
     const fetch = (isChecked: boolean) => {
       const request = {
@@ -198,7 +199,7 @@ export class Attempts {
     const isUnconfirmed = await this.#callUnary(address, async () => {
       const { vote } = this.#events;
       if (vote?.refusal !== undefined) throw vote.refusal;
-      let reply = await fetch(true);
+      let reply = await fetch(!isWhole);
       await vote?.admit(address, reply, { timeoutMs: options.timeoutMs, hedgeMs, isBusy });
       // Only a whole table shows whose set map this is.
       if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined)

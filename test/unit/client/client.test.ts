@@ -2,6 +2,7 @@ import { createConnection, createServer, type Server, type Socket } from 'node:n
 import { expect } from 'chai';
 import { SeqClient, type SeqClientEvents, type SeqError } from '../../../src/client/client.js';
 import { CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.js';
+import { WHOLE_TABLE_EVERY } from '../../../src/client/routing/route-refresh.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { expectIdle } from '../../harness/idle.js';
@@ -93,6 +94,21 @@ describe('client/client', () => {
       await old.close();
       restored.setLastSeq(5n, 100n);
       expect(await client.next(5n)).to.equal(101n);
+      await expectIdle(client, clock);
+    });
+
+    it('finds a restored cluster at new addresses, although its table has a lower version', async () => {
+      const [old, restored] = [await startNamed(OWN, 9), await startNamed(FOREIGN, 2, [OWN])];
+      const stores = [{ id: 1, name: 'store-1', address: restored.address }];
+      old.setTable({ ...old.table, stores, version: { generation: 9, value: 9 } });
+      const client = await connectTo([old.address], OWN);
+      await client.next(5n);
+      await old.close();
+      restored.setLastSeq(5n, 100n);
+      const next = () => client.next(5n).catch((error: SeqError) => error.code);
+      let outcome = await next();
+      for (let call = 0; call < WHOLE_TABLE_EVERY && outcome === 'UNAVAILABLE'; call += 1) outcome = await next();
+      expect(outcome).to.equal(101n);
       await expectIdle(client, clock);
     });
 

@@ -43,6 +43,31 @@ describe('a client bound to a cluster id, with a node that ignores identity head
     });
   }
 
+  // The lost cluster may have begun a generation after its snapshot, under a clock that was ahead of the restore's.
+  for (const [what, generation] of Object.entries({ 'a lower': 8, 'the same': 9 })) {
+    const lost: RoutingTable = { ...own, version: { generation: 9, value: 5 } };
+    const restored = (address: string): RoutingTable => ({
+      ...own,
+      ...tableOf(1, [address], generation),
+      clusterId: THIRD,
+      formerClusterIds: [OWN],
+    });
+
+    it(`takes the table and the epochs of a restored cluster with ${what} generation, and never returns`, async () => {
+      cluster.table = lost;
+      cluster.script = [
+        { seq: 1n, epoch: 5n, routing: lost },
+        { seq: 101n, epoch: 1n, routing: restored('a:1') },
+        { seq: 102n, epoch: 5n, routing: lost },
+        { seq: 103n, epoch: 1n, routing: restored('a:1') },
+      ];
+      expect(await cluster.after(cluster.client.next(7), 1_000)).to.equal(1n);
+      cluster.table = restored('a:1');
+      for (const seq of [101n, 103n]) expect(await cluster.after(cluster.client.next(7), 1_000)).to.equal(seq);
+      expect(cluster.client.status().routingVersion).to.deep.equal({ generation, value: 1 });
+    });
+  }
+
   it('ignores a set map that does not come with a table of the expected cluster', async () => {
     cluster.script = [{ seq: 1n, epoch: 5n }];
     await cluster.after(cluster.client.next(7), 100);
