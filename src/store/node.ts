@@ -130,6 +130,8 @@ export class StoreNode {
   /** The last term in which this node has begun to serve as the leader. */
   #servingTerm = 0;
   #isRemoved = false;
+  /** The transport waits until a membership change is on disk. */
+  #isRefreshDue = false;
   #isDivergenceReported = false;
   #lastCheckpointSent = { index: 0, atMs: 0 };
   #cancelMemberCheck: () => void = () => undefined;
@@ -413,7 +415,9 @@ export class StoreNode {
       self: { name, address: advertise, peerAddress: peerAdvertise },
       peers: () => this.#peers(),
       memberTable: () => this.state,
-      isRemoved: (uuid) => this.state.removed.some(({ nodeUuid }) => nodeUuid === uuid),
+      // A store exits when it is told. Until the removal is on disk, this node needs its vote after a restart.
+      isRemoved: (uuid) =>
+        !this.#driver.isSavingMembers && this.state.removed.some(({ nodeUuid }) => nodeUuid === uuid),
       isJoining: () => isJoiningMember(identity) && this.state.cluster === undefined,
       knownLevel: this.#knownLevel,
       level: () => this.state.level,
@@ -521,6 +525,8 @@ export class StoreNode {
       this.age.stepDown();
       for (const listener of this.#listeners) listener.onFollow();
       this.#options.clock.defer(() => this.age.reconcile());
+    } else if (event.type === 'written' && this.#isRefreshDue) {
+      this.#membersChanged();
     }
   }
 
@@ -579,7 +585,10 @@ export class StoreNode {
 
   /** Defers the refresh, because it opens and closes streams and an entry is being applied right now. */
   #membersChanged(): void {
-    this.#options.clock.defer(() => this.transport.refresh());
+    this.#options.clock.defer(() => {
+      this.#isRefreshDue = this.#driver.isSavingMembers;
+      if (!this.#isRefreshDue) this.transport.refresh();
+    });
   }
 
   /** On the leader, bootstraps the cluster, updates member addresses and promotes learners that have caught up. */

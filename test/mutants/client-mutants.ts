@@ -126,7 +126,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('table-goes-back', {
     rule: 'a table never goes back',
     file: 'client/routing/table.ts',
-    from: 'if (!isNewer(table.version, this.version) && !isOtherGateway) return false;',
+    from: 'if (!isNewer(table.version, known) && !isOtherGateway) return false;',
     to: '',
     test: ['client/routing/table.test.ts', 'ignores a table of an older version'],
   }),
@@ -454,7 +454,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-key-hash-may-change', {
     rule: 'the hash of a cluster never changes',
     file: 'client/routing/table.ts',
-    from: 'table.version.generation === this.version.generation',
+    from: 'table.version.generation === known.generation',
     to: 'false',
     test: ['client/counter.test.ts', 'accepts a different key hash only from a new generation'],
   }),

@@ -59,10 +59,17 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['client/routing/generations.test.ts', 'ignore the version in the error of another cluster'],
   }),
+  mutant('restored-table-needs-a-higher-version', {
+    rule: 'versions are compared only within one cluster',
+    file: 'client/routing/table.ts',
+    from: 'table.clusterId === this.table?.clusterId',
+    to: 'true',
+    test: ['client/routing/identity.test.ts', 'takes the table and the epochs of a restored cluster'],
+  }),
   mutant('epochs-outlive-their-cluster', {
     rule: 'epochs start over when the set map replaces a cluster',
     file: 'client/routing/reply-validator.ts',
-    from: 'if (table.version.generation === previous.generation)',
+    from: 'if (table.clusterId === clusterId && table.version.generation === previous.generation)',
     to: 'if (true)',
     test: ['client/routing/generations.test.ts', 'start over when the set map replaces'],
   }),

@@ -205,6 +205,11 @@ export class RaftDriver<Result> {
     return this.#writer.stalledMs;
   }
 
+  /** Whether this node would count votes by an earlier configuration if it restarted now. */
+  get isSavingMembers(): boolean {
+    return this.#writer.isSavingMembers;
+  }
+
   /** The number of local proposals whose outcome is still open. */
   get pendingCount(): number {
     return this.#proposals.count;

@@ -41,6 +41,7 @@ export class LogWriter {
   #savedAppliedIndex: Index;
   /** The applied state must be saved without waiting for an append. */
   #isUrgent = false;
+  #isSavingMembers = false;
   #compactTo: Index | undefined;
   #isWriting = false;
   /** When the write in progress started. */
@@ -70,6 +71,7 @@ export class LogWriter {
   applied(applied: AppliedState, { isUrgent = false } = {}): void {
     this.#applied = applied;
     this.#isUrgent ||= isUrgent;
+    this.#isSavingMembers ||= isUrgent;
   }
 
   /** Makes the next write compact the log up to `index`, which must be at most `savedAppliedIndex`. */
@@ -80,6 +82,11 @@ export class LogWriter {
   /** The applied index of the state on disk. */
   get savedAppliedIndex(): Index {
     return this.#savedAppliedIndex;
+  }
+
+  /** Whether a membership change has been applied, but is not on disk yet. */
+  get isSavingMembers(): boolean {
+    return this.#isSavingMembers;
   }
 
   get isWriting(): boolean {
@@ -134,6 +141,7 @@ export class LogWriter {
         else if (this.#needsDisk(works)) await this.#write(this.#batchOf(works));
         // No write is in progress, so everything that these replies acknowledge is already on disk.
         else this.#lazyHardState ??= works.findLast((work) => work.hardState !== undefined)?.hardState;
+        this.#isSavingMembers = this.#isUrgent;
         this.#options.onWritten(works);
         if (this.#isStopping) break;
       }

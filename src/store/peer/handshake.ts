@@ -42,7 +42,7 @@ export interface HandshakeOptions {
   readonly peers: () => readonly PeerMember[];
   /** The member table as applied here. */
   readonly memberTable: () => MemberTable;
-  /** Whether the committed state lists this data directory as removed. */
+  /** Whether the state on disk lists this data directory as removed. */
   readonly isRemoved: (nodeUuid: string) => boolean;
   /** The highest cluster level that this program supports. */
   readonly knownLevel: number;

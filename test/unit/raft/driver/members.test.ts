@@ -138,6 +138,24 @@ describe('RaftDriver, membership changes', () => {
     expect(applied.at(-1)).to.equal('2 1 ~2');
   });
 
+  it('count as unsaved from when they are applied until their write has finished', async () => {
+    const fixture = new DriverFixture(1);
+    const { driver, storage } = await fixture.begin();
+    const state = () => [textOfConf(driver.core.confState), textOfConf(storage.confState), driver.isSavingMembers];
+    storage.hold();
+    void driver.changeMembers(change('l2'));
+    await fixture.clock.settle();
+    expect(state()).to.deep.equal(['1', '1', false]);
+    // The entry is written, and the write after it hangs.
+    storage.release();
+    storage.hold();
+    await fixture.clock.settle();
+    expect(state()).to.deep.equal(['1 ~2', '1', true]);
+    storage.release();
+    await fixture.clock.settle();
+    expect(state()).to.deep.equal(['1 ~2', '1 ~2', false]);
+  });
+
   it('survive a restart', async () => {
     const fixture = new DriverFixture(1);
     const leader = await fixture.begin();
