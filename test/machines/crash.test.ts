@@ -54,7 +54,7 @@ describe('a crash under the systemd units', function () {
 
   it('of serve needs no wait for the lease', async () => {
     run('systemctl stop seqsvr-alloc seqsvr-store; rm -r /var/lib/seqsvr/*');
-    step('systemctl start seqsvr-serve; seqctl cluster create --yes --endpoints 127.0.0.1:7200');
+    step('systemctl start seqsvr-serve; seqctl cluster create --yes');
     await logged('sectionsAssigned');
     await logged('processReady');
     crash('seqsvr-serve');
