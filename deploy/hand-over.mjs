@@ -46,7 +46,7 @@ try {
 
 async function whileNeeded(name, connection) {
   const holdMaxMs = Number(process.env['SEQSVR_GRACE_SECONDS'] || Number.POSITIVE_INFINITY) * 1_000 - STOP_RESERVE_MS;
-  for (let servedAtMs = performance.now(); performance.now() - servedAtMs < UNSERVED_MAX_MS; ) {
+  for (let servedAtMs = performance.now(); performance.now() - servedAtMs < UNSERVED_MAX_MS;) {
     const limitMs = Math.max(LIMIT_MS, Math.min(CHECK_LIMIT_MS, holdMaxMs - performance.now()));
     // A cluster that is not healthy is described too, with another exit code.
     const text = await seqctl(connection, ['cluster', 'status', '-o', 'json'], limitMs).catch((error) => error.stdout);

@@ -5,28 +5,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from './build.mjs';
 
-/** The version of Node that the manual recommends. The matrix covers the others. */
-const RELEASE_NODE_MAJOR = 24;
-
-/** These tasks keep the Node that runs them. The others may listen beyond loopback, which Node 20 refuses to do. */
-const ON_ANY_NODE = [
-  'build',
-  'start',
-  'test',
-  'test:matrix',
-  'docs:api',
-  'site',
-  'sim',
-  'model',
-  'fuzz',
-  'conformance',
-  'check-histories',
-];
-/** These always run on RELEASE_NODE_MAJOR. */
-const ON_RELEASE_NODE = ['gate', 'release', 'soak'];
-
 const [task, ...args] = process.argv.slice(2);
-const major = Number.parseInt(process.versions.node, 10);
 const TASKS = {
   build: () => undefined,
   start: () => runHere(bundledMain, ['dev', ...args]),
@@ -36,7 +15,6 @@ const TASKS = {
   release: () => runLongStages('release'),
   soak: () => runLongStages('soak'),
   'check:image': checkImage,
-  'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
   'test:procedures': () => runMocha('deploy/procedures.long'),
@@ -63,17 +41,14 @@ if (!Object.hasOwn(TASKS, task ?? ''))
 checkNode();
 process.chdir(root);
 if (task !== 'start' || !isProgramBuilt()) await build();
-const needsOtherNode = ON_RELEASE_NODE.includes(task)
-  ? major !== RELEASE_NODE_MAJOR
-  : major === 20 && !ON_ANY_NODE.includes(task);
-await (needsOtherNode ? runOnReleaseNode() : TASKS[task]());
+await TASKS[task]();
 
+/** npm only warns about `engines` in package.json. */
 function checkNode() {
-  const minor = Number(process.versions.node.split('.')[1]);
-  // As `engines` in package.json: these versions can `require` an ES module.
-  if (major > 22 || (major === 22 && minor >= 12) || (major === 20 && minor >= 19)) return;
+  const [major, minor] = process.versions.node.split('.').map(Number);
+  if (major > 26 || (major === 26 && minor >= 1)) return;
   stop(
-    `seqsvr needs Node 20.19, or 22.12 or newer, and this is ${process.versions.node} (${process.execPath}). ` +
+    `seqsvr needs Node 26.1 or newer, and this is ${process.versions.node} (${process.execPath}). ` +
       'Get one from https://nodejs.org',
     1,
   );
@@ -123,21 +98,6 @@ async function runLongStages(plan) {
     if (code !== 0) console.error('.ci/install failed, so the tests that lack a tool are skipped');
   }
   await runStages(plan);
-}
-
-/** Starts this command again on the recommended Node. */
-async function runOnReleaseNode() {
-  const { nodeOf, spawnOn } = await import('./node-version.mjs');
-  const child = spawnOn(nodeOf(RELEASE_NODE_MAJOR), [join(root, 'scripts', 'boot.mjs'), task, ...args]);
-  // An interrupted task still stops its jobs and prints its results, so this process waits for it.
-  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => child.kill(signal));
-  process.exitCode = await exitCodeOf(child);
-}
-
-/** The unit tests under each Node that counts; see scripts/matrix.mjs. */
-async function runMatrix() {
-  const { testMatrix } = await import('./matrix.mjs');
-  process.exitCode = await testMatrix(args);
 }
 
 /** Generates the libraries' API references; see scripts/api-docs.mjs. */

@@ -22,18 +22,18 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: '1.27'
           cache: false
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - uses: actions/setup-python@v6
         with:
-          python-version: '3.11'
+          python-version: '3.15'
       - id: pages
         uses: actions/configure-pages@v5
       - run: npm run site

@@ -1,6 +1,6 @@
 # The image of a single node or any role of a cluster: docker build -f deploy/docker/Dockerfile -t seqsvr .
-# NODE_IMAGE is the base of both stages. It needs npm and Node 22 (from 22.12) or 24.
-ARG NODE_IMAGE=node:24-bookworm-slim
+# NODE_IMAGE is the base of both stages. It needs npm and Node 26.1 or newer.
+ARG NODE_IMAGE=node:26-bookworm-slim
 
 FROM ${NODE_IMAGE} AS build
 WORKDIR /build

@@ -64,8 +64,8 @@ try_as_unit() {
   fail 'this machine does not run systemd; see "Other service managers" in docs/operations/services.md'
 command -v node >/dev/null || fail 'Node.js is not in /usr/local/bin or /usr/bin, where the units look for it'
 node -e 'const [a, b] = process.versions.node.split(".").map(Number);
-  process.exit(a > 22 || (a === 22 && b >= 12) || (a === 20 && b >= 19) ? 0 : 1)' ||
-  fail "seqsvr needs Node.js 20.19, or 22.12 or newer, and this is $(node --version)"
+  process.exit(a > 26 || (a === 26 && b >= 1) ? 0 : 1)' ||
+  fail "seqsvr needs Node.js 26.1 or newer, and this is $(node --version)"
 
 source=$(realpath "${1:-$(dirname "$0")/../..}")
 mkdir -p "$RELEASES"

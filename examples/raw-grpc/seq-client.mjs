@@ -222,7 +222,7 @@ export class RawSeqClient {
     const deadline = Date.now() + this.#timeoutMs;
     let redirect;
     let lastError;
-    for (let attempt = 0, redirectCount = 0; ; ) {
+    for (let attempt = 0, redirectCount = 0; ;) {
       try {
         const table = this.#table ?? (await this.#fetchTable(deadline));
         // The server hashes a key, so any AllocSvr can say who owns it.

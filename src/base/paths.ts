@@ -11,6 +11,6 @@ export function joinNodePath(folder: string, name: string): string {
 }
 
 /** Two slashes begin the path of a Windows share. */
-function syntaxOf(given: string): path.PlatformPath {
+function syntaxOf(given: string): typeof path.posix {
   return /^\/(?!\/)/.test(given) ? path.posix : path;
 }

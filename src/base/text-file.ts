@@ -35,7 +35,7 @@ export function readSmallFile(path: string, bytesMax = FILE_BYTES_MAX): Buffer {
   const buffer = Buffer.allocUnsafe(bytesMax + 1);
   const file = openSync(path, 'r');
   try {
-    for (let size = 0; size <= bytesMax; ) {
+    for (let size = 0; size <= bytesMax;) {
       const count = readSync(file, buffer, size, buffer.length - size, null);
       if (count === 0) return Buffer.from(buffer.subarray(0, size));
       size += count;

@@ -2,7 +2,6 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import gte from 'semver/functions/gte.js';
 import { hasCode } from '../base/errors.js';
-import { isLoopback } from '../model/address.js';
 import { RefusedError } from './exit.js';
 
 /**
@@ -24,8 +23,8 @@ export const MINIMUM_VERSIONS: readonly MinimumVersion[] = [
   {
     name: 'node',
     path: [],
-    least: '20.19.0',
-    why: 'older versions lack required features and can be crashed by HTTP/2 CONTINUATION frames (CVE-2024-27983)',
+    least: '26.1.0',
+    why: 'older versions lack required features, or any caller of a gRPC port can abort them (CVE-2026-27135)',
   },
   {
     name: '@grpc/grpc-js',
@@ -58,35 +57,6 @@ export function dependencyFindings(
     const version = versionOf(floor);
     return { floor, version, isHighEnough: version === undefined || gte(version, floor.least) };
   });
-}
-
-/** Older versions let any caller of a gRPC port abort the process. Node 20 has no release with this one. */
-const NGHTTP2_FIXED = '1.68.1';
-
-/** Describes the defect of this Node's HTTP/2 library and its remedy, if it has it. */
-export function http2DefectOf(
-  { node, nghttp2 }: Readonly<Record<string, string | undefined>> = process.versions,
-): { readonly problem: string; readonly advice: string } | undefined {
-  if (nghttp2 === undefined || gte(nghttp2, NGHTTP2_FIXED)) return undefined;
-  const found = `Node ${node} with nghttp2 ${nghttp2}`;
-  return {
-    problem: `on ${found}, any caller of a gRPC port can abort the process (CVE-2026-27135)`,
-    advice: `run the latest Node 24, which has nghttp2 ${NGHTTP2_FIXED} or later`,
-  };
-}
-
-/** The oldest line of Node that gets security fixes. */
-const NETWORK_NODE_MIN = '22.0.0';
-
-/** Throws RefusedError if Node is too old to face a network, and one of the listen addresses is not on loopback. */
-export function requireNodeFor(addresses: readonly string[], version = process.versions.node): void {
-  const exposed = addresses.filter((address) => !isLoopback(address));
-  if (exposed.length === 0 || gte(version, NETWORK_NODE_MIN)) return;
-  throw new RefusedError(
-    `on Node ${version}, a server must listen only on loopback, got ${exposed.join(', ')}: ` +
-      'that version gets no security fixes, and any caller of a gRPC port can abort it (CVE-2026-27135); ' +
-      'run the latest Node 24',
-  );
 }
 
 /** Throws RefusedError listing every dependency that is too old, and why. */

@@ -48,7 +48,7 @@ export async function outlastDnsCaches(
   const pool = new ChannelPool({ clock, wire, targetAt: () => ({ cluster }) });
   const stores = [...new Set([...(known?.stores ?? []), ...config.stores])];
   const endMs = clock.nowMs() + DNS_CACHE_MS;
-  for (let joinAtMs = endMs; clock.nowMs() < endMs; ) {
+  for (let joinAtMs = endMs; clock.nowMs() < endMs;) {
     const served = await servedByOthers(pool, stores, config.name);
     if (served === 'all' || served === 'unknown') joinAtMs = endMs;
     else joinAtMs = Math.min(joinAtMs, clock.nowMs() + OUTAGE_LIMIT_MS[served]);

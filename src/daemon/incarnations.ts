@@ -54,7 +54,7 @@ export class Incarnations<Server extends StoppableAlloc> {
   /** Retries until the stop, because giving up would take the store of this process down too. */
   async #restart(reason: SeqError): Promise<void> {
     const { clock, log } = this.#options;
-    for (let error = reason; !this.#isStopping; ) {
+    for (let error = reason; !this.#isStopping;) {
       log.write('warn', 'allocRestarting', { error, restartInMs: RESTART_AFTER_MS });
       await sleep(clock, RESTART_AFTER_MS);
       try {

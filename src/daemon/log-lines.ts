@@ -59,11 +59,6 @@ export const LINE_DOCS = {
       when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
       fields: ['at', 'key', 'rule'],
     },
-    nodeJsVulnerable: {
-      level: 'warn',
-      when: 'Other machines can reach a gRPC port, and a defect of this version of Node.js lets them end the process.',
-      fields: ['problem', 'advice'],
-    },
     grpcServedPlainly: {
       level: 'warn',
       when:

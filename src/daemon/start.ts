@@ -14,12 +14,11 @@ import {
 } from '../config/config.js';
 import { type ConfigWarning, unusableAddresses } from '../config/warnings.js';
 import { workerConfig } from '../config/workers.js';
-import { isLoopback } from '../model/address.js';
 import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
 import { quietGrpc } from '../rpc/transport.js';
 import { type LogLevel, LogThreshold } from '../telemetry/log-level.js';
 import { createLog, RecentLog } from '../telemetry/log.js';
-import { dependencyFindings, http2DefectOf, requireDependencies, requireNodeFor } from './dependency-floors.js';
+import { dependencyFindings, requireDependencies } from './dependency-floors.js';
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo, localRoutesOf } from './own-address.js';
@@ -28,7 +27,6 @@ import { SAME_PRESS_MS } from './signals.js';
 import type { SingleNodeConfig } from './single-node.js';
 import { requireTls } from './tls-files.js';
 import { COMBINED_STOP_LIMIT_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
-import { portKeysOf } from '../config/ports.js';
 
 interface RunOptions {
   readonly logLevel: LogLevel;
@@ -76,9 +74,7 @@ export async function start(options: StartFlags): Promise<never> {
 /** Runs `seqsvr serve`. Never resolves, because a signal ends the process. */
 export function serve(config: SingleNodeConfig, options: RunOptions): Promise<never> {
   requireDependencies();
-  requireNodeFor(addressesOf(config.gateway));
   return run([{ config: config.store }, { config: config.alloc }], options, async (context) => {
-    warnOfHttp2Defect(context.log, [config.gateway]);
     return (await import('./single-node.js')).serveSingleNode(config, context);
   });
 }
@@ -117,7 +113,6 @@ function run(
   { logLevel, stopRequest, stopLimitMs = nodes.length > 1 ? COMBINED_STOP_LIMIT_MS : STOP_LIMIT_MS }: RunOptions,
   serveNodes: (context: ProcessContext, logOf: (config: NodeConfig) => NodeLog) => Promise<Running>,
 ): Promise<never> {
-  requireNodeFor(nodes.flatMap(({ config }) => addressesOf(config)));
   quietGrpc();
   const [{ config: first }] = nodes;
   const logThreshold = new LogThreshold({ level: logLevel, clock: systemClock });
@@ -133,10 +128,6 @@ function run(
     for (const { line, key, rule } of warnings)
       log.write('warn', 'settingDoubted', { at: `${file}:${line}`, key, rule });
   }
-  warnOfHttp2Defect(
-    log,
-    nodes.map(({ config }) => config),
-  );
   if (!isSupervisor(first)) {
     omitStackTraces();
     if (!hasInternals()) warnOfUntestedGrpc(log);
@@ -183,22 +174,6 @@ async function dropForwardedAddresses(warnings: readonly ConfigWarning[]): Promi
     if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen)))
       remaining.push(warning);
   return remaining;
-}
-
-function addressesOf(config: NodeConfig): string[] {
-  const settings: Partial<Record<string, unknown>> = { ...config };
-  return portKeysOf(config.role).flatMap((key) => (typeof settings[key] === 'string' ? settings[key] : []));
-}
-
-/** It stays silent unless other machines can reach a port that speaks HTTP/2. */
-function warnOfHttp2Defect(log: NodeLog, configs: readonly NodeConfig[]): void {
-  const defect = http2DefectOf();
-  const addresses = configs.flatMap((config) => [
-    config.listen,
-    config.role === 'store' ? config.peerListen : undefined,
-  ]);
-  if (defect !== undefined && addresses.some((address) => address !== undefined && !isLoopback(address)))
-    log.write('warn', 'nodeJsVulnerable', defect);
 }
 
 function warnOfUntestedGrpc(log: NodeLog): void {

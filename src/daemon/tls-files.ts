@@ -189,8 +189,7 @@ function pemOf(der: Buffer, file: string): string {
   const decoders = [
     () => new X509Certificate(der).toString(),
     ...(['pkcs8', 'pkcs1', 'sec1'] as const).map(
-      (type) => () =>
-        createPrivateKey({ key: der, format: 'der', type }).export({ type: 'pkcs8', format: 'pem' }).toString(),
+      (type) => () => createPrivateKey({ key: der, format: 'der', type }).export({ type: 'pkcs8', format: 'pem' }),
     ),
   ];
   for (const read of decoders) {

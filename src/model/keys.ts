@@ -157,7 +157,7 @@ const SHORT_TEXT_MAX = 48;
 /** Throws INVALID_ARGUMENT unless [from, to) holds 1 to 512 bytes of well-formed UTF-8. Allocates nothing otherwise. */
 export function checkKeyBytes(bytes: Uint8Array, from = 0, to = bytes.length): void {
   checkKeyLength(to - from);
-  for (let at = from; at < to; ) {
+  for (let at = from; at < to;) {
     const size = (bytes[at] ?? 0xff) < 0x80 ? 1 : sequenceSizeAt(bytes, at);
     if (size === 0 || at + size > to)
       throw invalid(`a key must be well-formed UTF-8, got an invalid sequence at byte ${at - from}`);

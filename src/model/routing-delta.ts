@@ -121,7 +121,7 @@ export function forEachChange(
 ): void {
   const before = new Cursor(older);
   const after = new Cursor(newer);
-  for (let section = 0; !after.isAtEnd; ) {
+  for (let section = 0; !after.isAtEnd;) {
     // Key sections that the older table lacks count as never owned.
     const sectionCount = before.isAtEnd ? after.left : Math.min(before.left, after.left);
     const isAlike = before.epoch === after.epoch && before.ownerId === after.ownerId;

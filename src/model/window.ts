@@ -107,7 +107,7 @@ export interface WindowChanges {
 export function diffWindows(before: readonly WindowRange[], after: readonly WindowRange[]): WindowChanges {
   const removed: WindowRange[] = [];
   const added: WindowRange[] = [];
-  for (let from = 0, to = 0; from < before.length || to < after.length; ) {
+  for (let from = 0, to = 0; from < before.length || to < after.length;) {
     const old = before[from];
     const next = after[to];
     if (old === next) {

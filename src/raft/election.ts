@@ -69,7 +69,7 @@ export function onVoteReply(raft: RaftState, message: MessageOf<'voteReply'> | M
 
 function hasUnappliedConfChange({ log, options }: RaftState): boolean {
   // Scan in pages, because the number of committed but unapplied entries is unbounded.
-  for (let from = log.appliedIndex + 1; from <= log.commitIndex; ) {
+  for (let from = log.appliedIndex + 1; from <= log.commitIndex;) {
     const entries = log.entries(from, log.commitIndex, options.maxApplyBytes);
     if (entries.some(({ type }) => type === 'confChange')) return true;
     from += entries.length;

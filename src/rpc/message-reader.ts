@@ -69,7 +69,7 @@ export class MessageReader {
    */
   write(data: Buffer): Buffer[] {
     const messages: Buffer[] = [];
-    for (let at = 0; at < data.length && !this.#isClosed; ) {
+    for (let at = 0; at < data.length && !this.#isClosed;) {
       if (this.#filled === 0 && data.length - at >= PREFIX_BYTES) {
         const length = this.#lengthAt(data, at);
         if (at + length <= data.length) {

@@ -57,11 +57,8 @@ const GROWTH_BOUNDS: Record<keyof typeof SMALL_SIZES, { readonly call: number; r
   AllocSvrs: { call: 3.1, memory: 10.5 },
 };
 
-/**
- * On Node 24, an idle connection takes 5 kB more even in a bare `node:http` server, and V8 lets the young generation
- * grow to 128 MiB instead of 32. The guards on the heap depend on neither.
- */
-const IDLE_HTTP_MAX_MB = Number.parseInt(process.versions.node, 10) >= 24 ? 260 : 110;
+/** It includes V8's young generation of up to 128 MiB, on which the guards on the heap do not depend. */
+const IDLE_HTTP_MAX_MB = 260;
 
 const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = SYSTEMS;
 

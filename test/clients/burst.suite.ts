@@ -90,7 +90,7 @@ describe('the libraries in a burst with TLS (long)', function () {
     await prepare(this, java());
     await using burst = new Burst(node, { command: javaCommand('Burst'), client: 'library', callerCount: 200 });
     const figures = await burst.measure(async () => {
-      for (const endMs = performance.now() + 2 * BURST_MS; performance.now() < endMs; )
+      for (const endMs = performance.now() + 2 * BURST_MS; performance.now() < endMs;)
         await runBriefly(burst.program.pid);
     });
     expect(figures.failedCount).to.equal(0);

@@ -89,7 +89,7 @@ describe('feed', function () {
   async function reserve(id: string): ReturnType<Backend['reserve']> {
     const counter = mappedCounterOf(client, id);
     if (id.startsWith('large/')) {
-      for (let { seq } = await counter.current(); seq < 2n ** 53n; )
+      for (let { seq } = await counter.current(); seq < 2n ** 53n;)
         seq = await counter.advance(seq + BigInt(ADVANCE_MAX), { timeoutMs: SCENARIO_LIMIT_MS });
       await counter.stable({ after: 2n ** 53n - 1n, waitMs: 30_000 });
     }

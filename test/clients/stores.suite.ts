@@ -244,7 +244,7 @@ describe('the recipes of docs/stores.md (long)', function () {
   async function copyOf(inbox: string): Promise<Map<string, Row>> {
     const copy = new Map<string, Row>();
     const last = await client!.key(inbox).stability();
-    for (let cursor = '0'; BigInt(cursor) < last.latest; ) {
+    for (let cursor = '0'; BigInt(cursor) < last.latest;) {
       const page = JSON.parse(JSON.stringify(await store.inboxes.feed.sync(inbox, cursor, { waitMs: 20_000 })));
       store.apply(copy, page.rows);
       cursor = page.cursor;

@@ -65,6 +65,10 @@ export const BREAKS: readonly Break[] = [
     },
   },
   {
+    step: 'the event `nodeJsVulnerable` is gone',
+    findings: { events: ['process.nodeJsVulnerable is gone'] },
+  },
+  {
     step: 'run `seqctl cluster create`',
     findings: { start: ['serve logs noCluster'], events: ['process.clusterCreated is gone'] },
   },

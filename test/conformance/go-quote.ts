@@ -16,7 +16,7 @@ const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /** Bytes as Go's `%q` prints them: text as it is, the rest escaped; a byte that is not UTF-8 as `\xNN`. */
 export function goQuote(bytes: Uint8Array): string {
   let quoted = '"';
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const char = charAt(bytes, at);
     quoted += char === undefined ? `\\x${hex(bytes[at] ?? 0, 2)}` : escaped(char.text);
     at += char?.width ?? 1;

@@ -28,9 +28,7 @@ interface WireError {
 
 /** What a call came to: the answer as its caller decodes it, or how it was refused. Pending: it waits for something. */
 export type Answered =
-  | { readonly answer: unknown; readonly request: unknown }
-  | { readonly refused: string }
-  | 'pending';
+  { readonly answer: unknown; readonly request: unknown } | { readonly refused: string } | 'pending';
 
 /** One call to a service as grpc-js would make it, without its sockets. */
 export class Call {

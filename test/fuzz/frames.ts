@@ -25,7 +25,7 @@ export function packFrames(frames: readonly Frame[]): Uint8Array {
 export function unpackFrames(input: Uint8Array): Frame[] {
   const bytes = Buffer.from(input.buffer, input.byteOffset, input.byteLength);
   const frames: Frame[] = [];
-  for (let at = 0; at + HEADER_BYTES <= bytes.length && frames.length < FRAMES_MAX; ) {
+  for (let at = 0; at + HEADER_BYTES <= bytes.length && frames.length < FRAMES_MAX;) {
     const end = at + HEADER_BYTES + bytes.readUInt16BE(at + 1);
     frames.push({ kind: bytes.readUInt8(at), payload: bytes.subarray(at + HEADER_BYTES, end) });
     at = end;

@@ -97,7 +97,7 @@ function nested({ number, content }: Field, depth: number): Uint8Array {
 /** Undefined when the bytes are not fields from their beginning to their end. */
 export function fieldsOf(bytes: Uint8Array): Field[] | undefined {
   const fields: Field[] = [];
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const tag = varintAt(bytes, at);
     if (tag === undefined || tag.value > 0xffff_ffffn || fields.length >= FIELDS_MAX) return undefined;
     const [number, wireType] = [Number(tag.value >> 3n), Number(tag.value & 7n)];

@@ -20,8 +20,7 @@ export type ToWorker =
   | ({ readonly type: 'run'; readonly target: string } & RunOptions)
   | { readonly type: 'replay'; readonly target: string; readonly input: Uint8Array };
 export type FromWorker =
-  | { readonly type: 'ready' }
-  | { readonly type: 'done'; readonly result: Report | Finding | Outcome };
+  { readonly type: 'ready' } | { readonly type: 'done'; readonly result: Report | Finding | Outcome };
 
 /** Runs targets in a thread of its own, one after the other, and reports the input that hangs or ends that thread. */
 export class Watchdog {

@@ -85,7 +85,7 @@ class Device {
       ),
       keepOpen(
         async () => {
-          for (let more = true; more; ) {
+          for (let more = true; more;) {
             const login = await call<{ pages: Page[]; more: boolean }>('POST', `/users/${this.user}/login`, cursors());
             for (const page of login.pages) this.#apply(page);
             more = login.more;

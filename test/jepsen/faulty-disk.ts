@@ -188,7 +188,7 @@ export class FaultyDisk {
     if (!existsSync(note)) return 0;
     const records: { at: number; bytes: Buffer }[] = [];
     const all = readFileSync(note);
-    for (let at = 0; at + 16 <= all.length; ) {
+    for (let at = 0; at + 16 <= all.length;) {
       const length = Number(all.readBigUInt64LE(at + 8));
       records.push({ at: Number(all.readBigUInt64LE(at)), bytes: all.subarray(at + 16, at + 16 + length) });
       at += 16 + length;

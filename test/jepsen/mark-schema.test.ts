@@ -122,7 +122,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
       await recipes.changeIn(west!, 'split', insertInto('issues'), prefix);
     }
     const device: Device = { workspace: 'split', copy: new Map(), cursor: '0' };
-    for (let more = true; more; ) more = receive(device, await feed.sync('split', device.cursor));
+    for (let more = true; more;) more = receive(device, await feed.sync('split', device.cursor));
     expect([device.copy.size, device.cursor], violation('rows were missed')).to.deep.equal([1_800, '6']);
     await databases.west.admin.transaction(async (db) => {
       await db.query(

@@ -63,7 +63,7 @@ describe('outages that must end', function () {
 
     // Warm up first. Until every key is in use and the code is JIT-compiled, the load needs more CPU than the limit.
     for (let round = 0; round < 60; round++) await Promise.all(Array.from({ length: 100 }, call));
-    for (const endMs = performance.now() + WARM_UP_MS; performance.now() < endMs; ) await call();
+    for (const endMs = performance.now() + WARM_UP_MS; performance.now() < endMs;) await call();
     const phases = {
       before: await callUnder({ share: CPU_SHARE, durationMs: 10_000 }),
       during: await callUnder({ share: 0, durationMs: 2_000 }),

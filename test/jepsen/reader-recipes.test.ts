@@ -114,7 +114,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
 
   /** Syncs the device until it has caught up. */
   async function read(feed = recipes.inboxes): Promise<void> {
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const page = await feed.sync(inbox, cursors.at(-1));
       receive(page);
       more = page.more;

@@ -352,42 +352,19 @@ describe('seqsvr serve', function () {
       expect(node.stderr).not.to.include('hunter2');
     });
 
-  it('refuses to listen beyond loopback on Node 20, even with --insecure', async () => {
-    const code = `Object.defineProperty(process.versions,'node',{value:'20.20.2'})`;
+  it('refuses to start on an older Node, even with --insecure, and doctor says why', async () => {
+    const code = `Object.defineProperty(process.versions,'node',{value:'26.0.0'})`;
     const env = { NODE_OPTIONS: `--import=data:text/javascript,${code}` };
-    await expectRefusal(launch(['--host', '0.0.0.0', '--insecure'], { env }), 5, 'must listen only on loopback');
+    const reason = 'node must be at least 26.1.0, got 26.0.0';
+    await expectRefusal(launch(['--insecure'], { env }), 5, reason);
     const config = join(folder, 'gateway.yaml');
-    const settings = { role: 'gateway', name: 'g', endpoints: [at(store)], listen: at(0), insecure: true };
-    writeFileSync(config, JSON.stringify({ ...settings, adminListen: `0.0.0.0:${port + admin}` }));
+    writeFileSync(config, JSON.stringify({ role: 'gateway', name: 'g', endpoints: [at(store)], listen: at(0) }));
     const gateway = new ServedNode(['start', '--config', config], { env });
     cleanups.push(() => gateway.stop('SIGKILL'));
-    await expectRefusal(gateway, 5, `got 0.0.0.0:${port + admin}`);
-    await serve([], { env });
-  });
-
-  it("warns of a defect in Node's HTTP/2 if other machines can reach it, and doctor always does", async function () {
-    const whyNot = Network.whyNot();
-    if (whyNot !== undefined) skip(this, whyNot);
-    const network = Network.create(['alone']);
-    cleanups.push(() => network.dispose());
-    const as = (version: string) => {
-      const code = `Object.defineProperty(process.versions,'nghttp2',{value:'${version}'})`;
-      return { NODE_OPTIONS: `--import=data:text/javascript,${code}` };
-    };
-    for (const [version, host, isWarned] of [
-      ['1.61.0', network.hostOf('alone'), true],
-      ['1.61.0', '127.0.0.1', false],
-      ['1.68.1', network.hostOf('alone'), false],
-    ] as const) {
-      const node = await serve(['--host', host, '--insecure'], { prefix: network.prefixOf('alone'), env: as(version) });
-      await node.stop();
-      expect(/"level":"warn".*nodeJsVulnerable.*CVE-2026-27135/.test(node.stderr), `${version} on ${host}`).to.equal(
-        isWarned,
-      );
-    }
-    const doctor = new ServedNode(['doctor'], { prefix: network.prefixOf('alone'), env: as('1.61.0') });
+    await expectRefusal(gateway, 5, reason);
+    const doctor = new ServedNode(['doctor', '--endpoints', at(store)], { env });
     await doctor.ended();
-    expect(doctor.stdout).to.match(/warn.*nghttp2 1\.61\.0/i);
+    expect(doctor.stdout).to.match(/26\.0\.0.*CVE-2026-27135/);
   });
 
   // No container engine is available, so namespaces simulate containers and proxies simulate their published ports.

@@ -4,7 +4,7 @@ import { createInterface } from 'node:readline';
 import { application, FollowLoad } from '../harness/load/follow-load.js';
 
 const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
-const load = await FollowLoad.start({ ...JSON.parse((await lines.next()).value), usage: application() });
+const load = await FollowLoad.start({ ...JSON.parse((await lines.next()).value!), usage: application() });
 console.log('started');
 await lines.next();
 console.log(JSON.stringify(await load.finish()));

@@ -1,5 +1,5 @@
 #!/bin/sh
-# make-root.sh DIRECTORY: installs a minimal Debian 12 with systemd, sshd, sudo and Node 24 there, unless it exists.
+# make-root.sh DIRECTORY: installs a minimal Debian 12 with systemd, sshd, sudo and Node 26 there, unless it exists.
 # Run it in a new mount namespace, so that an interruption leaves nothing mounted.
 set -eu
 umask 022
@@ -7,7 +7,7 @@ umask 022
 root=$1.part
 rm -rf --one-file-system "$root"
 debootstrap --variant=minbase --include=systemd-sysv,dbus,openssh-server,sudo,iproute2,curl bookworm "$root"
-micromamba create --quiet --yes --always-copy --prefix "$root/opt/node" --channel conda-forge nodejs=24
+micromamba create --quiet --yes --always-copy --prefix "$root/opt/node" --channel conda-forge nodejs=26
 ln -s /opt/node/bin/node /opt/node/bin/npm "$root/usr/local/bin"
 cd "$root"
 rm -rf var/cache/apt var/lib/apt/lists usr/share/doc usr/share/locale usr/share/man opt/node/include opt/node/lib/*.a

@@ -127,7 +127,7 @@ async function underLoad(
     expect((await lines.next()).value).to.equal('flowing');
     await act();
     child.stdin.end();
-    const report = JSON.parse((await lines.next()).value) as SiteReport;
+    const report = JSON.parse((await lines.next()).value!) as SiteReport;
     console.log(`      ${showReport(report)}`);
     for (const [at, first] of report.first.entries()) {
       const before = lastNumbers?.[at] ?? 0;

@@ -57,7 +57,7 @@ export class Visited {
   /** Returns the states on the path from the initial state to this one, in that order. */
   pathTo(number: number): readonly number[] {
     const path = [number];
-    for (let at = number; at > 0; ) {
+    for (let at = number; at > 0;) {
       at = this.#parents.at(at);
       path.push(at);
     }

@@ -11,7 +11,7 @@ import { installInto, run, strangerProject } from './project.js';
  * What people have, under names of its own each, for one project can have several. TypeScript 7 is the repository's.
  */
 const COMPILERS = { 'typescript-5': '5.9.3', typescript: '6.0.3' } as const;
-const JEST = ['jest@30.5.2', 'ts-jest@29.4.15', '@types/node@20', '@types/jest@30'];
+const JEST = ['jest@30.5.2', 'ts-jest@29.4.15', '@types/node@26', '@types/jest@30'];
 const PAGE = readFileSync(join(projectRoot, 'docs', 'client-reference.md'), 'utf8');
 /** What the page has people install beside Jest. */
 const PLUGIN = /`npm install --save-dev (\S+)`/.exec(PAGE)?.[1] ?? '';

@@ -1,16 +1,15 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
-import { basename, delimiter, dirname, join } from 'node:path';
+import { basename, join } from 'node:path';
 import { expect } from 'chai';
 import { DEFAULT_PORT } from '../../src/cli/connect/connection.js';
 import { blocksOf } from '../harness/blocks.js';
 import { freeServePort } from '../harness/cluster/served-node.js';
 import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
 import { pause, until } from '../harness/until.js';
 import { packedPackage } from './installation.js';
-import { atEnd, environment, run, strangerFolder } from './project.js';
+import { atEnd, environment, strangerFolder } from './project.js';
 
 const PAGE = readFileSync(join(projectRoot, 'docs/tutorial.md'), 'utf8');
 const OUTPUT_LIMIT_MS = 120_000;
@@ -20,20 +19,15 @@ const DOWNTIME_MS = 15_000;
 describe('the tutorial', function () {
   this.timeout(600_000);
 
-  it('prints what the page shows at each step, from the packed archive on Node 24', async function () {
-    const findNode = "import('./scripts/node-version.mjs').then(({ nodeOf }) => console.log(nodeOf(24)))";
-    const node = await run(process.execPath, ['-e', findNode], { folder: projectRoot });
-    if (node.code !== 0) skip(this, node.talk);
+  it('prints what the page shows at each step, from the packed archive', async () => {
     const [folder, port, { file }] = [strangerFolder('tutorial'), await freeServePort(), await packedPackage()];
     copyFileSync(file, join(folder, basename(file)));
     const address = `127.0.0.1:${port}`;
     const env = {
       ...environment(folder),
-      PATH: `${dirname(node.out.trim().split('\n').at(-1)!)}${delimiter}${process.env['PATH']}`,
       SEQSVR_PORT: String(port),
       SEQSVR_ENDPOINTS: address,
     };
-    expect((await run('sh', ['-c', 'node --version'], { folder, env })).out).to.match(/^v24\./);
 
     const [server, commands, laptop] = [
       new Terminal(folder, env),

@@ -11,12 +11,10 @@ import { violation } from '../harness/violation.js';
 import type { Attack } from './attack.js';
 import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.js';
 
-/** From Node 24 on, V8 lets the young generation, with its large objects, grow to 192 MiB instead of 48. */
-const ADDED_YOUNG_MIB = Number.parseInt(process.versions.node, 10) >= 24 ? 144 : 0;
-
 /** What a siege must stay below. The times grow on a slow machine, and the memory does not. */
 export const BOUNDS = {
-  'alloc-1': { rssMib: 256 + ADDED_YOUNG_MIB, p99Ms: scaled(20) },
+  // V8 lets the young generation, with its large objects, grow to 192 MiB.
+  'alloc-1': { rssMib: 400, p99Ms: scaled(20) },
   // The good client's calls queue behind the attacker's share of those in flight.
   'gateway-1': { rssMib: 512, p99Ms: scaled(500) },
 } as const;

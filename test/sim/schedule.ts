@@ -34,7 +34,7 @@ function drawFaults(options: SimOptions): readonly Fault[] {
   const random = new SeededRandom(options.seed ^ 0xfa17);
   const faults: Fault[] = [];
   if (options.faults.length === 0) return faults;
-  for (let atMs = 0; ; ) {
+  for (let atMs = 0; ;) {
     atMs += -Math.log(1 - random.below(1_000_000) / 1_000_000) * options.faultEveryMs;
     if (atMs > options.safetyMs) return faults;
     faults.push({ atMs: Math.floor(atMs), kind: random.pick(options.faults), dice: random.below(2 ** 31) });

@@ -11,7 +11,7 @@ export async function shrink(options: SimOptions, schedule: readonly Fault[], ki
     (await simulate(options, faults)).violations.some((violation) => violation.kind === kind);
   let kept = schedule;
   let pieceCount = 2;
-  for (let runs = 0; kept.length > 0 && runs < RUNS_MAX; ) {
+  for (let runs = 0; kept.length > 0 && runs < RUNS_MAX;) {
     const pieces = withoutPieces(kept, pieceCount);
     let smaller: readonly Fault[] | undefined;
     for (const piece of pieces) {

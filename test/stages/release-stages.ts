@@ -17,14 +17,14 @@ import { files, type Job, script, type Stage } from './stage.js';
 const FORMAT_RELEASES = ['0.1.0', '0.2.0', '0.3.0'];
 const KUBERNETES_CASES = ['installs a healthy', 'restores a scheduled', `upgrades from ${NEWEST_RELEASE}`];
 
-export const RUNNER_TEST: Job = { ...files('stages/main'), minutes: 0.5 };
-export const LONG_UNITS = timed(files, {
+const RUNNER_TEST: Job = { ...files('stages/main'), minutes: 0.5 };
+const LONG_UNITS = timed(files, {
   'unit/store/storage/corruption-sweep': 1.5,
   'unit/store/storage/crash-sweep': 1.5,
   'unit/cli/dev/dev': 1,
   'unit/daemon/heap': 1,
 });
-export const SLOW_UNITS: Stage = { name: 'slow-units', parallel: [RUNNER_TEST, ...LONG_UNITS] };
+const SLOW_UNITS: Stage = { name: 'slow-units', parallel: [RUNNER_TEST, ...LONG_UNITS] };
 
 const LIVE: Stage = {
   name: 'live',
@@ -119,7 +119,6 @@ export const RELEASE: readonly Stage[] = [
     name: 'simulator',
     serial: [script('sim --seeds 300', { seed: { flag: '--first', offset: 0 }, isResumable: true, minutes: 6 })],
   },
-  { name: 'matrix', serial: timed(script, { 'test:matrix 26 --no-text': 3 }) },
   { name: 'security', serial: shards('test:security', 4, { isResumable: true, minutes: 5 }) },
   {
     name: 'guards',

@@ -84,12 +84,6 @@ const STAGES: readonly Stage[] = [
       // The average is 0.7, but a rollout needs more, and starved pods fail calls.
     }).map((job) => ({ ...job, cores: 1 })),
   },
-  {
-    name: 'matrix',
-    serial: [20, 22, 24, 26].flatMap((major) =>
-      timed(script, { [`test:matrix ${major} --text`]: 0.7, [`test:matrix ${major} --no-text`]: 4 }),
-    ),
-  },
   { name: 'mutants', serial: shards('mutants', 4, { minutes: 5 }) },
   {
     name: 'jepsen',

@@ -1,10 +1,10 @@
-import { LONG_UNITS, RELEASE, RUNNER_TEST, SLOW_UNITS } from './release-stages.js';
+import { RELEASE } from './release-stages.js';
 import { SOAK } from './soak-stages.js';
 import { files, filterJobs, script, type Stage } from './stage.js';
 
 const SUITES_WITH_UNITS = ['compat', 'conformance', 'linearizability', 'security', 'sim'];
 
-/** These units read pages or source files as text, so the version of Node hardly matters to them. */
+/** These units read pages or source files as text, or take a CPU profile. */
 const TEXT_UNITS = [
   files(
     'units that read pages and sources',
@@ -86,8 +86,4 @@ export const PLANS = {
     STAGES,
     (job, stage) => job.type === 'files' && job.only === undefined && stage !== UNIT && stage !== E2E,
   ),
-  /** What `test:matrix` runs on each version of Node. */
-  units: [UNIT, SLOW_UNITS],
-  textUnits: [{ name: 'unit', parallel: [RUNNER_TEST, ...TEXT_UNITS] }],
-  otherUnits: [{ name: 'unit', parallel: [...LONG_UNITS, ...OTHER_UNITS] }],
 } as const satisfies Record<string, readonly Stage[]>;

@@ -43,7 +43,6 @@ const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   'damerau-levenshtein': /^base\/did-you-mean\.ts$/,
   semver: /^daemon\/dependency-floors\.ts$/,
   'string-width': /^cli\/print\/table\.ts$/,
-  tinyglobby: /^cli\/doctor\/time-daemon\.ts$/,
   pino: /^telemetry\//,
   'prom-client': /^telemetry\//,
 };

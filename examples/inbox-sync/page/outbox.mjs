@@ -59,7 +59,7 @@ export class Outbox {
   async #sendAll() {
     if (this.#isSending) return;
     this.#isSending = true;
-    for (let change; (change = this.#unsent()[0]) !== undefined; ) {
+    for (let change; (change = this.#unsent()[0]) !== undefined;) {
       const answer = await this.#send(change).catch((error) => console.warn('a change will be sent again', error));
       if (answer === undefined) {
         await new Promise((resolve) => setTimeout(resolve, RETRY_AFTER_MS));

@@ -109,7 +109,7 @@ export class SlotWords {
 
   /** Writes the low words of columns whose slots count from `firstSlot`, which begins a page, to untouched pages. */
   fill({ count, slots, lows }: CounterColumns, firstSlot: number): void {
-    for (let index = 0, end = 0; index < count; ) {
+    for (let index = 0, end = 0; index < count;) {
       const lastSlot = (slots[index] ?? 0) | SLOT_MASK;
       while (end < count && (slots[end] ?? 0) <= lastSlot) end += 1;
       const page = (firstSlot + lastSlot) >>> PAGE_BITS;
@@ -346,7 +346,7 @@ function indexOf(words: Uint32Array, entry: number, slot: number): number {
   if ((entry & DENSE) !== 0) return from + (slot & SLOT_MASK);
   if (entry === 0) return -1;
   let at = from + 1;
-  for (let count = words[from] ?? 0; count > 1; ) {
+  for (let count = words[from] ?? 0; count > 1;) {
     const half = count >>> 1;
     // Skip the lower half unless the slot is in it. The sign mask replaces a branch that the CPU cannot predict.
     at += (2 * half) & ~((slot - (words[at + 2 * half] ?? 0)) >> 31);

@@ -146,7 +146,7 @@ export function decodePage(bytes: Uint8Array, { skip, slotsPerPage } = UID_PAGES
   const { length } = bytes;
   const countsSkips = skip === 'count';
   let [count, slot, isSkip] = [0, 0, countsSkips];
-  for (let at = 0; at < length; ) {
+  for (let at = 0; at < length;) {
     let byte = bytes[at++] ?? 0;
     if (byte === 0 && !countsSkips) {
       slot += 1;

@@ -184,7 +184,7 @@ export class HandoffReceiver {
     const { clock, random } = this.#options;
     // Let the caller list its sections first.
     await Promise.resolve();
-    for (let attempt = 0, count = BATCH_SECTIONS_MIN; !this.#stopped.signal.aborted; ) {
+    for (let attempt = 0, count = BATCH_SECTIONS_MIN; !this.#stopped.signal.aborted;) {
       const missing = this.#nextPull(address, source, count);
       if (missing.length === 0) break;
       const { isBroken, sectionCount, sizeBytes } = await this.#pullOnce(address, source, missing);

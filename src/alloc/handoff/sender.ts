@@ -272,7 +272,7 @@ export class HandoffSender {
     if (sections.length <= SLOW_COPY_SECTIONS_MAX)
       for (const each of live)
         if (each.allocator.residentUidCount >= SLOW_COPY_COUNTERS_MIN) await this.#copySlowly(each, writer);
-    for (let first = 0; first < live.length && !sink.isCancelled(); ) {
+    for (let first = 0; first < live.length && !sink.isCancelled();) {
       if (this.#movedWatcherCount >= BATCH_WATCHERS) {
         await sleep(this.#options.clock, Math.ceil(this.#movedWatcherCount * PAUSE_MS_PER_WATCHER));
         this.#movedWatcherCount = 0;

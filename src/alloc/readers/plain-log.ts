@@ -119,7 +119,7 @@ export class PlainLog {
     const heads = this.#sectionHeads;
     // The sections of keys come last.
     for (let section = heads.length - 1; section >= 0 && count + counters.length < this.#count; section--) {
-      for (let entry = heads[section] ?? 0; entry > count; ) {
+      for (let entry = heads[section] ?? 0; entry > count;) {
         const at = this.#indexOf(entry);
         counters.push({ section: section as SectionId, slot: (this.#words[at] ?? 0) as Slot });
         entry -= this.#words[at + 2] ?? entry;

@@ -117,7 +117,7 @@ export class RangeLog {
   slotsOf(section: SectionId, countMax: number): { readonly slots: ReadonlySet<Slot>; readonly omitted: Bucket } {
     const firstNeeded = this.#firstNeeded();
     const slots = new Set<Slot>();
-    for (let entry = this.#sectionHeads.get(section) ?? 0; entry >= firstNeeded; ) {
+    for (let entry = this.#sectionHeads.get(section) ?? 0; entry >= firstNeeded;) {
       if (this.#isOverwritten(entry) || slots.size === countMax) return { slots, omitted: this.#lastBucketOf(entry) };
       const at = (entry & (this.#capacity - 1)) * WORDS_PER_ENTRY;
       slots.add((this.#words[at + SLOT] ?? 0) as Slot);

@@ -165,7 +165,7 @@ function newlyGranted(before: readonly WindowRange[], windows: readonly WindowRa
     range === undefined ? Infinity : range.firstSection + range.sectionCount;
   let at = 0;
   for (const window of windows) {
-    for (let from: number = window.firstSection; from < endOf(window); ) {
+    for (let from: number = window.firstSection; from < endOf(window);) {
       while (endOf(before[at]) <= from) at += 1;
       const old = before[at];
       const wasOwned = old !== undefined && old.firstSection <= from;

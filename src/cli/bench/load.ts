@@ -80,7 +80,7 @@ async function closedLoop<Reply>(options: LoadOptions<Reply>, stats: LoadStats, 
   const { clock, calls, concurrency, durationMs, stop } = options;
   let hasBug = false;
   const caller = async (callIndex: number): Promise<void> => {
-    for (let begunMs = clock.nowMs(); begunMs - startMs < durationMs && !stop.aborted && !hasBug; ) {
+    for (let begunMs = clock.nowMs(); begunMs - startMs < durationMs && !stop.aborted && !hasBug;) {
       let isDone = false;
       try {
         calls.onReply(callIndex, await calls.begin(callIndex));

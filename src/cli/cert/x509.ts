@@ -210,7 +210,7 @@ function pemOf(certificate: x509.X509Certificate): string {
 }
 
 function keyPemOf(key: webcrypto.CryptoKey): string {
-  return KeyObject.from(key).export({ type: 'pkcs8', format: 'pem' }).toString();
+  return KeyObject.from(key).export({ type: 'pkcs8', format: 'pem' });
 }
 
 /** Returns the subjectAltName entry for a host. Throws INVALID_ARGUMENT if the host is invalid. */

@@ -212,8 +212,7 @@ function overridingVariables(settings: Settings, flags: ConnectionFlags): string
 
 /** Identifies a counter, in the form in which JSON output names it. */
 export type CounterName<Id extends bigint = bigint> =
-  | { readonly uid: Id; readonly key?: undefined }
-  | { readonly key: string; readonly uid?: undefined };
+  { readonly uid: Id; readonly key?: undefined } | { readonly key: string; readonly uid?: undefined };
 
 export interface CounterArgs extends ConnectionArgs {
   readonly counter: CounterName<Uid>;

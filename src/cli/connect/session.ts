@@ -266,7 +266,7 @@ export function fetchArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {
  */
 export async function fetchSections(finder: StoreFinder, allocId = ''): Promise<ListSectionsResponse> {
   const pages: ListSectionsResponse['sections'][] = [];
-  for (let firstSection = 0; ; ) {
+  for (let firstSection = 0; ;) {
     const request = { allocId, firstSection };
     const { nextSection = 0, ...page } = await finder.callLeader((channel, options) =>
       channel.call(Placement.listSections, request, options),

@@ -116,7 +116,7 @@ export function watchDataDir(options: {
 }
 
 /**
- * Throws unless the nearest existing ancestor is a writable directory. Node 22 reports a path below a regular file as
+ * Throws unless the nearest existing ancestor is a writable directory. Node reports a path below a regular file as
  * missing, so the ancestor may be a file.
  */
 function checkCreatable(folder: string, refusal: (why: string) => SeqError): void {

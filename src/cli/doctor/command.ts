@@ -6,7 +6,7 @@ import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig } from '../../config/config.js';
 import { formatProblem } from '../../config/document.js';
 import { type Finding, checkDiskSpace } from '../../daemon/alarms.js';
-import { dependencyFindings, http2DefectOf } from '../../daemon/dependency-floors.js';
+import { dependencyFindings } from '../../daemon/dependency-floors.js';
 import { EXIT, withUser } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { readTokens, readToken } from '../../daemon/token-file.js';
@@ -192,7 +192,6 @@ export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes):
     machine: () => [
       checks.checkOpenFiles(probes.openFilesMax()),
       ...checks.checkDependencyVersions(dependencyFindings()),
-      ...checks.checkHttp2(http2DefectOf()),
     ],
   };
   const checkBootstrapLease = (store: NodeConfig): Finding[] =>

@@ -2,7 +2,7 @@ import type { Instant } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
 import type { NodeConfig } from '../../config/config.js';
 import type { Finding, DoctorResult } from '../../daemon/alarms.js';
-import type { DependencyFinding, http2DefectOf } from '../../daemon/dependency-floors.js';
+import type { DependencyFinding } from '../../daemon/dependency-floors.js';
 import { sectionCountOf } from '../../model/geometry.js';
 import { DEFAULT_LEASE_TERMS, DRIFT_MAX_PPM, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { CHRONY_SLEW_PPM, type TimeDaemon } from './time-daemon.js';
@@ -167,10 +167,6 @@ export function checkOpenFiles(soft: number | undefined): Finding {
       `raise it to at least ${OPEN_FILES_MIN} (LimitNOFILE in systemd, ulimit -n): ` +
       'each connection uses a file descriptor',
   };
-}
-
-export function checkHttp2(defect: ReturnType<typeof http2DefectOf>): Finding[] {
-  return defect ? [{ check: 'dependencies', verdict: 'warn', what: defect.problem, todo: defect.advice }] : [];
 }
 
 export function checkDependencyVersions(findings: readonly DependencyFinding[]): Finding[] {

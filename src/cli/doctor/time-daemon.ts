@@ -1,6 +1,5 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
-import { globSync } from 'tinyglobby';
 import { ignoreSystemErrors } from '../../base/errors.js';
 
 /** The daemon that synchronizes this machine's clock. Slewing changes the rate of the monotonic clock too. */
@@ -90,7 +89,7 @@ function readWithIncludes(root: string, file: string, depthLeft: number): string
 
 /** Returns the files below `root` that match an absolute pattern, sorted by name. */
 function expandGlob(root: string, pattern: string): string[] {
-  return globSync(posix.join('.', pattern), { cwd: root, expandDirectories: false }).sort();
+  return globSync(posix.join('.', pattern), { cwd: root }).sort();
 }
 
 function readTimesyncdConfig(root: string): string[] {

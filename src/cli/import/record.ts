@@ -70,7 +70,7 @@ async function lift(
   const isOneRange = top.counter.key !== undefined && before < to && to - before <= RANGE_COUNT_MAX;
   if (isOneRange) await counter.nextRange(Number(to - before));
   else
-    for (let seq = before; seq < to; )
+    for (let seq = before; seq < to;)
       seq = await counter.advance(to - seq > DEFAULT_ADVANCE_MAX ? seq + DEFAULT_ADVANCE_MAX : to);
   // Growth up to the counter's own value was traffic.
   return { section, slot, from: before > ceiling ? before : ceiling, to };

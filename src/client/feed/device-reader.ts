@@ -175,7 +175,7 @@ export class DeviceReader<Row, Id> implements WatchReader {
       this.#attach(() => this.end());
     }
     this.#listen({ isChecked: false });
-    for (let attempt = 0; !this.#ended.aborted; ) {
+    for (let attempt = 0; !this.#ended.aborted;) {
       try {
         if (attempt === 0 && !this.#paging.hasRest) await this.#untilDue();
         await this.raise();

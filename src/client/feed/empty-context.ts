@@ -1,12 +1,12 @@
 import { AsyncResource } from 'node:async_hooks';
 
-/** The symbols under which a resource holds the values of AsyncLocalStorage, before Node 24 and since. */
+/** The symbols under which a resource holds the values of AsyncLocalStorage, with --no-async-context-frame or not. */
 const CONTEXT_SYMBOLS: readonly unknown[] = ['kResourceStore', 'context_frame'];
 const ROOT = newEmptyResource();
 
 /** Runs a call that serves many callers, so it must not see the tenant or the transaction of any of them. */
 export function runInEmptyContext<Result>(call: () => Result): Result {
-  // Each call gets its own resource, because enterWith() leaves its value there before Node 24.
+  // Each call gets its own resource, because with that flag enterWith() leaves its value there.
   return ROOT.runInAsyncScope(() => new AsyncResource('seqsvr.feed').runInAsyncScope(call));
 }
 

@@ -22,8 +22,7 @@ export type IdCursor<Id> = readonly [id: Id, cursor: SeqLike | null | undefined]
 
 /** The cursor of each id: a Map, a list of pairs, or an object if the ids are strings. */
 export type FeedCursors<Id = string> =
-  | Iterable<IdCursor<Id>>
-  | (Id extends string ? { readonly [Key in Id]?: SeqLike | null | undefined } : never);
+  Iterable<IdCursor<Id>> | (Id extends string ? { readonly [Key in Id]?: SeqLike | null | undefined } : never);
 
 /** A value, or a promise of it. */
 export type Awaitable<Value> = Value | PromiseLike<Value>;

@@ -47,7 +47,7 @@ export function parsePosition(given: unknown): Position {
     const [skipped = 0n, count = 0n] = range.split('-').map(BigInt);
     const end = last + skipped + count;
     if (end > SEQ_MAX || early.length + Number(count) > SENT_ROWS_MAX) throw refusal();
-    for (last += skipped; last < end; ) early.push(++last);
+    for (last += skipped; last < end;) early.push(++last);
   }
   return { cursor, early, resume: given };
 }

@@ -114,7 +114,7 @@ interface ProcessScopes<Write> {
 /** Raise its number with any change to the public members of WriteScope, WorkAttempt or the held writes. */
 const PROCESS_SCOPES = Symbol.for('seqsvr.scopes.1');
 
-/** The innermost scope of each client. Before Node 24, every storage that has been used slows all promises. */
+/** The innermost scope of each client. */
 const byClient = new AsyncLocalStorage<ReadonlyMap<object, Scope>>();
 
 /** The scopes of one client, and which of them the running code has inherited. */

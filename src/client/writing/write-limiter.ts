@@ -56,7 +56,7 @@ export class WriteLimiter {
   readonly #closing: CancelSignal;
   readonly #repeats = new Set<(permit: Permit) => void>();
   readonly #fresh = new Set<(permit: Permit) => void>();
-  /** In use only while writes are limited, because before Node 24 it slows every promise of the process. */
+  /** In use only while writes are limited, so that other writes do not pay for a new context. */
   readonly #context = new AsyncLocalStorage<StoreRun>();
   /** The store that is on the call stack. */
   #calling: StoreRun | undefined;
@@ -158,7 +158,6 @@ export class WriteLimiter {
       this.#lateScore = Math.max(0, this.#lateScore - 1);
       if (permit !== undefined && isCurrent) this.#widen(permit, storeMs);
     }
-    if (run.isTracked && this.#trackedCount === 0) this.#context.disable();
     this.release(permit);
   }
 

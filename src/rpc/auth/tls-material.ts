@@ -123,7 +123,7 @@ function orderChain(leaf: PemCertificate, certificates: readonly PemCertificate[
 /** Returns `first`, its issuer, that one's issuer and so on, as far as `certificates` has them. */
 export function chainFrom(first: PemCertificate, certificates: readonly PemCertificate[]): readonly PemCertificate[] {
   const chain = [first];
-  for (let last = first; !isRoot(last.certificate); ) {
+  for (let last = first; !isRoot(last.certificate);) {
     const next = certificates.find((each) => !chain.includes(each) && last.certificate.checkIssued(each.certificate));
     if (next === undefined) break;
     chain.push(next);

@@ -197,10 +197,10 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
   const begin = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, rest: readonly unknown[]): void => {
     if (tryServe(stream, headers)) return;
     shortenTimeout(headers);
-    for (const listener of listeners) listener.call(server, stream, headers, ...rest);
+    for (const listener of listeners) Reflect.apply(listener, server, [stream, headers, ...rest]);
   };
   server.removeAllListeners('stream');
-  server.on('stream', (stream, headers, ...rest) => {
+  server.on('stream', (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, ...rest: unknown[]) => {
     // An 'error' without a listener ends the process, and a dropped or queued stream gets no other one.
     stream.on('error', () => undefined);
     if (isReset(stream)) return;

@@ -366,7 +366,7 @@ export class Listener {
     if (this.#unused.delete(connection)) this.#closeIdleIfDue();
   }
 
-  /** Waits for the first request of each new connection, because Node 26 would close it as idle. */
+  /** Waits for the first request of each new connection, because Node would close it as idle. */
   #closeIdleIfDue(): void {
     if (this.#isClosing && this.#unused.size === 0) this.#protocol.closeIdle?.();
   }

@@ -255,8 +255,7 @@ export interface PeerAnswer<Body> {
 
 /** The first reply on a stream. */
 export type HandshakeReply =
-  | { readonly $case: 'hello'; readonly value: Hello }
-  | { readonly $case: 'removed'; readonly value: Removed };
+  { readonly $case: 'hello'; readonly value: Hello } | { readonly $case: 'removed'; readonly value: Removed };
 
 export interface PeerCallOptions<Body> {
   readonly address: string;

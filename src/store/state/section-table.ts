@@ -198,7 +198,7 @@ class Boundaries {
   split(within: RangeBounds): UniformRange[] {
     const ranges: UniformRange[] = [];
     const end = within.firstSection + within.sectionCount;
-    for (let firstSection = within.firstSection; firstSection < end; ) {
+    for (let firstSection = within.firstSection; firstSection < end;) {
       const next = this.#next(firstSection, end);
       ranges.push({ firstSection, sectionCount: next - firstSection, value: this.#values[firstSection] ?? UNTOUCHED });
       firstSection = next;

@@ -46,7 +46,7 @@ export function liveTablesIn(manifest: Buffer): number[] {
   const live = new Set<number>();
   for (const record of recordsIn(manifest)) {
     // Deletions come first in a record, so a table that moves to another level stays.
-    for (const edit = new VarintReader(record); !edit.isDone; ) {
+    for (const edit = new VarintReader(record); !edit.isDone;) {
       const [tag, value] = [edit.varint(), edit.varint()];
       if (tag === TAG.comparator) edit.skip(value);
       if (tag === TAG.compactPointer) edit.skip(edit.varint());
@@ -94,7 +94,7 @@ function handlesIn(block: Buffer): BlockHandle[] {
 /** Like LevelDB, this skips from a zeroed header to the next block, and stops at a torn or damaged fragment. */
 function* recordsIn(log: Buffer): Generator<Buffer> {
   let fragments: Buffer[] = [];
-  for (let at = 0; at + HEADER_BYTES <= log.length; ) {
+  for (let at = 0; at + HEADER_BYTES <= log.length;) {
     const blockEnd = at - (at % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES;
     const [end, type] = [at + HEADER_BYTES + log.readUInt16LE(at + 4), log[at + 6]];
     if (type === FRAGMENT.zeroed) {

@@ -22,7 +22,7 @@ answerParent(async (options: EchoOptions) => {
 function createEcho({ protocol, tls }: EchoOptions): net.Server {
   if (protocol === 'socket') return net.createServer({ noDelay: true }, echo);
   if (protocol === 'http2')
-    return http2.createServer().on('stream', (stream) => {
+    return http2.createServer().on('stream', (stream: http2.ServerHttp2Stream) => {
       stream.respond({ ':status': 200 });
       echo(stream);
     });

@@ -85,5 +85,5 @@ function templateOf(routingVersion: OpsFrame['routingVersion']): Buffer {
   const frame = { ...OpsFrame.decode(Buffer.alloc(0)), id: FIRST_ID, routingVersion, uids: [2n ** 32n - 1n] };
   const bytes = Buffer.from(OpsFrame.encode(frame).finish());
   // The generated encoder also writes the empty columns that follow the uids.
-  return grpcMessage(bytes.subarray(0, bytes.lastIndexOf('ffffffff00000000', undefined, 'hex') + UID_BYTES));
+  return grpcMessage(bytes.subarray(0, bytes.lastIndexOf('ffffffff00000000', 'hex') + UID_BYTES));
 }

@@ -20,7 +20,7 @@ export function* segmentsOf(pcap: Buffer): Generator<Segment> {
   if (pcap.readUInt32LE(0) !== MAGIC_NANOSECONDS || pcap.readUInt32LE(20) !== LINK_ETHERNET) {
     throw new Error('the capture is not a little-endian Ethernet pcap with nanoseconds');
   }
-  for (let at = FILE_HEADER_BYTES; at < pcap.length; ) {
+  for (let at = FILE_HEADER_BYTES; at < pcap.length;) {
     const end = at + RECORD_HEADER_BYTES + pcap.readUInt32LE(at + 8);
     const ip = at + RECORD_HEADER_BYTES + ETHERNET_HEADER_BYTES;
     const tcp = ip + (pcap.readUInt8(ip) & 15) * 4;

@@ -59,7 +59,7 @@ export async function measureCosts(scene: Scene, feed: TestedFeed, id: string, l
   async function poll(): Promise<void> {
     const endMs = nowMs() + WRITING_MS + AGEING_LIMIT_MS;
     const hasPassed = (cursor: bigint): boolean => last !== undefined && cursor >= last;
-    for (let [cursor, resume] = [0n, '0']; !hasPassed(cursor); ) {
+    for (let [cursor, resume] = [0n, '0']; !hasPassed(cursor);) {
       expect(nowMs(), 'the device catches up').to.be.below(endMs);
       const page = await feed.sync(id, resume, { waitMs: load.pollEveryMs === undefined ? 20_000 : 0 });
       for (const [seq = ''] of page.rows.map((row) => row.split(':')))

@@ -323,7 +323,7 @@ const ENDING: Scenarios = {
     const signal = AbortSignal.timeout(CATCH_UP_LIMIT_MS);
     setMaxListeners(0, signal);
     const poll = async (name: string) => {
-      for (let cursor = '0'; ; ) {
+      for (let cursor = '0'; ;) {
         const answer = await running.get(routes.poll(name, cursor), signal).catch((error: Error) => error);
         if (answer instanceof Error) return answer.message;
         if (answer.status !== 200) return `${answer.status} ${Number(answer.headers['retry-after']) > 0}`;

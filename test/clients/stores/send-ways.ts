@@ -68,7 +68,7 @@ async function withLightweightTransactions(
   const notify = startReaders(run, { read, batchMax: 1, concurrency: 32 });
   const lasts = new Map<string, number>();
   async function append(inbox: string, ids: readonly string[]): Promise<void> {
-    for (let isApplied = false; !isApplied; ) {
+    for (let isApplied = false; !isApplied;) {
       const last = lasts.get(inbox) ?? 0;
       const inserts = ids.map((id, at) => ({
         query: 'INSERT INTO counted (inbox, seq, id, body) VALUES (?, ?, ?, ?)',
@@ -97,7 +97,7 @@ function batchByInbox(
 ): (inbox: string, id: string) => Promise<void> {
   const queues = new Map<string, { readonly id: string; readonly done: () => void }[]>();
   async function drain(inbox: string): Promise<void> {
-    for (const queue = queues.get(inbox)!; queue.length > 0; ) {
+    for (const queue = queues.get(inbox)!; queue.length > 0;) {
       const batch = queue.splice(0, MESSAGES_PER_BATCH_MAX);
       await append(
         inbox,
@@ -160,7 +160,7 @@ async function withUniqueIndex({ mongo }: Recipe, run: Run, { hasOwner }: { hasO
     notify(inbox);
   };
   async function insert(to: readonly string[], id: string): Promise<void> {
-    for (let left = to; left.length > 0; ) {
+    for (let left = to; left.length > 0;) {
       const rows = left.map((inbox) => next(inbox, id));
       const refused = await refusedIndexesOf(messages.insertMany(rows, { ordered: false }));
       rows.forEach(noteTaken);

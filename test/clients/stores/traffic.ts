@@ -92,7 +92,7 @@ export class Traffic {
   /** Returns all rows of an inbox. */
   async rowsOf(inbox: string): Promise<Row[]> {
     const rows: Row[] = [];
-    for (let page; (page = await this.#store.read(inbox, BigInt(rows.at(-1)?.seq ?? 0), 500)).length > 0; )
+    for (let page; (page = await this.#store.read(inbox, BigInt(rows.at(-1)?.seq ?? 0), 500)).length > 0;)
       rows.push(...page);
     return rows;
   }

@@ -35,7 +35,7 @@ async function pageThrough(): Promise<void> {
   for (let count = 0; count < 3; count++) for (const id of cursors.keys()) await send(id);
   const feed = client.feed({ read, pageSize: 2 });
   const received = new Set<string>();
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const result = await feed.syncMany(cursors);
     for (const { id, rows, cursor } of result.pages) {
       cursors.set(id, cursor);

@@ -105,7 +105,7 @@ export const redisCommands: Target = {
 /** Messages are left out, because their place among the replies depends on time. */
 function repliesOf(output: Buffer): Value[] {
   const replies: Value[] = [];
-  for (let at = 0; at < output.length; ) {
+  for (let at = 0; at < output.length;) {
     const reply = decode(output, at);
     mustHold(reply !== undefined, 'every reply is complete');
     if (!isPush(reply[0], 'message')) replies.push(reply[0]);

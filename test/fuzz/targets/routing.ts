@@ -126,7 +126,7 @@ function tableOf(random: SeededRandom, value: number, hadKeys = false): RoutingT
 
 function runsOf(random: SeededRandom, allocCount: number, layout: SectionLayout): RoutingTable['runs'] {
   const runs = [];
-  for (let left = totalSectionCountOf(layout); left > 0; ) {
+  for (let left = totalSectionCountOf(layout); left > 0;) {
     const sectionCount = 1 + random.below(left);
     runs.push({
       sectionCount,

@@ -50,7 +50,7 @@ export const DELAY_SCENARIOS: Scenarios = {
     await Promise.all([write(a, 'row'), write(b, 'row')]);
     table.onRead = (rows, { id }) => pause(id === a ? SLOW_SLOT_MS + 1_000 : 0).then(() => rows);
     const feed = await open({ concurrency: 1 });
-    for (const endMs = nowMs() + WARNING_LIMIT_MS; warningsOf(feed, 'for a slot').length === 0 && nowMs() < endMs; ) {
+    for (const endMs = nowMs() + WARNING_LIMIT_MS; warningsOf(feed, 'for a slot').length === 0 && nowMs() < endMs;) {
       const readCount = table.reads.length;
       const slow = feed.sync(a, '0');
       await until(() => table.reads.length > readCount);

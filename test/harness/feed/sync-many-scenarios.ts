@@ -194,7 +194,7 @@ const LIMITS: Scenarios = {
     for (const id of ids) await write(id, 'x', 'y', 'z');
     const feed = await scene.open({ pageSize: 4 });
     const calls = [];
-    for (let cursors = atStart(ids); calls.length < 3; ) {
+    for (let cursors = atStart(ids); calls.length < 3;) {
       const result = await feed.syncMany(cursors);
       cursors = after(cursors, result);
       calls.push(`${result.pages.flatMap(namesOf).length} ${result.more}`);

@@ -96,7 +96,7 @@ class Search<S extends State, Input, Output> {
 
   /** Places every read-only call that is legal now. Returns the timeline entry at which the search continues. */
   #settle(): number {
-    for (let entry = this.#timeline.first; entry !== END && isInvocation(entry); ) {
+    for (let entry = this.#timeline.first; entry !== END && isInvocation(entry);) {
       const call = callOf(entry);
       entry = this.#timeline.after(entry);
       if (this.#readOnly[call] !== 1 || this.#step(call) !== this.#state) continue;

@@ -1,8 +1,7 @@
 import type { Model } from './model.js';
 
 export type VersionedInput =
-  | { readonly type: 'read' }
-  | { readonly type: 'set'; readonly basedOn: number; readonly value: string };
+  { readonly type: 'read' } | { readonly type: 'set'; readonly basedOn: number; readonly value: string };
 
 /** For a `set`, `isDone` is false if the version did not match. Nothing was changed in that case. */
 export type VersionedOutput =

@@ -103,7 +103,7 @@ async function repeat(run: Run, isOver: () => boolean, step: (caller: Caller) =>
   const ageMaxMs = run.mayRetry ? Infinity : CONNECTION_AGE_MS;
   while (!isOver()) {
     const caller = run.open();
-    for (const endMs = performance.now() + ageMaxMs; !isOver() && performance.now() < endMs; ) {
+    for (const endMs = performance.now() + ageMaxMs; !isOver() && performance.now() < endMs;) {
       await step(caller).catch((error: unknown) => run.report.errors.push(`${run.protocol}: ${messageOf(error)}`));
       await pause(CALL_EVERY_MS);
     }

@@ -20,7 +20,7 @@ export async function limitCpu(
   let allowedMs = cpuMsOf(pid);
   let throttledCount = 0;
   try {
-    for (const untilMs = performance.now() + durationMs; performance.now() < untilMs; ) {
+    for (const untilMs = performance.now() + durationMs; performance.now() < untilMs;) {
       const endMs = performance.now() + PERIOD_MS;
       // Unused CPU time does not carry over to the next period, but an overrun is deducted from it.
       allowedMs = Math.min(allowedMs, cpuMsOf(pid)) + share * PERIOD_MS;

@@ -52,7 +52,7 @@ export class Device {
 
   /** Syncs until the feed reports that it has no more pages. */
   async catchUp(feed: Feed<Message>): Promise<void> {
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const page = await feed.sync(this.inbox, this.cursor);
       this.#receive(page);
       more = page.more;

@@ -93,7 +93,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
         const load = { isRunning: true, storedCount: 0 };
         // These writers settle before they insert, so only the trigger keeps readers from missing their rows.
         const writers = Array.from({ length: WRITER_COUNT }, async (_, at) => {
-          for (const inbox = at % 2 === 0 ? 'ada' : 'bob'; load.isRunning; ) {
+          for (const inbox = at % 2 === 0 ? 'ada' : 'bob'; load.isRunning;) {
             const seq = await client.key(inbox).write(() => undefined);
             await pause(randomInt(40));
             const outcome = await outcomeOf(writes.transaction((db) => insert(db, seq, { inbox })));

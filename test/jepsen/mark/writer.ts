@@ -19,7 +19,7 @@ const random = new SeededRandom(process.pid);
 
 async function sendForever(mistake: string): Promise<never> {
   const [pool, inboxes] = [new SqlPool(address), inboxesOf(mistake)];
-  for (let isRetry = false; ; ) {
+  for (let isRetry = false; ;) {
     const [inbox, otherInbox] = [random.pick(inboxes), random.pick(inboxes)];
     try {
       await WRONG_WRITES[mistake]!({ client, otherClient, pool, inbox, otherInbox, isRetry });

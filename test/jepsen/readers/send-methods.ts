@@ -87,7 +87,7 @@ function withFeed(run: Run, options: Parameters<typeof openFeed>[2]): Side {
 /** Follows an inbox without a feed. For each stable range, it raises the mark and then reads the rows. */
 async function loop({ client, reads, deliver }: Run, inbox: string): Promise<void> {
   for await (const { after, upTo } of client.key(inbox).follow(0n)) {
-    for (let outcome; (outcome = await outcomeOf(raise(reads, upTo, { inbox }))) !== 'ok'; )
+    for (let outcome; (outcome = await outcomeOf(raise(reads, upTo, { inbox }))) !== 'ok';)
       if (!WRITER_IS_OPEN.includes(outcome)) throw new Error(`a raise failed with ${outcome}`);
     deliver(inbox, await read(reads, { id: inbox, after, limit: NO_LIMIT }));
   }

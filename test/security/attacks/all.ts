@@ -24,7 +24,7 @@ const NEIGHBOUR: Attack = {
   what: 'no attack either: a process that computes, on a machine that it shares',
   run: async ({ note }) => {
     for (;;) {
-      for (const endMs = performance.now() + 50; performance.now() < endMs; ) note('rounds');
+      for (const endMs = performance.now() + 50; performance.now() < endMs;) note('rounds');
       await nextTurn();
     }
   },

@@ -107,10 +107,6 @@ describe('the table of stages', () => {
       }
   });
 
-  it('runs every unit in one of the two parts of the matrix', () => {
-    expect([...PLANS.textUnits, ...PLANS.otherUnits].flatMap(jobsOf)).to.have.members(PLANS.units.flatMap(jobsOf));
-  });
-
   it('names each job and path once, and each stage once in its plan', () => {
     const stageNames = [PLANS.release, PLANS.soak].map((stages) => [...PLANS.gate, ...stages].map(({ name }) => name));
     for (const names of [...stageNames, jobs.map(({ name }) => name), paths])

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { CALLS_PER_WEIGHT } from '../../../src/arbiter/balancer.js';
 import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { planAssignment, planDrain, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.js';
@@ -103,8 +103,8 @@ describe('planRebalance', () => {
     expect(showMoves(of([50, a], [5, b], [5, a, b], [40, a]).moves)).to.equal('60+5 a2');
   });
 
-  it('balances random clusters with the minimum number of moves, and then plans no more', () => {
-    fc.assert(
+  it('balances random clusters with the minimum number of moves, and then plans no more', async () => {
+    await fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);
         const input = randomSituation(random, []);
@@ -128,8 +128,8 @@ describe('planRebalance', () => {
     );
   });
 
-  it('moves no section twice across batches, and no more in total than a single plan', () => {
-    fc.assert(
+  it('moves no section twice across batches, and no more in total than a single plan', async () => {
+    await fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);
         const policy = { ...DEFAULT_POLICY, movesInFlightMax: 1 + random.below(20) };
@@ -182,8 +182,8 @@ describe('planRebalance with load reports', () => {
     expect(countsAfter(input.view, planForcedRebalance(input))).to.deep.equal({ a1: 1, a2: 15, a3: 14 });
   });
 
-  it('never raises the highest load, moves no section twice, and converges, for random loads', () => {
-    fc.assert(
+  it('never raises the highest load, moves no section twice, and converges, for random loads', async () => {
+    await fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);
         const loads = range(0, random.below(100)).map(

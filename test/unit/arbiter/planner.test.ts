@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Move } from '../../../src/arbiter/cluster-view.js';
 import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { planAssignment } from '../../../src/arbiter/planner.js';
@@ -109,8 +109,8 @@ describe('planAssignment', () => {
     expect([...planAssignment(awaited).from], 'nobody can take it').to.deep.equal([]);
   });
 
-  it('assigns exactly the unowned and expired sections to live AllocSvrs, in random clusters', () => {
-    fc.assert(
+  it('assigns exactly the unowned and expired sections to live AllocSvrs, in random clusters', async () => {
+    await fc.assert(
       fc.property(fc.nat(), (seed) => {
         const input = randomSituation(seed);
         const moves = planned(input);

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { quote, quoteIfNeeded, quoteName } from '../../../src/base/quote.js';
 
 describe('quote', () => {
@@ -40,7 +40,7 @@ describe('quote', () => {
     expect(quoteName('x'.repeat(1_000_000))).to.have.length(605);
   });
 
-  it('returns JSON that decodes to the text', () => {
-    fc.assert(fc.property(fc.string({ unit: 'binary' }), (text) => JSON.parse(quote(text)) === text));
+  it('returns JSON that decodes to the text', async () => {
+    await fc.assert(fc.property(fc.string({ unit: 'binary' }), (text) => JSON.parse(quote(text)) === text));
   });
 });

@@ -13,7 +13,6 @@ const HEAVY_PACKAGES = [
   '@peculiar/x509',
   'ioredis',
   'modern-tar',
-  'tinyglobby',
 ];
 
 describe('modules that a command line loads', function () {

@@ -1,13 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import gte from 'semver/functions/gte.js';
-import {
-  MINIMUM_VERSIONS,
-  dependencyFindings,
-  http2DefectOf,
-  requireDependencies,
-  requireNodeFor,
-} from '../../../src/daemon/dependency-floors.js';
+import { MINIMUM_VERSIONS, dependencyFindings, requireDependencies } from '../../../src/daemon/dependency-floors.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 
 describe('minimum dependency versions', () => {
@@ -22,21 +16,11 @@ describe('minimum dependency versions', () => {
     });
   }
 
-  it('let Node 20 listen only on loopback', () => {
-    const loopback = ['127.0.0.1:7070', 'localhost:7071', '[::1]:7072'];
-    requireNodeFor(loopback, '20.20.2');
-    for (const address of ['0.0.0.0:7079', '*:7079', '[::]:7079', '10.0.0.1:7079', 'seq.example:7079']) {
-      expect(() => requireNodeFor([...loopback, address], '20.20.2')).to.throw(RefusedError, `got ${address}:`);
-      requireNodeFor([address], '22.12.0');
-    }
-  });
-
-  it("name the defect of Node 20's HTTP/2 library, and none in a corrected one", () => {
-    expect(http2DefectOf({ node: '20.20.2', nghttp2: '1.61.0' })?.problem).to.match(
-      /20\.20\.2.*1\.61\.0.*CVE-2026-27135/,
-    );
-    expect(http2DefectOf({ node: '24.14.0', nghttp2: '1.68.0' })?.advice).to.include('latest Node 24');
-    for (const nghttp2 of ['1.68.1', '1.100.0', undefined]) expect(http2DefectOf({ nghttp2 })).to.equal(undefined);
+  it('reject the versions of Node that a gRPC caller can abort', () => {
+    const on = (version: string) => dependencyFindings(({ name }) => (name === 'node' ? version : undefined));
+    for (const version of ['20.20.2', '24.14.0', '26.0.0'])
+      expect(() => requireDependencies(on(version))).to.throw(RefusedError, /26\.1\.0.*CVE-2026-27135/);
+    requireDependencies(on('26.1.0'));
   });
 
   it('are met by the installed packages, all of which are found', () => {

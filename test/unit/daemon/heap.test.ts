@@ -20,7 +20,7 @@ const OPS_PER_FRAME = 256;
 const CALLERS = 16;
 /**
  * How many more times than the newest release an AllocSvr may mark all of its heap. A slow machine raises both counts.
- * A fast one has 1 with Node 20 and 5 with Node 24, and 10 or more with V8's default factor.
+ * A fast one has 5, and 10 or more with V8's default factor.
  */
 const ADDED_MARKS_MAX = 3;
 

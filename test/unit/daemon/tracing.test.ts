@@ -106,7 +106,7 @@ describe('tracing spans', function () {
       span.end();
       return span.spanContext().traceId;
     });
-    for (const endMs = clock.nowMs() + SPANS_LIMIT_MS; ; ) {
+    for (const endMs = clock.nowMs() + SPANS_LIMIT_MS; ;) {
       const spans = exporter.getFinishedSpans().filter((span) => span.spanContext().traceId === traceId);
       if (isWhole(spans)) return spans;
       if (clock.nowMs() > endMs) throw new Error(`spans are missing: ${spans.map(({ name }) => name).join(', ')}`);
@@ -257,7 +257,7 @@ describe('tracing spans', function () {
 /** The names from the first span of the trace down to this one. */
 function pathOf(spans: readonly ReadableSpan[], name: string): string[] {
   const path: string[] = [];
-  for (let span = spans.find((each) => each.name === name); span !== undefined; ) {
+  for (let span = spans.find((each) => each.name === name); span !== undefined;) {
     path.unshift(span.name);
     const parent = span.parentSpanContext?.spanId;
     span = spans.find((each) => each.spanContext().spanId === parent);

@@ -11,7 +11,7 @@ const SECTIONS = 40;
 function tableOf(random: SeededRandom, value: number): RoutingTable {
   const ids = ['a', 'b', 'c', 'd', 'e', 'f'].filter(() => random.chance(0.7));
   const runs: SectionRange[] = [];
-  for (let left = SECTIONS; left > 0; ) {
+  for (let left = SECTIONS; left > 0;) {
     const sectionCount = Math.min(left, 1 + random.below(7));
     const alloc = ids.length === 0 || random.chance(0.2) ? undefined : random.below(ids.length);
     const epoch = random.below(4) as Epoch;

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type ConfChange,
   decodeConfChange,
@@ -24,8 +24,8 @@ const anyChange: fc.Arbitrary<ConfChange> = fc.record({
 
 describe('ConfChange', () => {
   describe('encoding', () => {
-    it('round-trips any change', () => {
-      fc.assert(
+    it('round-trips any change', async () => {
+      await fc.assert(
         fc.property(anyChange, (change) => {
           expect(decodeConfChange(encodeConfChange(change))).to.deep.equal(change);
         }),
@@ -57,8 +57,8 @@ describe('ConfChange', () => {
       }
     });
 
-    it('decodes random bytes as undefined or as a change that encodes to the same bytes', () => {
-      fc.assert(
+    it('decodes random bytes as undefined or as a change that encodes to the same bytes', async () => {
+      await fc.assert(
         fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
           const change = decodeConfChange(bytes);
           // All-default values have a shorter form.

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   applySimple,
   applyChange,
@@ -218,8 +218,8 @@ describe('conf-changer', () => {
         expect(isValidConf({ ...membersOf({}), voters }), voters.join()).to.equal(false);
     });
 
-    it('accepts every configuration that random changes produce', () => {
-      fc.assert(
+    it('accepts every configuration that random changes produce', async () => {
+      await fc.assert(
         fc.property(anyHistory(), (steps) => {
           let now = trackedOf({ voters: [1] });
           for (const { text, transition } of steps) {
@@ -237,8 +237,8 @@ describe('conf-changer', () => {
     });
   });
 
-  it('produces the same members with one joint change as with a series of simple changes', () => {
-    fc.assert(
+  it('produces the same members with one joint change as with a series of simple changes', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.constantFrom('v', 'v', 'l', 'r'), fc.integer({ min: 1, max: 6 })), {
           minLength: 1,

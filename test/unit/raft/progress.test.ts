@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Progress } from '../../../src/raft/progress.js';
 
 /** A follower that is known to hold [1, match] and is sent what follows, from `next` on. */
@@ -248,8 +248,8 @@ describe('Progress', () => {
     expect([copy.state, copy.match, copy.next]).to.deep.equal(['probe', 0, 31]);
   });
 
-  it('always keeps match below next (Raft hazard 20)', () => {
-    fc.assert(
+  it('always keeps match below next (Raft hazard 20)', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.integer({ min: 0, max: 6 }), fc.nat(30), fc.nat(30)), { maxLength: 60 }),
         (events) => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   committedIndex,
   jointCommittedIndex,
@@ -130,8 +130,8 @@ describe('quorum', () => {
     });
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 10, maxLength: 10 });
 
-    it('commits the largest index that a majority of each voter set has reached', () => {
-      fc.assert(
+    it('commits the largest index that a majority of each voter set has reached', async () => {
+      await fc.assert(
         fc.property(half, half, indexes, (incoming, outgoing, known) => {
           const has = (index: number) => (id: number) => (known[id] ?? 0) >= index;
           const isHeld = (ids: readonly number[], index: number): boolean =>
@@ -150,8 +150,8 @@ describe('quorum', () => {
       );
     });
 
-    it('an election is won or lost exactly when no answer that is missing can change it', () => {
-      fc.assert(
+    it('an election is won or lost exactly when no answer that is missing can change it', async () => {
+      await fc.assert(
         fc.property(half, half, votes, (incoming, outgoing, known) => {
           const isWon = (ids: readonly number[], missing: boolean): boolean =>
             ids.length === 0 || ids.filter((id) => known[id] ?? missing).length * 2 > ids.length;
@@ -165,8 +165,8 @@ describe('quorum', () => {
       );
     });
 
-    it('does not depend on the order of the voters (Raft hazard 21)', () => {
-      fc.assert(
+    it('does not depend on the order of the voters (Raft hazard 21)', async () => {
+      await fc.assert(
         fc.property(half, indexes, (ids, known) => {
           const backwards = [...ids].reverse();
           expect(committedIndex(backwards, (id) => known[id])).to.equal(committedIndex(ids, (id) => known[id]));

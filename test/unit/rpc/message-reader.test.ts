@@ -31,7 +31,7 @@ describe('MessageReader', () => {
       const bytes = Buffer.concat(messages);
       const one = reader('one');
       const read: Buffer[] = [];
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         const length = 1 + random.below(random.chance(0.5) ? 8 : 3_000);
         read.push(...one.write(bytes.subarray(at, at + length)));
         at += length;

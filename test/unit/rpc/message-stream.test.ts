@@ -79,7 +79,9 @@ describe('a message stream', () => {
   }
 
   async function serveHttp2(answer: (stream: ServerHttp2Stream) => void) {
-    const server = createServer().on('stream', (stream) => answer(stream.on('error', () => stream.destroy())));
+    const server = createServer().on('stream', (stream: ServerHttp2Stream) =>
+      answer(stream.on('error', () => stream.destroy())),
+    );
     await once(server.listen(0, '127.0.0.1'), 'listening');
     cleanUps.push(() => server.close());
     return { address: `127.0.0.1:${(server.address() as AddressInfo).port}` };

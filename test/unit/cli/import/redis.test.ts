@@ -144,7 +144,7 @@ describe('an import from Redis', () => {
     for (const host of ['localhost', '127.0.0.1']) {
       const greetings: Buffer[] = [];
       const listener = createServer((socket) =>
-        socket.once('data', (bytes) => (greetings.push(bytes), socket.destroy())),
+        socket.once('data', (bytes: Buffer) => (greetings.push(bytes), socket.destroy())),
       );
       await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve));
       await imported({ host, port: (listener.address() as AddressInfo).port, tls: {} });

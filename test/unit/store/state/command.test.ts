@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SeqError } from '../../../../src/base/errors.js';
 import { NEWEST_LEVEL } from '../../../../src/model/cluster-level.js';
 import { SEQ_MAX } from '../../../../src/model/ids.js';
@@ -117,8 +117,8 @@ const anyCommand = fc.oneof(
 ) as unknown as fc.Arbitrary<Command>;
 
 describe('command encoding', () => {
-  it('round-trips any command', () => {
-    fc.assert(
+  it('round-trips any command', async () => {
+    await fc.assert(
       fc.property(anyCommand, (command) => {
         expect(decodeCommand(encodeCommand(command))).to.deep.equal(plain(command));
       }),
@@ -126,8 +126,8 @@ describe('command encoding', () => {
     );
   });
 
-  it('re-encodes a decoded command to the same bytes', () => {
-    fc.assert(
+  it('re-encodes a decoded command to the same bytes', async () => {
+    await fc.assert(
       fc.property(anyCommand, (command) => {
         expect(Buffer.compare(encodeCommand(command), encodeCommand(decodeCommand(encodeCommand(command))))).to.equal(
           0,
@@ -165,8 +165,8 @@ describe('command encoding', () => {
       expect(() => decodeCommand(bytes.slice(0, length)), `${length} bytes`).to.throw();
   });
 
-  it('throws or returns a well-formed command for random bytes', () => {
-    fc.assert(
+  it('throws or returns a well-formed command for random bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
         let command: Command;
         try {

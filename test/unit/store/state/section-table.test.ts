@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { toEpoch, toSeq } from '../../../../src/model/ids.js';
 import { encodeBlock, recordOf } from '../../../../src/store/state/records.js';
 import { type Section, SectionTable } from '../../../../src/store/state/section-table.js';
@@ -47,8 +47,8 @@ const scripts = fc.constantFrom(1, 31, 32, 33, 64, 65, 200).chain((size) => {
 describe('SectionTable', function () {
   this.timeout(30_000);
 
-  it('finds the same ranges as a walk over every section', () => {
-    fc.assert(
+  it('finds the same ranges as a walk over every section', async () => {
+    await fc.assert(
       fc.property(scripts, ({ size, steps }) => {
         const table = new SectionTable(size);
         const plain = [...table.values];
@@ -66,8 +66,8 @@ describe('SectionTable', function () {
     );
   });
 
-  it('keeps frozen blocks as they were, through changes, growth and later freezes', () => {
-    fc.assert(
+  it('keeps frozen blocks as they were, through changes, growth and later freezes', async () => {
+    await fc.assert(
       fc.property(scripts, ({ size, steps }) => {
         const table = new SectionTable(size);
         const frozen = [{ blocks: table.freeze(), values: [...table.values] }];
@@ -90,9 +90,9 @@ describe('SectionTable', function () {
     expect(table.freeze().map((block, at) => block === before[at])).to.deep.equal([true, false, true]);
   });
 
-  it('gives the state the same routing table, windows and records as a walk over every section', () => {
+  it('gives the state the same routing table, windows and records as a walk over every section', async () => {
     const cluster = TestReplica.with(A).state.cluster!;
-    fc.assert(
+    await fc.assert(
       fc.property(scripts, ({ size, steps }) => {
         const state = new StoreState();
         state.setCluster({

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Caller, Command } from '../../../../src/store/state/command.js';
 import type { ApplyResult } from '../../../../src/store/state/state-machine.js';
 import type { Section, StoreState } from '../../../../src/store/state/state.js';
@@ -13,9 +13,9 @@ const script = fc.array(fc.nat(), { maxLength: 80, size: 'max' });
 describe('state machine: properties', function () {
   this.timeout(30_000);
 
-  it('keeps its invariants after each command, and changes nothing when it refuses', () => {
+  it('keeps its invariants after each command, and changes nothing when it refuses', async () => {
     const told = new Map<string, number>();
-    fc.assert(
+    await fc.assert(
       fc.property(script, (seeds) => {
         const store = begun();
         const windows = new Windows();
@@ -62,8 +62,8 @@ describe('state machine: properties', function () {
     expect(servedBy(store.state, b)).to.deep.equal(ownedBy(store.state, b));
   });
 
-  it('produces equal hashes and records on two replicas, even if one restarts midway', () => {
-    fc.assert(
+  it('produces equal hashes and records on two replicas, even if one restarts midway', async () => {
+    await fc.assert(
       fc.property(script, fc.nat({ max: 80 }), (seeds, restartAt) => {
         const [one, other] = [begun(), begun()];
         seeds.forEach((seed, index) => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { EMPTY_DIGEST, StateDigest } from '../../../../src/store/storage/layout.js';
 
 const writes = fc.array(
@@ -13,8 +13,8 @@ const writes = fc.array(
 );
 
 describe('state digest', () => {
-  it('depends only on the final records, not on the history of writes', () => {
-    fc.assert(
+  it('depends only on the final records, not on the history of writes', async () => {
+    await fc.assert(
       fc.property(writes, (history) => {
         const digest = new StateDigest();
         const records = new Map<string, Uint8Array>();

@@ -1,6 +1,6 @@
 import { crc32 } from 'node:zlib';
 import { expect } from 'chai';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SeqError } from '../../../../src/base/errors.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { CHAIN_START, decodeChunk, encodeChunk } from '../../../../src/store/storage/log-chunk.js';
@@ -13,8 +13,8 @@ const entry = fc.record({
 });
 
 describe('log chunk encoding', () => {
-  it('round-trips the entries, the hash and the previous hash', () => {
-    fc.assert(
+  it('round-trips the entries, the hash and the previous hash', async () => {
+    await fc.assert(
       fc.property(
         fc.array(entry, { minLength: 1, maxLength: 20 }),
         fc.integer({ min: 1, max: 2 ** 48 - 100 }),
@@ -54,10 +54,10 @@ describe('log chunk encoding', () => {
     expect(() => decodeChunk(Buffer.concat([bytes, Buffer.alloc(1)]), 7)).to.throw(CorruptionError);
   });
 
-  it('detects two flipped bits at random positions', () => {
+  it('detects two flipped bits at random positions', async () => {
     const { bytes } = encodeChunk(entriesOf([1, 2], 7), CHAIN_START);
     const place = fc.nat({ max: bytes.length * 8 - 1 });
-    fc.assert(
+    await fc.assert(
       fc.property(place, place, (one, other) => {
         fc.pre(one !== other);
         const flipped = Uint8Array.from(bytes);

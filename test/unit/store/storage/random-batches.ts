@@ -6,8 +6,7 @@ import { put } from './disk.js';
 
 /** One call of a RaftStorage. */
 export type Call =
-  | { readonly type: 'write'; readonly batch: StorageBatch }
-  | { readonly type: 'install'; readonly batch: InstallBatch };
+  { readonly type: 'write'; readonly batch: StorageBatch } | { readonly type: 'install'; readonly batch: InstallBatch };
 
 /** What a disk holds, as plain values. The log is compared from the first entry on that both still have. */
 export interface Content {
