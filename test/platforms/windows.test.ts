@@ -39,7 +39,7 @@ describe('Node for Windows under Wine, in a path with spaces and accented letter
   }
 
   before(async function () {
-    if (!existsSync(WINE) || process.arch !== 'x64') skip(this, 'wine64 for x64 is not installed');
+    if (!existsSync(WINE) || process.arch !== 'x64') skip(this, 'Wine for x64 is not installed: run .ci/install');
     for (const tool of ['git', 'ld']) need(this, tool);
     [wine, port] = [new Wine(), await freeDevPort()];
     await wine.install();

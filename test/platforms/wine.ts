@@ -4,11 +4,11 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
 import { until } from '../harness/until.js';
 
-/** Where Debian's package wine64 puts its programs. */
-export const WINE = '/usr/lib/wine/wine64';
-const WINE_SERVER = '/usr/lib/wine/wineserver';
+/** Runs one of Wine's programs. `.ci/install` puts it there. */
+export const WINE = join(projectRoot, 'node_modules/.cache/wine/run');
 export const STEP_LIMIT_MS = 600_000;
 /** Below the drive C:. */
 export const CHECKOUT = 'Zoë Müller/my projects';
@@ -19,6 +19,7 @@ export class Wine {
   readonly checkout = join(this.#prefix, 'drive_c', CHECKOUT);
   readonly #env = {
     HOME: this.#prefix,
+    XDG_RUNTIME_DIR: this.#prefix,
     LC_ALL: 'C.UTF-8',
     WINEPREFIX: this.#prefix,
     WINEPATH: 'C:\\node',
@@ -30,10 +31,7 @@ export class Wine {
   #startCount = 0;
 
   async install(): Promise<void> {
-    await once(
-      spawn(WINE_SERVER, [`--persistent=${STEP_LIMIT_MS / 1000}`], { env: this.#env, stdio: 'ignore' }),
-      'exit',
-    );
+    await this.#runServer(`--persistent=${STEP_LIMIT_MS / 1000}`);
     await this.start(['winecfg', '-v', 'win10'], this.#prefix).output();
     await run(['sh', 'test/platforms/fill-drive.sh', join(this.#prefix, 'drive_c'), this.checkout]);
   }
@@ -42,15 +40,24 @@ export class Wine {
     // Under Wine, Node cannot write to a pipe of Linux.
     const logFile = join(this.#prefix, `${++this.#startCount}.log`);
     const log = openSync(logFile, 'a');
-    const child = spawn(WINE, command, { cwd, env: this.#env, detached: true, stdio: ['ignore', log, log] });
+    const child = spawn(WINE, ['wine64', ...command], {
+      cwd,
+      env: this.#env,
+      detached: true,
+      stdio: ['ignore', log, log],
+    });
     closeSync(log);
     return new WindowsProgram(child, logFile);
   }
 
   /** Ends the programs of this environment, and no others. */
   async remove(): Promise<void> {
-    for (const flag of ['--kill', '--wait']) await once(spawn(WINE_SERVER, [flag], { env: this.#env }), 'exit');
+    for (const flag of ['--kill', '--wait']) await this.#runServer(flag);
     rmSync(this.#prefix, { recursive: true });
+  }
+
+  async #runServer(flag: string): Promise<void> {
+    await once(spawn(WINE, ['wineserver', flag], { cwd: this.#prefix, env: this.#env, stdio: 'ignore' }), 'exit');
   }
 }
 
