@@ -8,6 +8,7 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
+import { type FindNamesakeRequest, StoreServiceService } from '../rpc/gen/seqsvr/v1/store.js';
 import type { Transport } from '../rpc/transport.js';
 import { ownAddresses } from './own-address.js';
 import type { ProcessContext } from './process.js';
@@ -18,6 +19,8 @@ const CHECK_EVERY_MS = 1_000;
 const CHECK_CALL = { timeoutMs: 2_000 };
 /** How long the others may serve no or only some sections. One check may fail by chance, and a takeover needs time. */
 const OUTAGE_LIMIT_MS = { unowned: 0, none: CHECK_EVERY_MS / 2, some: 6_000 };
+/** How long another process may serve under its name. Registration then refuses a clone, whose store does harm. */
+const NAMESAKE_LIMIT_MS = 2_000;
 
 /** What an AllocSvr can tell about where it runs. */
 interface Machine {
@@ -27,8 +30,8 @@ interface Machine {
 
 /**
  * Delays the start of an AllocSvr whose name has moved to a new IP address, because sections that moved to it would be
- * out of reach while DNS caches have the old one. The wait ends early unless other AllocSvrs serve all sections.
- * Returns the addresses to remember for the next start.
+ * out of reach while DNS caches have the old one. The wait ends early unless other AllocSvrs serve all sections,
+ * and also if its name is taken. Returns the addresses to remember for the next start.
  */
 export async function outlastDnsCaches(
   config: Pick<AllocConfig, 'name' | 'cluster' | 'stores' | 'listen' | 'advertise' | 'dataDir'>,
@@ -50,8 +53,11 @@ export async function outlastDnsCaches(
   const endMs = clock.nowMs() + DNS_CACHE_MS;
   for (let joinAtMs = endMs; clock.nowMs() < endMs;) {
     const served = await servedByOthers(pool, stores, config.name);
-    if (served === 'all' || served === 'unknown') joinAtMs = endMs;
-    else joinAtMs = Math.min(joinAtMs, clock.nowMs() + OUTAGE_LIMIT_MS[served]);
+    if (served !== 'all' && served !== 'unknown')
+      joinAtMs = Math.min(joinAtMs, clock.nowMs() + OUTAGE_LIMIT_MS[served]);
+    else if (served === 'all' && (await isNameTaken(pool, stores, { allocId: config.name, address: advertise })))
+      joinAtMs = Math.min(joinAtMs, clock.nowMs() + NAMESAKE_LIMIT_MS);
+    else joinAtMs = endMs;
     if (clock.nowMs() >= joinAtMs) break;
     await sleep(clock, CHECK_EVERY_MS);
   }
@@ -79,6 +85,14 @@ async function servedByOthers(
   const isServing = replies.map((reply) => reply.status === 'fulfilled' && reply.value?.status === Health.SERVING);
   if (!isServing.includes(true)) return 'none';
   return runs.every(({ alloc }) => isServing[alloc ?? -1]) ? 'all' : 'some';
+}
+
+/** Asks the stores, because a clone may resolve its host name to itself. */
+async function isNameTaken(pool: ChannelPool, stores: readonly string[], own: FindNamesakeRequest): Promise<boolean> {
+  const replies = await Promise.allSettled(
+    stores.map((store) => pool.to(store).call(StoreServiceService.findNamesake, own, CHECK_CALL)),
+  );
+  return replies.some((reply) => reply.status === 'fulfilled' && reply.value.isServing === true);
 }
 
 /** IPv6 addresses are left out, because a machine that stays in place changes its temporary ones. */

@@ -87,6 +87,7 @@ describe('machines that return or are cloned', function () {
     const { machines } = cluster;
     editAlloc(3, /^( +- ).*/gm, `$1${machines.addressOf(4)}`);
     await restartAll((machine) => rmSync(machines.path(`${machine}/data`), { recursive: true }));
+    await machines.seqctl('cluster create --yes');
     await eventually('the status names it', async () => {
       const { problems, warnings } = await machines.status(THREE);
       expect(warnings.join()).to.include('alloc-3 is a standby, but has never registered');

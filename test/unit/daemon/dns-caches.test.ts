@@ -66,6 +66,8 @@ const OUTAGES: readonly (readonly [string, OthersAt, waitMs: number])[] = [
   ],
   ['another AllocSvr takes over its sections', (ms) => ({ owner: ms < 5_000 ? 0 : 1, serving: [1] }), DNS_CACHE_MS],
   ['single checks fail', (ms) => (ms % 5_000 === 0 ? CRASHED : HEALTHY), DNS_CACHE_MS],
+  ['it is a clone, whose original serves', () => ({ owner: 1, serving: [0, 1] }), 2_000],
+  ['its former process serves for a moment', (ms) => ({ owner: 1, serving: ms < 1_000 ? [0, 1] : [1] }), DNS_CACHE_MS],
   ['no store replies', () => undefined, DNS_CACHE_MS],
 ];
 
@@ -117,7 +119,7 @@ function wireTo(others: () => Others | undefined): Transport {
       stores: [],
       runs: [{ sectionCount: sectionCountOf(DEFAULT_GEOMETRY), alloc: now.owner, epoch: 1 as Epoch }],
     });
-    return { routing };
+    return { routing, isServing: now.serving.includes(0) };
   };
   return {
     channel: ({ address }) => ({ call: () => replyOf(address), close: () => undefined }) as unknown as Channel,

@@ -21,6 +21,8 @@ import { projectRoot } from '../../../harness/project-root.js';
 import { VirtualOwner } from './virtual-owner.js';
 
 const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? 64);
+/** The seeds take 18 s of CPU time, and share the processor with other jobs. */
+const SEEDS_LIMIT_MS = 180_000;
 
 describe('client/feed', () => {
   let owner: VirtualOwner;
@@ -34,7 +36,8 @@ describe('client/feed', () => {
 
   for (const [title, run] of Object.entries(FEED_SCENARIOS)) scenario(title, run);
 
-  it(`keeps all copies equal to the table with ${SEED_COUNT} seeds, half of them with readMany`, async () => {
+  it(`keeps all copies equal to the table with ${SEED_COUNT} seeds, half of them with readMany`, async function () {
+    this.timeout(SEEDS_LIMIT_MS);
     for (let seed = 0; seed < SEED_COUNT; seed++) {
       owner = new VirtualOwner();
       await owner.run(runRandomTraffic(owner.newScene({ isBatched: seed % 8 >= 4 }), seed));
