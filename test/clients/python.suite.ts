@@ -55,9 +55,8 @@ describe('the Python library', function () {
   });
 
   for (const [index, versions] of ['oldest', 'newest'].entries()) {
-    it(`passes its unit tests and live operations on the ${versions} Python, redis-py and Django`, async function () {
-      const micromamba = findProgram('micromamba') ?? skip(this, 'micromamba is not installed');
-      const interpreter = await installVersions(micromamba, versions);
+    it(`passes its unit tests and live operations on the ${versions} redis-py and Django`, async () => {
+      const interpreter = await installVersions(versions);
       await run([interpreter, '-B', '-m', 'pytest', '--quiet'], { cwd: SOURCE });
       await runReadmeFixture(interpreter);
       const firstUid = String(2 * index);
@@ -77,25 +76,12 @@ async function runReadmeFixture(interpreter: string): Promise<void> {
   await run([interpreter, '-B', '-m', 'pytest'], { cwd, env }).finally(() => rmSync(cwd, { recursive: true }));
 }
 
-/** Returns an interpreter with the pinned packages. The first line of their file names its version. */
-async function installVersions(micromamba: string, versions: string): Promise<string> {
+/** Returns the interpreter of a virtual environment with the pinned packages. */
+async function installVersions(versions: string): Promise<string> {
   const [folder, pins] = [join(WORK, `python-${versions}`), join(HERE, 'python', `${versions}.txt`)];
   const interpreter = join(folder, 'env/bin/python');
   await installOnce(folder, [pins], async () => {
-    const [version] = /python=[\d.]+/.exec(readFileSync(pins, 'utf8'))!;
-    await run([
-      micromamba,
-      'create',
-      '-q',
-      '-y',
-      '--no-pyc',
-      '-p',
-      join(folder, 'env'),
-      '-c',
-      'conda-forge',
-      version,
-      'pip',
-    ]);
+    await run(['python3', '-m', 'venv', join(folder, 'env')]);
     await run([interpreter, '-m', 'pip', 'install', '--quiet', '--no-compile', '-r', pins]);
   });
   return interpreter;
