@@ -131,7 +131,7 @@ def storing() -> Iterator[None]:
     try:
         with client.transaction(db.session.begin()):  # The access check has ended its own.
             yield
-    except (exc.DataError, UnicodeEncodeError):
+    except exc.DataError, UnicodeEncodeError:
         abort(422, "the database rejected the message")
 
 

@@ -1,9 +1,8 @@
 """Watches the writes of a transaction, so that it neither commits late nor leaves one behind."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
+from typing import Self
 
 from ._errors import AbortedError, DeadlineError, ExpiredError
 from ._ticket import Ticket
@@ -68,7 +67,7 @@ class WatchedWrite:
         self.attempts = attempts
         self.ticket: Ticket | None = None
 
-    def __enter__(self) -> WatchedWrite:
+    def __enter__(self) -> Self:
         self.check_allowed()
         for attempt in self.attempts:
             attempt.running.add(self)

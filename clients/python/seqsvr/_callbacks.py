@@ -55,7 +55,7 @@ async def finish(resolve: Resolve, result: object, limit_s: float) -> None:
                     await finish(resolve, value, limit_s)
                 elif _is_lazy(part):
                     raise UsageError(f"a callback must do its work before it returns, got {part!r}")
-            except (DeadlineError, multiprocessing.TimeoutError):
+            except DeadlineError, multiprocessing.TimeoutError:
                 raise  # Each further future could take as long again.
             except Exception as error:
                 errors.append(error)
@@ -154,7 +154,8 @@ def _ends_of(items: Collection[object]) -> list[object]:
         return list(items)
     # Each iterator is created inside `list`, where no other thread can change the collection.
     backwards = map(reversed, [items]) if isinstance(items, Reversible) else ()
-    return list(chain.from_iterable(map(islice, chain([items], backwards), 2 * [END_ITEMS_MAX])))
+    ends = map(islice, chain([items], backwards), 2 * [END_ITEMS_MAX], strict=False)
+    return list(chain.from_iterable(ends))
 
 
 def _has_futures(items: Collection[object]) -> bool:

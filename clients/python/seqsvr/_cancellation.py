@@ -8,14 +8,14 @@ import asyncio
 import time
 from typing import cast
 
-from ._transport.io import T, Work
+from ._transport.io import Work
 
 DELAY_MAX_S = 5
 CHECKPOINTS_MAX = 100
 """The locks of AnyIO repeat `sleep(0)` until the cancellation arrives."""
 
 
-async def despite_cancellation(work: Work[T]) -> T:
+async def despite_cancellation[T](work: Work[T]) -> T:
     """Steps through `work` as a task does, but holds cancellations back up to the limits above."""
     end, checkpoint_count = time.monotonic() + DELAY_MAX_S, 0
     cancellation: asyncio.CancelledError | None = None

@@ -1,11 +1,9 @@
 """The blocking client."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Generic, cast, overload
+from typing import Any, Self, cast, overload
 
 import redis.asyncio
 from redis import Redis
@@ -22,7 +20,7 @@ from ._transport.blocking_io import BlockingIo, run
 from ._transport.commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._transport.failover import Failover
 from ._transport.guard import Guard
-from ._transport.io import PerProcess, T
+from ._transport.io import PerProcess
 from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve, unwrap_result
 
@@ -172,7 +170,7 @@ class Client:
         )
         return run(write.run())
 
-    def transaction(
+    def transaction[T](
         self, begin: AbstractContextManager[T], *, independent: bool = False
     ) -> Transaction[T]:
         """Runs a block in your database's transaction, and settles its writes after the commit.
@@ -253,7 +251,7 @@ class Client:
     @overload
     def scope(self) -> Scope: ...
     @overload
-    def scope(self, work: Callable[[Scope], T]) -> T: ...
+    def scope[T](self, work: Callable[[Scope], T]) -> T: ...
     def scope(self, work: Callable[[Scope], object] | None = None) -> object:
         """Wraps ONE transaction, and settles its writes after the commit. Prefer `transaction`.
 
@@ -287,14 +285,14 @@ class Client:
         for io in run(self._failover.stop()) if self._failover else [self._io]:
             io.close()
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
 
-class Transaction(BaseTransaction, Generic[T]):
+class Transaction[T](BaseTransaction):
     """The context manager of `Client.transaction`. Other threads pass it to writes as `scope`."""
 
     def __enter__(self) -> T:

@@ -4,12 +4,11 @@ It reads undocumented members of a connection, so pyproject.toml names the suppo
 """
 
 import sys
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from ._errors import UsageError, log
 
 Database = Any
-Hook = TypeVar("Hook", bound="CommitHook")
 
 
 def is_in_transaction() -> bool:
@@ -105,11 +104,11 @@ class CommitHook:
         self._entry: tuple[Any, ...] = ()
 
     @classmethod
-    def of(cls: type[Hook], database: Database) -> Hook:
+    def of(cls, database: Database) -> Self:
         hooks = database.run_on_commit
         if not hooks or not isinstance(hooks[0][1], cls):
             call_first_at_commit(database, cls(database))
-        hook: Hook = hooks[0][1]
+        hook: Self = hooks[0][1]
         hook._hooks, hook._entry = hooks, hooks[0]
         return hook
 
@@ -132,8 +131,6 @@ def _databases() -> list[Database]:
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured:
         return []
-    if sys.modules["django"].VERSION < (4, 1):
-        return list(connections.all())
     return list(connections.all(initialized_only=True))
 
 
@@ -143,8 +140,7 @@ def _is_atomic(database: Database) -> bool:
 
 
 def _is_test(database: Database) -> bool:
-    blocks = getattr(database, "atomic_blocks", [])
-    return any(getattr(block, "_from_testcase", False) for block in blocks)
+    return any(getattr(block, "_from_testcase", False) for block in database.atomic_blocks)
 
 
 def _is_manual(database: Database) -> bool:

@@ -7,7 +7,7 @@ import logging
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import redis.exceptions
 
@@ -22,7 +22,6 @@ _CODE = re.compile(r"(?:[A-Z]+ )?([A-Z_]+): ")
 _UNSUPPORTED = re.compile("not supported|unsupported|not implemented|unknown command", re.I)
 _UNKNOWN_TO_REDIS = re.compile("unknown command .INFO., with args")
 
-T = TypeVar("T")
 FeedArgument = Literal["id", "cursor"]
 
 
@@ -148,7 +147,7 @@ _CLASSES: dict[type[Exception], type[SeqError]] = {
 }
 
 
-def or_valkey(*classes: type[T]) -> tuple[type[T], ...]:
+def or_valkey[T](*classes: type[T]) -> tuple[type[T], ...]:
     """Adds the matching classes of valkey-py, a fork of redis-py, if the application uses it."""
     return classes + tuple(
         getattr(module, it.__name__.replace("Redis", "Valkey"))

@@ -1,7 +1,5 @@
 """Calls the readers of the blocking client on a pool of threads."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import queue
@@ -10,6 +8,7 @@ import time
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Self
 
 from . import _django
 from ._callbacks import check_callback, finish, resolve_blocking
@@ -85,7 +84,7 @@ class Follower:
         """Ends all readers and waits for their running calls. It leaves the Redis client open."""
         self._pools.get().close()
 
-    def __enter__(self) -> Follower:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

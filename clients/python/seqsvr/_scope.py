@@ -1,7 +1,5 @@
 """Holds the reservations of a transaction until the application says that it has ended."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextvars import ContextVar

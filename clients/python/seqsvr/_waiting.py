@@ -8,12 +8,10 @@ import contextlib
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-class Latch(Generic[T]):
+class Latch[T]:
     """A value that is set once. `Io.wait` waits for it."""
 
     value: T
@@ -51,7 +49,7 @@ class Slots:
         self._lock = threading.RLock()
         self._turns: deque[Latch[None]] = deque()  # The first `count` have a slot.
 
-    async def run(
+    async def run[T](
         self, work: Callable[[], Awaitable[T]], wait: Callable[[Latch[None]], Awaitable[None]]
     ) -> T:
         """Calls `wait` if no slot is free. That must raise an error unless its latch gets set."""
@@ -80,7 +78,7 @@ class Slots:
             turns.remove(turn)
 
 
-def with_lock(lock: "threading.RLock", work: Callable[..., T], *args: object) -> T:
+def with_lock[T](lock: threading.RLock, work: Callable[..., T], *args: object) -> T:
     """Releases the lock even in Python 3.14.0, which can raise between `with` and its block.
 
     The caller must not hold the lock yet.

@@ -1,13 +1,11 @@
 """The client for asyncio, over redis.asyncio. Any of its calls may be cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from contextvars import copy_context
-from typing import Any, Generic, cast, overload
+from typing import Any, Self, cast, overload
 
 import redis.asyncio
 
@@ -36,7 +34,7 @@ from ._transport.async_io import AsyncIo, forget_closed_loops
 from ._transport.commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._transport.failover import Failover
 from ._transport.guard import Guard
-from ._transport.io import PerProcess, T, Work
+from ._transport.io import PerProcess, Work
 from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve, unwrap_result
 
@@ -152,7 +150,7 @@ class Client:
         )
         return await write.run()
 
-    def transaction(
+    def transaction[T](
         self,
         begin: AbstractAsyncContextManager[T] | AbstractContextManager[T],
         *,
@@ -207,7 +205,7 @@ class Client:
     @overload
     def scope(self) -> Scope: ...
     @overload
-    def scope(self, work: Callable[[Scope], Awaitable[T]]) -> Work[T]: ...
+    def scope[T](self, work: Callable[[Scope], Awaitable[T]]) -> Work[T]: ...
     def scope(self, work: Callable[[Scope], object] | None = None) -> object:
         """Does `seqsvr.Client.scope`, as `async with client.scope()` or `await client.scope(work)`.
 
@@ -255,14 +253,14 @@ class Client:
             for io in await self._failover.stop():
                 await io.close(self._commands.timeout_s)
 
-    async def __aenter__(self) -> Client:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
 
-class Transaction(BaseTransaction, Generic[T]):
+class Transaction[T](BaseTransaction):
     """The context manager of `Client.transaction`. Tasks that start inside it inherit it."""
 
     async def __aenter__(self) -> T:
@@ -309,7 +307,7 @@ class Reader:
         subscriptions.add(subscriber, cursor)
         _call_when_dropped(self, lambda: subscriptions.end(subscriber))
 
-    def __aiter__(self) -> Reader:
+    def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Range:
@@ -375,7 +373,7 @@ class Follow:
         except SeqError as error:
             self._device = error  # The loop raises it, as that of a Reader does.
 
-    def __aiter__(self) -> Follow:
+    def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Page:

@@ -23,7 +23,7 @@ KEYS = [
     SafeString("é"),
     enum.Enum("Key", {"A": "é"}, type=str).A,
     TextChoices("Key", {"A": "é"}).A,
-    *([enum.StrEnum("Key", {"A": "é"}).A] if hasattr(enum, "StrEnum") else []),
+    enum.StrEnum("Key", {"A": "é"}).A,
 ]
 UIDS = [
     b"7",

@@ -7,7 +7,6 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import redis.asyncio
 
@@ -15,7 +14,6 @@ import seqsvr.asyncio
 
 WRITERS_PER_INBOX = 3
 POLL_EVERY_S = 0.02
-Result = TypeVar("Result")
 
 client = seqsvr.asyncio.Client(redis.asyncio.Redis(), nodes=os.environ["SEQSVR_NODES"])
 counts: Counter[str] = Counter()
@@ -62,7 +60,7 @@ async def read(uid: int, after: int, limit: int) -> list[dict[str, int]]:
     return [{"seq": seq} for seq in stored[first : first + limit]]
 
 
-async def result_of(call: Awaitable[Result]) -> Result | None:
+async def result_of[Result](call: Awaitable[Result]) -> Result | None:
     """Returns None if the call fails."""
     try:
         result = await call

@@ -14,7 +14,7 @@ import redis.asyncio
 import seqsvr
 
 URL = os.environ["SEQSVR_URL"]
-calls: dict[str, "Call"] = {}
+calls: dict[str, Call] = {}
 
 
 def is_visible(counter: str, seq: int) -> bool:

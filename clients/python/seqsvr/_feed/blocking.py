@@ -1,12 +1,10 @@
 """The feed of the blocking client."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import Context, copy_context
-from typing import Any, cast
+from typing import Any, Self, cast
 
 from .._callbacks import check_callback, finish, resolve_blocking
 from .._errors import SeqError, log
@@ -117,7 +115,7 @@ class Follow:
         if self._device and self._pid == os.getpid():
             self._device.end()
 
-    def __enter__(self) -> Follow:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

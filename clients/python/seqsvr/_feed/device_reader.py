@@ -23,7 +23,6 @@ from .._errors import (
 )
 from .._scope import current_scope
 from .._subscriptions import Subscriber
-from .._transport.io import T
 from .._waiting import Latch
 from .counter_check import row_above_error
 from .marks import Marks
@@ -243,7 +242,7 @@ class DeviceReader:
         if new and (new.up_to > self._up_to or self._table.early):
             self._up_to, self._has_hint, self._gap_due_at = new.up_to, True, math.inf
 
-    async def _on_runtime(self, job: Job[T]) -> T:
+    async def _on_runtime[T](self, job: Job[T]) -> T:
         """Runs a job that uses what devices share, which belongs to one thread or loop."""
         if self._runs_on is RunsOn.RUNTIME:
             return await job()

@@ -1,7 +1,5 @@
 """Lets the follows of a shared feed at one cursor use one reader."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable
 from contextvars import Context

@@ -25,7 +25,7 @@ class IdFailure(dict[str, Any]):
     """What `sync` would have raised. JSON leaves it out, so no device sees its message."""
 
     @classmethod
-    def _of(cls, id: object, error: Exception) -> "IdFailure":
+    def _of(cls, id: object, error: Exception) -> IdFailure:
         coded = error if isinstance(error, SeqError) else None
         code, argument = (coded.code, coded.argument) if coded else ("UNAVAILABLE", None)
         failure = cls(id=id, code=code, argument=argument)

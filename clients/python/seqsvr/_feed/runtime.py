@@ -14,7 +14,7 @@ from .._errors import AbortedError, DeadlineError
 from .._subscriptions import Subscriptions
 from .._transport.blocking_io import run
 from .._transport.commands import Commands
-from .._transport.io import T, Work
+from .._transport.io import Work
 from .._waiting import Latch
 from .threads import Scheduler, Threads, call_on_new_thread
 
@@ -27,7 +27,7 @@ POOL_ADVICE = (
 
 Wait = Callable[[Latch[Any], float], Awaitable[None]]
 Future = asyncio.Future[Any] | concurrent.futures.Future[Any]
-Job = Callable[[], Work[T]]
+type Job[T] = Callable[[], Work[T]]
 
 
 class Runtime(ABC):
@@ -58,7 +58,7 @@ class Runtime(ABC):
         """Starts a shared read from spawned work, in a task or thread that runs nothing else."""
         return self.start(job, owns_connection=True)
 
-    async def send(self, job: Job[T]) -> T:
+    async def send[T](self, job: Job[T]) -> T:
         """Runs a job that sends commands, from spawned work."""
         return await job()
 
@@ -135,12 +135,12 @@ class ThreadRuntime(Runtime):
         await self.wait(outcome, math.inf)
         return outcome.result()
 
-    async def send(self, job: Job[T]) -> T:
+    async def send[T](self, job: Job[T]) -> T:
         future = self._commands.submit(lambda: run(job()))
         return cast(T, await result_of("a command", future, self.wait))
 
 
-class Outcome(Latch[T]):
+class Outcome[T](Latch[T]):
     """The result or the error of work that any number of callers wait for."""
 
     _failure: tuple[Exception, TracebackType | None] | None = None

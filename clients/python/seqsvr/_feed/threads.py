@@ -50,9 +50,7 @@ class Scheduler:
         with_lock(self._lock, self._add, work)
 
     @types.coroutine
-    def wait(
-        self, latch: Latch[Any], limit_s: float, *others: Latch[Any]
-    ) -> Generator[Parked, None, None]:
+    def wait(self, latch: Latch[Any], limit_s: float, *others: Latch[Any]) -> Generator[Parked]:
         parked: Parked = []
         latches, wake = (latch, *others), lambda: self._ready.put(parked)
         if not add_waker(latches, wake):

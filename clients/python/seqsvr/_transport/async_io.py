@@ -29,7 +29,6 @@ from .io import (
     PerProcess,
     Pool,
     Reply,
-    T,
     Target,
     Words,
     Work,
@@ -77,7 +76,7 @@ class AsyncIo:
         finally:
             self._pass_connection_on(state, lane)
 
-    def _pass_connection_on(self, state: "_LoopState", ended: Lane) -> None:
+    def _pass_connection_on(self, state: _LoopState, ended: Lane) -> None:
         state.queue.end_use(ended)
         if not state.loop.is_closed() and (taken := state.queue.take()):
             lane, commands = taken
@@ -85,7 +84,7 @@ class AsyncIo:
             task = contextvars.Context().run(self.spawn, self._send_pipeline(state, commands))
             task.add_done_callback(functools.partial(self._end_pipeline, state, lane, commands))
 
-    async def _send_pipeline(self, state: "_LoopState", commands: list[Waiting]) -> None:
+    async def _send_pipeline(self, state: _LoopState, commands: list[Waiting]) -> None:
         def exchange(connection: Connection, end: float) -> Work[None]:
             return _within(end - time.monotonic(), self._ask_all(connection, commands), self.target)
 
@@ -112,7 +111,7 @@ class AsyncIo:
             command.finish(reply)
 
     def _end_pipeline(
-        self, state: "_LoopState", lane: Lane, commands: list[Waiting], task: asyncio.Task[None]
+        self, state: _LoopState, lane: Lane, commands: list[Waiting], task: asyncio.Task[None]
     ) -> None:
         is_cancelled = task.cancelled()
         error = (
@@ -154,7 +153,7 @@ class AsyncIo:
     async def disconnect(self, connection: Connection) -> None:
         await connection.disconnect(nowait=True)
 
-    async def _state(self) -> "_LoopState":
+    async def _state(self) -> _LoopState:
         loop = asyncio.get_running_loop()
         if loop not in self._loops:
             forget_closed_loops(self._loops)
@@ -213,7 +212,7 @@ class AsyncIo:
         result = function() if is_async else await asyncio.to_thread(function)
         return await _within(limit_s, resolve_async(result, limit_s))
 
-    def spawn(self, work: Work[T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Work[T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -223,10 +222,10 @@ class AsyncIo:
         loop = _shared_loop.get().start()
         loop.call_soon_threadsafe(self.spawn, work, context=contextvars.Context())
 
-    async def shield(self, work: Work[T]) -> T:
+    async def shield[T](self, work: Work[T]) -> T:
         return await asyncio.shield(self.spawn(work))
 
-    async def in_django_thread(self, call: Callable[[], T]) -> T:
+    async def in_django_thread[T](self, call: Callable[[], T]) -> T:
         # Under async_to_sync, the ORM runs in the calling thread, and inside its transaction.
         bridge = sys.modules.get("asgiref.sync")
         if bridge is not None:
@@ -236,11 +235,11 @@ class AsyncIo:
                 return cast(T, await bridge.sync_to_async(call)())
         return call()
 
-    def run_blocking(self, work: Work[T]) -> T:
+    def run_blocking[T](self, work: Work[T]) -> T:
         bridge = sys.modules.get("asgiref.sync")
         return cast(T, bridge.async_to_sync(self.shield)(work)) if bridge else asyncio.run(work)
 
-    async def run_on(self, io: Io, work: Work[T]) -> T:
+    async def run_on[T](self, io: Io, work: Work[T]) -> T:
         return await (work if isinstance(io, AsyncIo) else asyncio.to_thread(io.run_blocking, work))
 
 
@@ -268,11 +267,11 @@ class _SharedLoop:
 _shared_loop = PerProcess(_SharedLoop)
 
 
-async def _on_loop(loop: asyncio.AbstractEventLoop, work: Work[T]) -> T:
+async def _on_loop[T](loop: asyncio.AbstractEventLoop, work: Work[T]) -> T:
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))
 
 
-def forget_closed_loops(by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:
+def forget_closed_loops[T](by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:
     for loop in by_loop.copy():
         if loop.is_closed():
             by_loop.pop(loop, None)
@@ -377,8 +376,11 @@ def _noticing_closed_transport() -> Iterator[None]:
         raise redis.ConnectionError(f"the connection was lost: {error!r}") from error
 
 
-async def _within(limit_s: float, work: Work[T], target: Target | None = None) -> T:
-    """Replaces asyncio.wait_for, which can swallow a cancellation before Python 3.12."""
+async def _within[T](limit_s: float, work: Work[T], target: Target | None = None) -> T:
+    """Also ends once the target is abandoned.
+
+    asyncio.timeout would discard a reply that arrived while the application blocked the loop.
+    """
     task = asyncio.create_task(work)
     try:
         for wait_s in waits_until(time.monotonic() + limit_s, target):

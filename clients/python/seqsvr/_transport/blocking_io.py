@@ -27,7 +27,6 @@ from .io import (
     PerProcess,
     Pool,
     Reply,
-    T,
     Target,
     Words,
     Work,
@@ -50,10 +49,10 @@ NEEDS_NODE = "the connection must lead to a real node (in tests, run `seqsvr ser
 
 # Clients of one pool share their connections, so a client for each request stays cheap.
 _by_pool: PerProcess[WeakKeyDictionary[Pool | Target, Connections]] = PerProcess(WeakKeyDictionary)
-_waiting_readers: PerProcess[set["_DeadlineSocket"]] = PerProcess(set)
+_waiting_readers: PerProcess[set[_DeadlineSocket]] = PerProcess(set)
 
 
-def run(work: Work[T]) -> T:
+def run[T](work: Work[T]) -> T:
     """Runs a coroutine that awaits only a BlockingIo."""
     try:
         work.send(None)
@@ -172,17 +171,17 @@ class BlockingIo:
 
     spawn_detached = spawn
 
-    async def shield(self, work: Work[T]) -> T:
+    async def shield[T](self, work: Work[T]) -> T:
         return await work
 
-    async def in_django_thread(self, call: Callable[[], T]) -> T:
+    async def in_django_thread[T](self, call: Callable[[], T]) -> T:
         return call()
 
-    def run_blocking(self, work: Work[T]) -> T:
+    def run_blocking[T](self, work: Work[T]) -> T:
         return run(work)
 
     @staticmethod
-    async def run_on(io: Io, work: Work[T]) -> T:
+    async def run_on[T](io: Io, work: Work[T]) -> T:
         return io.run_blocking(work)
 
 
@@ -242,7 +241,7 @@ class _DeadlineSocket:
     def recv_into(self, *args: object) -> int:
         return self._receive(self._inner.recv_into, *args)
 
-    def _receive(self, receive: Callable[..., T], *args: object) -> T:
+    def _receive[T](self, receive: Callable[..., T], *args: object) -> T:
         # Writers are limited by their connections, so they keep the shortest interval.
         crowd = _waiting_readers.get() if self.has_reader else set()
 

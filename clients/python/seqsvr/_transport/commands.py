@@ -21,7 +21,7 @@ from .._errors import (
     with_code,
 )
 from .guard import Guard, RefusalTimer
-from .io import Io, Reply, T, Transport, Words
+from .io import Io, Reply, Transport, Words
 
 Counter = str | int
 """A key with 1 to 512 bytes of UTF-8, or a uid. "42" and 42 are different counters."""
@@ -65,7 +65,7 @@ class Commands:
         self.delays = DelayLog()
         self._migrated: set[tuple[str, str]] = set()
 
-    def within(self, timeout_s: float | None) -> "Commands":
+    def within(self, timeout_s: float | None) -> Commands:
         if timeout_s is None:
             return self
         commands = Commands(self.io, self.guard, timeout_s, self.transport)
@@ -141,7 +141,7 @@ class Commands:
         except or_valkey(redis.RedisError) as error:
             raise with_code(error) from error
 
-    async def retry(
+    async def retry[T](
         self, attempt: Callable[[float, bool], Awaitable[T]], *, extra_s: float = 0
     ) -> T:
         """Calls `attempt` with the seconds that are left, and with whether an earlier one failed.

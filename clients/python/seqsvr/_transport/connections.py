@@ -19,7 +19,6 @@ from .io import (
     Io,
     Pool,
     Reply,
-    T,
     Target,
     Words,
     Work,
@@ -151,7 +150,7 @@ class Call:
             handshake.is_awaited = False
             await self._release(_pop(handshake.result), is_usable=handshake.is_reusable)
 
-    async def _in_turn(self, slots: Slots, work: Callable[[], Work[T]]) -> T:
+    async def _in_turn[T](self, slots: Slots, work: Callable[[], Work[T]]) -> T:
         async def wait(turn: Latch[None]) -> None:
             await self.io.wait(turn, QUEUE_SHARE * self._left_s())
             if not turn.is_set:
@@ -177,7 +176,7 @@ class Call:
         if len(connections.handshakes) > connections.commands.count + CONNECTING_POLLS_MAX:
             raise redis.TimeoutError("too many attempts to connect are still waiting")
 
-    async def _shake_hands(self, handshake: "_Handshake", *, is_link: bool) -> None:
+    async def _shake_hands(self, handshake: _Handshake, *, is_link: bool) -> None:
         end = time.monotonic() + max(ANSWER_MAX_S, 0 if is_link else self._answer_s())
         connection = None
         error: Exception | None = redis.ConnectionError("the handshake was cancelled")

@@ -5,18 +5,15 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
 
 import redis
 
 from .._errors import or_valkey, with_code
 from .._waiting import with_lock
 from .guard import Guard
-from .io import Io, Link, Moved, PerProcess, Reply, T, Target, Words, Work, text_of
+from .io import Io, Link, Moved, PerProcess, Reply, Target, Words, Work, text_of
 from .monitor import Monitor
 from .nodes import Node, Nodes, parse_addresses
-
-NodeIo = TypeVar("NodeIo", bound=Io)
 
 STAY_S = 10
 """A follower stays for one to two times this long with a working node that is no longer chosen.
@@ -26,7 +23,7 @@ earlier, one by one.
 """
 
 
-class Failover(Generic[NodeIo]):
+class Failover[NodeIo: Io]:
     """Implements `Transport`. Each process runs its own health checks."""
 
     def __init__(
@@ -65,7 +62,7 @@ class Failover(Generic[NodeIo]):
             await monitor.close()
         return state.ios.values()
 
-    async def _started_monitor(self, state: "_State[NodeIo]", limit_s: float) -> Monitor:
+    async def _started_monitor(self, state: _State[NodeIo], limit_s: float) -> Monitor:
         monitor = with_lock(state.lock, self._running_monitor, state)
         if not monitor.started.is_set:
             await state.ios[state.nodes.current].wait(monitor.started, limit_s)
@@ -73,7 +70,7 @@ class Failover(Generic[NodeIo]):
             raise redis.TimeoutError(f"no node was found within {limit_s:.3g} s")
         return monitor
 
-    def _running_monitor(self, state: "_State[NodeIo]") -> Monitor:
+    def _running_monitor(self, state: _State[NodeIo]) -> Monitor:
         if state.monitor is None or state.monitor.is_stopped:
             state.monitor = Monitor(state.nodes, state.lock, self._io_of)
             self._monitors.add(state.monitor)
@@ -81,14 +78,14 @@ class Failover(Generic[NodeIo]):
         return state.monitor
 
 
-class _State(Generic[NodeIo]):
+class _State[NodeIo: Io]:
     def __init__(self, nodes: Nodes, io_of: Callable[[Target], NodeIo]) -> None:
         self.lock = threading.RLock()
         self.nodes = nodes
         self.ios = {node: io_of(node) for node in self.nodes.listed}
         self.monitor: Monitor | None = None
 
-    async def noting_errors(self, node: Node, work: Work[T]) -> T:
+    async def noting_errors[T](self, node: Node, work: Work[T]) -> T:
         try:
             return await work
         except or_valkey(redis.RedisError) as error:
@@ -103,7 +100,7 @@ def _abandon_all(monitors: Iterable[Monitor]) -> None:
         monitor.abandon()
 
 
-class _NodeLink(Generic[NodeIo]):
+class _NodeLink[NodeIo: Io]:
     """A link that ends once the client has chosen another node, and any stay is over."""
 
     def __init__(self, link: Link, state: _State[NodeIo], node: Node, monitor: Monitor) -> None:
@@ -145,7 +142,7 @@ class _NodeLink(Generic[NodeIo]):
             self._stay_end = now + random.SystemRandom().uniform(STAY_S, 2 * STAY_S)
         return self._has_delivered and self._node.keeps_followers and now < self._stay_end
 
-    async def _moving_on_error(self, work: Work[T]) -> T:
+    async def _moving_on_error[T](self, work: Work[T]) -> T:
         try:
             return await work
         except or_valkey(redis.RedisError) as error:

@@ -13,7 +13,7 @@ class History(NamedTuple):
     founding: str  # Empty if the entry of a linked set does not record it.
     ids: frozenset[str]
 
-    def continues(self, known: "History") -> bool:
+    def continues(self, known: History) -> bool:
         # The restore of a snapshot without a founding id drops it.
         is_dropped = self.founding == NO_FOUNDING and self.id != known.id
         foundings = {self.founding, known.founding} - {""}

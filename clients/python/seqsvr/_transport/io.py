@@ -9,15 +9,14 @@ import os
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import redis.asyncio
 
 from .._errors import expecting_seqsvr, is_unsupported, or_valkey
 from .._waiting import Latch
 
-T = TypeVar("T")
-Work = Coroutine[Any, Any, T]
+type Work[T] = Coroutine[Any, Any, T]
 Words = Sequence[str | int]
 Reply = Any
 Connection = Any
@@ -94,16 +93,16 @@ class Io(Transport, Protocol):
     def spawn_detached(self, work: Work[None]) -> None:
         """Does `spawn`, outside the caller's event loop and trace."""
 
-    async def shield(self, work: Work[T]) -> T:
+    async def shield[T](self, work: Work[T]) -> T:
         """Runs work that continues even if the caller is cancelled."""
 
-    async def in_django_thread(self, call: Callable[[], T]) -> T:
+    async def in_django_thread[T](self, call: Callable[[], T]) -> T:
         """Calls a function in the thread that holds the caller's Django transactions."""
 
-    def run_blocking(self, work: Work[T]) -> T:
+    def run_blocking[T](self, work: Work[T]) -> T:
         """Runs work to its end from blocking code, such as a commit hook of Django."""
 
-    async def run_on(self, io: "Io", work: Work[T]) -> T:
+    async def run_on[T](self, io: Io, work: Work[T]) -> T:
         """Runs the work of any `Io`, because one transaction may use both kinds of client."""
 
 
@@ -187,7 +186,7 @@ def _default_limit(kind: type) -> int | None:
     return next((it().max_connections for it in plain if issubclass(kind, it)), None)
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """Holds a value that is made again after a fork, which breaks threads, locks and sockets."""
 
     def __init__(self, make: Callable[[], T]) -> None:

@@ -21,9 +21,7 @@ IDLE_MAX_S = 120
 class Monitor:
     """Runs once, from the first use of a client until it is closed, dropped or idle."""
 
-    def __init__(
-        self, nodes: Nodes, lock: "threading.RLock", io_of: Callable[[Target], Io]
-    ) -> None:
+    def __init__(self, nodes: Nodes, lock: threading.RLock, io_of: Callable[[Target], Io]) -> None:
         self.started: Latch[None] = Latch()
         """Set once `nodes.current` may be used."""
         self.used_at = time.monotonic()
@@ -64,7 +62,7 @@ class Monitor:
         with self._lock:
             self.abandon()
 
-    async def _run(self, node: Node, checker: "_Checker") -> None:
+    async def _run(self, node: Node, checker: _Checker) -> None:
         try:
             while not self.is_stopped and time.monotonic() - self.used_at < IDLE_MAX_S:
                 rank, info, may_be_stopping = await checker.check()

@@ -4,29 +4,24 @@ Most versions of redis-py build one for each connection. That loads the system's
 which takes as long as a thousand calls, and blocks an event loop.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket
-import sys
 import threading
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 from weakref import WeakKeyDictionary
+lazy import ssl  # Python may be built without it.
 
 import redis.asyncio
 
 from .._errors import or_valkey
 from .io import Connection, PerProcess, Pool
 
-if TYPE_CHECKING:
-    from ssl import SSLContext
-
 _FILE_OPTIONS = ("ssl_certfile", "ssl_keyfile", "ssl_ca_certs", "ssl_ca_path")
 FIRST_WAIT_MAX_S = 0.5
 """How long other connections wait for the context of the first, whose node may be frozen."""
 _lock = PerProcess(lambda: threading.Lock())  # gevent may replace the class after our import.
-_contexts: WeakKeyDictionary[Pool, tuple[object, SSLContext]] = WeakKeyDictionary()
+_contexts: WeakKeyDictionary[Pool, tuple[object, ssl.SSLContext]] = WeakKeyDictionary()
 
 
 def share_async_context(pool: Pool, connection: Connection) -> None:
@@ -63,7 +58,6 @@ def clear_thread_errors(connection: Connection) -> None:
     A handshake would clear that queue, but ours run in other threads. A refused setting does too.
     """
     if isinstance(connection, or_valkey(redis.SSLConnection)):
-        ssl = sys.modules["ssl"]
         with contextlib.suppress(ssl.SSLError):
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers("")
 
@@ -71,18 +65,16 @@ def clear_thread_errors(connection: Connection) -> None:
 def _has_own_checks(pool: Pool) -> bool:
     """OCSP checks certificates outside a socket's context, and so does the class of truststore."""
     has_ocsp = any("ocsp" in key and it for key, it in pool.connection_kwargs.items())
-    return has_ocsp or sys.modules["ssl"].SSLContext.__module__ not in ("ssl", "gevent.ssl")
+    return has_ocsp or ssl.SSLContext.__module__ not in ("ssl", "gevent.ssl")
 
 
-def _context_of(pool: Pool, version: object) -> SSLContext | None:
+def _context_of(pool: Pool, version: object) -> ssl.SSLContext | None:
     known, context = _contexts.get(pool, (None, None))
     return context if known == version else None
 
 
 def _version_of(pool: Pool) -> object:
     """Returns a value that changes with a setting or a file, as in a renewal."""
-    import ssl  # Python may be built without it.
-
     options = {key: it for key, it in pool.connection_kwargs.items() if key.startswith("ssl")}
     system = ssl.get_default_verify_paths()
     paths = [system.cafile, system.capath, *map(options.get, _FILE_OPTIONS)]
