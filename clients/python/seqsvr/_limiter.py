@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from ._errors import TryAgainError
 from ._transport.io import Io
-from ._waiting import Latch, with_lock
+from ._waiting import Latch
 
 LATE_SCORE_MAX = 8
 """The limit begins once late rounds outnumber timely ones by this many."""
@@ -84,7 +84,8 @@ class Limiter:
 
     def release(self, permit: Window | None, outcome: Round) -> None:
         """Ends a round, also one that ran without a permit."""
-        with_lock(self._lock, self._end_round, permit, outcome)
+        with self._lock:
+            self._end_round(permit, outcome)
 
     def _end_round(self, permit: Window | None, outcome: Round) -> None:
         if permit:

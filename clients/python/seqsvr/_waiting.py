@@ -4,7 +4,6 @@ Such an exception can come between any two calls. Semaphore, Condition and Futur
 in Python code, so it can leave them locked forever.
 """
 
-import contextlib
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -55,19 +54,20 @@ class Slots:
         """Calls `wait` if no slot is free. That must raise an error unless its latch gets set."""
         turn: Latch[None] = Latch()
         try:
-            if not with_lock(self._lock, self._join, turn):
+            with self._lock:
+                self._turns.append(turn)
+                has_slot = len(self._turns) <= self.count
+            if not has_slot:
                 await wait(turn)
             return await work()
         finally:
             try:
-                with_lock(self._lock, self._leave, turn)
+                with self._lock:
+                    self._leave(turn)
             except BaseException:
-                with_lock(self._lock, self._leave, turn)
+                with self._lock:
+                    self._leave(turn)
                 raise
-
-    def _join(self, turn: Latch[None]) -> bool:
-        self._turns.append(turn)
-        return len(self._turns) <= self.count
 
     def _leave(self, turn: Latch[None]) -> None:
         """May be interrupted at any point, and then be repeated."""
@@ -76,17 +76,3 @@ class Slots:
             if turns.index(turn) < self.count < len(turns):
                 turns[self.count].set(None)
             turns.remove(turn)
-
-
-def with_lock[T](lock: threading.RLock, work: Callable[..., T], *args: object) -> T:
-    """Releases the lock even in Python 3.14.0, which can raise between `with` and its block.
-
-    The caller must not hold the lock yet.
-    """
-    try:
-        with lock:
-            return work(*args)
-    except BaseException:
-        with contextlib.suppress(RuntimeError):  # This thread no longer holds it.
-            lock.release()
-        raise

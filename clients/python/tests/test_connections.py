@@ -4,6 +4,7 @@ import gc
 import inspect
 import itertools
 import os
+import signal
 import socket
 import ssl
 import sys
@@ -220,8 +221,10 @@ def interrupt(work, position):
     """Raises TimeLimit at the nth point where a signal handler can run. Returns whether it did."""
     points, has_struck = itertools.count(), False
 
-    def strike(frame, event, _):
+    def strike(frame, event, function):
         nonlocal has_struck
+        if event == "c_return" and function.__name__ == "__enter__":
+            return  # Python runs no signal handler between `with` and its block.
         code = frame.f_code
         # Nothing can guard the first instruction of __exit__, and finalizers drop every exception.
         is_exit = code.co_name == "__exit__" and code.co_filename.endswith("_client.py")
@@ -259,3 +262,20 @@ def test_client_survives_the_exception_of_a_signal_handler_at_any_point(gateway,
             assert client.write("a", str) in gateway.ended()
             position += 1
     assert position > 50
+
+
+def test_real_signal_never_comes_between_with_and_its_block():
+    def strike(*_):
+        raise TimeLimit
+
+    lock, previous = threading.Lock(), signal.signal(signal.SIGALRM, strike)
+    try:
+        for _ in range(1_000):
+            with contextlib.suppress(TimeLimit):
+                signal.setitimer(signal.ITIMER_REAL, 0.0001)
+                while True:
+                    with lock:
+                        pass
+            assert not lock.locked()
+    finally:
+        signal.signal(signal.SIGALRM, previous)

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from itertools import islice
 
 from .._errors import TryAgainError
-from .._waiting import Latch, with_lock
+from .._waiting import Latch
 from .runtime import Wait
 
 REQUESTS_MAX = 100_000
@@ -40,9 +40,11 @@ class CallbackQueue:
         """Returns the seconds waited once the read may start, or raises RESOURCE_EXHAUSTED."""
         queued_at = time.monotonic()
         end = queued_at + self._timeout_s
-        with_lock(self._lock, self._join, key, claim)
+        with self._lock:
+            self._join(key, claim)
         while not claim.is_set:
-            overdue_at = with_lock(self._lock, self._abandon_overdue)
+            with self._lock:
+                overdue_at = self._abandon_overdue()
             if not claim.is_set and time.monotonic() >= end:
                 raise TryAgainError(f"read could not start within {self._timeout_s} s")
             await wait(claim, min(end, overdue_at) - time.monotonic())
@@ -51,9 +53,11 @@ class CallbackQueue:
     def leave(self, key: str, claim: Claim) -> None:
         """Must follow every `take`, also one that has failed."""
         try:
-            with_lock(self._lock, self._leave, key, claim)
+            with self._lock:
+                self._leave(key, claim)
         except BaseException:  # The exception of a signal handler must not cost a slot.
-            with_lock(self._lock, self._leave, key, claim)
+            with self._lock:
+                self._leave(key, claim)
             raise
 
     def _join(self, key: str, claim: Claim) -> None:

@@ -11,7 +11,6 @@ from typing import NamedTuple
 from .._answer import Answer, RecentRange
 from .._subscriptions import SEQ_MAX
 from .._transport.commands import Counter
-from .._waiting import with_lock
 
 PAUSE_FACTOR = 8
 """A feed reads again for a missing row after this multiple of the time that it has been missing."""
@@ -94,7 +93,8 @@ class Gaps:
         named = [it for it in answer.recent or () if it.ends_at > now]
         oldest = 1
         if answer.recent is not None and counter in self._counters:
-            oldest += with_lock(self._lock, self._age, counter, answer.latest, named, now)
+            with self._lock:
+                oldest += self._age(counter, answer.latest, named, now)
         # The stable number may be from a newer answer, of which this one knows nothing.
         ranges = [*named, RecentRange(answer.latest + 1, SEQ_MAX, math.inf)]
         return [it._replace(first=max(it.first, oldest)) for it in ranges if it.last >= oldest]
@@ -127,7 +127,8 @@ class Gaps:
     def note(self, counter: Counter, gap: Gap, answer: Answer) -> float:
         """Notes the gap that a read has found. Returns the monotonic time of the next read."""
         now = time.monotonic()
-        missing_s = now - with_lock(self._lock, self._remember, counter, gap, now)
+        with self._lock:
+            missing_s = now - self._remember(counter, gap, now)
         self.recent_of(counter, answer)  # This begins the wait for the numbers of the answer.
         pause_s = min(max(PAUSE_MIN_S, PAUSE_FACTOR * missing_s), PAUSE_MAX_S)
         return min(now + pause_s, gap.ends_at)

@@ -23,7 +23,7 @@ from typing import Any
 from .. import _django
 from .._errors import log
 from .._transport.io import Work
-from .._waiting import Latch, add_waker, remove_waker, with_lock
+from .._waiting import Latch, add_waker, remove_waker
 
 IDLE_MAX_S = 1
 """An idle thread ends after this long. PostgreSQL's DROP DATABASE waits 5 s for its connection."""
@@ -47,7 +47,8 @@ class Scheduler:
 
     def spawn(self, work: Work[None]) -> None:
         """Raises RuntimeError if no thread can be started."""
-        with_lock(self._lock, self._add, work)
+        with self._lock:
+            self._add(work)
 
     @types.coroutine
     def wait(self, latch: Latch[Any], limit_s: float, *others: Latch[Any]) -> Generator[Parked]:

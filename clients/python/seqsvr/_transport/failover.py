@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable
 import redis
 
 from .._errors import or_valkey, with_code
-from .._waiting import with_lock
 from .guard import Guard
 from .io import Io, Link, Moved, PerProcess, Reply, Target, Words, Work, text_of
 from .monitor import Monitor
@@ -63,7 +62,8 @@ class Failover[NodeIo: Io]:
         return state.ios.values()
 
     async def _started_monitor(self, state: _State[NodeIo], limit_s: float) -> Monitor:
-        monitor = with_lock(state.lock, self._running_monitor, state)
+        with state.lock:
+            monitor = self._running_monitor(state)
         if not monitor.started.is_set:
             await state.ios[state.nodes.current].wait(monitor.started, limit_s)
         if not monitor.started.is_set:
