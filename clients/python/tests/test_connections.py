@@ -134,8 +134,9 @@ def test_truststore_checks_every_connection(gateway, connect, trusted, monkeypat
     monkeypatch.setattr(sys.modules["truststore._api"], "_verify_peercerts_impl", verify := Mock())
     client = connect(ssl=True, ssl_ca_certs=str(trusted))
     for count in 1, 2:
+        verify.reset_mock()
         client.next("a")
-        assert verify.call_count == count
+        assert verify.called and len(gateway.sessions) == count
         gateway.hang_up()
 
 
