@@ -49,13 +49,12 @@ public final class CassandraInboxes {
         inboxes.stream().map(inbox -> threads.submit(() -> syncUntilLast(inbox))).toList();
     var writers =
         IntStream.range(0, writerCount)
-            .<Callable<Void>>mapToObj(
-                writer ->
-                    () -> {
-                      for (int at = 0; at < sendCount; at++)
-                        send(inboxes, "m" + writer + "." + at, at % 2 == 0);
-                      return null;
-                    });
+            .<Callable<Void>>mapToObj(writer ->
+                () -> {
+                  for (int at = 0; at < sendCount; at++)
+                    send(inboxes, "m" + writer + "." + at, at % 2 == 0);
+                  return null;
+                });
     for (var writer : threads.invokeAll(writers.toList())) writer.get();
     send(inboxes, "last", false);
     for (var device : devices) device.get();

@@ -84,11 +84,10 @@ public final class FeedDriver {
     if (words[7].equals("true"))
       feed.raiseMarks(batch -> String.join("", ask(words[2], "raise " + batch)));
     say("ok");
-    LOGGER.setFilter(
-        entry -> {
-          say("warning " + entry.getMessage());
-          return false;
-        });
+    LOGGER.setFilter(entry -> {
+      say("warning " + entry.getMessage());
+      return false;
+    });
     return feed;
   }
 
@@ -109,11 +108,10 @@ public final class FeedDriver {
         words[7].equals("true")
             ? CLIENT.transaction(run -> run.accept(""), tx -> feed.syncAsync(words[3], words[4]))
             : feed.syncAsync(words[3], words[4], Duration.ofMillis(Long.parseLong(words[6])));
-    page.whenComplete(
-        (found, error) -> {
-          if (error == null) print(found);
-          else fail(error);
-        });
+    page.whenComplete((found, error) -> {
+      if (error == null) print(found);
+      else fail(error);
+    });
   }
 
   private void syncMany(Feed<String, String> feed, String[] words) {

@@ -129,12 +129,11 @@ public abstract class Recipes {
     Counter inbox = Counter.key("failing");
     for (boolean isChecked : List.of(true, false)) {
       try {
-        inTransaction(
-            () -> {
-              client.write(inbox, seq -> save(inbox, "id", seq, ""));
-              if (isChecked) throw new IOException();
-              return jdbc.update("INSERT INTO conflicts VALUES (1)");
-            });
+        inTransaction(() -> {
+          client.write(inbox, seq -> save(inbox, "id", seq, ""));
+          if (isChecked) throw new IOException();
+          return jdbc.update("INSERT INTO conflicts VALUES (1)");
+        });
       } catch (IOException | DataAccessException error) {
         int rowCount = jdbc.queryForList("SELECT 1 FROM messages WHERE inbox = 'failing'").size();
         String kind = error.getClass().getSimpleName();
@@ -299,16 +298,15 @@ public abstract class Recipes {
     List<Callable<Integer>> writes = new ArrayList<>();
     for (int at = 0; at < WRITE_COUNT; at++) {
       String id = name + at;
-      writes.add(
-          () -> {
-            try {
-              step.run(Counter.key(id), id);
-              return 0;
-            } catch (IllegalArgumentException error) {
-              if (!error.getMessage().contains("not visible")) throw error;
-              return 1;
-            }
-          });
+      writes.add(() -> {
+        try {
+          step.run(Counter.key(id), id);
+          return 0;
+        } catch (IllegalArgumentException error) {
+          if (!error.getMessage().contains("not visible")) throw error;
+          return 1;
+        }
+      });
     }
     int rejectedCount = 0;
     for (var result : writers.invokeAll(writes)) rejectedCount += result.get();

@@ -44,7 +44,7 @@
     <dependency>
       <groupId>com.google.googlejavaformat</groupId>
       <artifactId>google-java-format</artifactId>
-      <version>1.28.0</version>
+      <version>2.0.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.cassandra</groupId>

@@ -100,10 +100,9 @@ final class CallbackQueue<Request, Answer> {
     var job = jobs.computeIfAbsent(sharingKey, this::newJob);
     job.request = job.callerCount++ == 0 ? request : merge.apply(job.request, request);
     var answer = job.answer.copy();
-    answer.whenComplete(
-        (value, error) -> {
-          if (--job.callerCount == 0) remove(job);
-        });
+    answer.whenComplete((value, error) -> {
+      if (--job.callerCount == 0) remove(job);
+    });
     schedule();
     return answer;
   }
@@ -133,11 +132,10 @@ final class CallbackQueue<Request, Answer> {
   private void schedule() {
     if (isScheduled || waiting.isEmpty()) return;
     isScheduled = true;
-    loop.execute(
-        () -> {
-          isScheduled = false;
-          for (var batch = take(); !batch.isEmpty(); batch = take()) start(batch);
-        });
+    loop.execute(() -> {
+      isScheduled = false;
+      for (var batch = take(); !batch.isEmpty(); batch = take()) start(batch);
+    });
   }
 
   private List<Job<Request, Answer>> take() {

@@ -76,12 +76,11 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
 
   CompletableFuture<Health> checkHealth() {
     return probe(CommandType.INFO, "seqsvr")
-        .handle(
-            (info, error) -> {
-              if (error == null) return Health.of(info);
-              if (Errors.isUnsupported(error)) return Health.FOREIGN;
-              throw new CompletionException(error);
-            });
+        .handle((info, error) -> {
+          if (error == null) return Health.of(info);
+          if (Errors.isUnsupported(error)) return Health.FOREIGN;
+          throw new CompletionException(error);
+        });
   }
 
   CompletableFuture<String> probe(CommandType type, String... words) {

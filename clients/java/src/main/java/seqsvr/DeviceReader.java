@@ -110,16 +110,15 @@ abstract class DeviceReader<Id, Row> {
   /** Continues after a future that completes on the event loop. The device's end cancels it. */
   final <T> void await(CompletableFuture<T> future, Consumer<T> next) {
     awaited = future;
-    future.whenComplete(
-        (value, error) -> {
-          if (ended.isDone()) return;
-          try {
-            if (error == null) next.accept(value);
-            else onFailure(Errors.naming(key, error));
-          } catch (RuntimeException | Error thrown) {
-            onFailure(Errors.naming(key, thrown));
-          }
-        });
+    future.whenComplete((value, error) -> {
+      if (ended.isDone()) return;
+      try {
+        if (error == null) next.accept(value);
+        else onFailure(Errors.naming(key, error));
+      } catch (RuntimeException | Error thrown) {
+        onFailure(Errors.naming(key, thrown));
+      }
+    });
   }
 
   final void ask(Runnable next) {
@@ -265,11 +264,10 @@ abstract class DeviceReader<Id, Row> {
     var asked =
         runtime.owners.ask(new Owners.Question(counter, seq), feed.client.deadline(), ended);
     await(
-        asked.exceptionally(
-            error -> {
-              boolean isDenied = "OUT_OF_RANGE".equals(SeqError.codeOf(error));
-              throw isDenied ? CounterCheck.rowAbove(this, seq) : FeedRuntime.errorOf(error);
-            }),
+        asked.exceptionally(error -> {
+          boolean isDenied = "OUT_OF_RANGE".equals(SeqError.codeOf(error));
+          throw isDenied ? CounterCheck.rowAbove(this, seq) : FeedRuntime.errorOf(error);
+        }),
         answer -> {
           latest = Math.max(latest, answer.latest());
           next.run();

@@ -91,11 +91,10 @@ final class FeedRuntime<Row> {
     isClosed = true;
     keepAlive.close();
     watches.disconnect(); // The caller may close the client next.
-    loop.execute(
-        () -> {
-          watches.disconnect();
-          for (var ended : waiting) ended.completeExceptionally(closed());
-        });
+    loop.execute(() -> {
+      watches.disconnect();
+      for (var ended : waiting) ended.completeExceptionally(closed());
+    });
   }
 
   /** Runs the application's code on a worker. The result completes on the event loop. */

@@ -171,11 +171,10 @@ public final class Follower implements AutoCloseable {
   public synchronized void close() {
     isFollowerClosed = true;
     dispatcher.close();
-    loop.execute(
-        () -> {
-          loop.shutdownNow();
-          if (connection != null) connection.close();
-        });
+    loop.execute(() -> {
+      loop.shutdownNow();
+      if (connection != null) connection.close();
+    });
   }
 
   /** Queues a step before that of close(). Returns false if the follower is already closed. */
@@ -253,11 +252,10 @@ public final class Follower implements AutoCloseable {
     client
         .gateway
         .connectPubSub(asked)
-        .whenComplete(
-            (opened, error) -> {
-              if (error != null) post(() -> onConnectFailed(asked, error));
-              else if (!post(() -> adopt(asked, opened))) opened.close();
-            });
+        .whenComplete((opened, error) -> {
+          if (error != null) post(() -> onConnectFailed(asked, error));
+          else if (!post(() -> adopt(asked, opened))) opened.close();
+        });
   }
 
   private void onConnectFailed(Node asked, Throwable error) {
@@ -323,11 +321,10 @@ public final class Follower implements AutoCloseable {
 
   private void expect(CompletionStage<?> reply) {
     var asked = connection;
-    reply.whenComplete(
-        (value, error) -> {
-          if (error == null) noteAnswer();
-          else post(() -> onCommandFailed(asked, error));
-        });
+    reply.whenComplete((value, error) -> {
+      if (error == null) noteAnswer();
+      else post(() -> onCommandFailed(asked, error));
+    });
   }
 
   private void onCommandFailed(Connection<?> asked, Throwable error) {

@@ -249,24 +249,23 @@ final class Gateway {
   /** Connects, and checks the node's identity BEFORE any other command is sent. */
   private <Redis extends StatefulRedisConnection<String, String>>
       CompletableFuture<Connection<Redis>> open(Node node, Supplier<Redis> connect) {
-    return inBackground(
-        () -> {
-          nodes.requireAgreement();
-          Connection<Redis> connection = null;
-          try {
-            connection = new Connection<>(connect.get());
-            long startNs = System.nanoTime();
-            connection.report = Deadline.inMs(REPLY_MAX_MS).await(connection.checkHealth());
-            connection.roundTripNs = System.nanoTime() - startNs;
-            nodes.admit(node, connection.report);
-            return connection;
-          } catch (RuntimeException error) {
-            if (connection != null) connection.close();
-            if (Errors.isFromRedis(error)) nodes.admit(node, Health.FOREIGN);
-            // A lost connection cancels INFO with a subclass of IllegalStateException.
-            throw connection == null ? error : Errors.of(error);
-          }
-        });
+    return inBackground(() -> {
+      nodes.requireAgreement();
+      Connection<Redis> connection = null;
+      try {
+        connection = new Connection<>(connect.get());
+        long startNs = System.nanoTime();
+        connection.report = Deadline.inMs(REPLY_MAX_MS).await(connection.checkHealth());
+        connection.roundTripNs = System.nanoTime() - startNs;
+        nodes.admit(node, connection.report);
+        return connection;
+      } catch (RuntimeException error) {
+        if (connection != null) connection.close();
+        if (Errors.isFromRedis(error)) nodes.admit(node, Health.FOREIGN);
+        // A lost connection cancels INFO with a subclass of IllegalStateException.
+        throw connection == null ? error : Errors.of(error);
+      }
+    });
   }
 
   private RedisException noteError(Node node, Throwable cause) {

@@ -156,13 +156,12 @@ final class Marks {
     long markBefore = busy.mark;
     waiting = busy;
     var raise = raises.addWaiting(busy.key, busy.upTo, busy.waitMs);
-    raise.whenComplete(
-        (mark, error) -> {
-          waiting = null;
-          if (error == null) busy.observe(mark);
-          else busy.report.accept(FeedRuntime.errorOf(error));
-          pause(busy, Math.min(nowMs() - startedAtMs, WAIT_MAX_MS), busy.mark > markBefore);
-        });
+    raise.whenComplete((mark, error) -> {
+      waiting = null;
+      if (error == null) busy.observe(mark);
+      else busy.report.accept(FeedRuntime.errorOf(error));
+      pause(busy, Math.min(nowMs() - startedAtMs, WAIT_MAX_MS), busy.mark > markBefore);
+    });
   }
 
   /** A timeout doubles the next wait, and short transactions shrink it again. */

@@ -131,12 +131,11 @@ final class Nodes {
     current = best;
     // Without a working alternative, a slow reply is still worth waiting for.
     boolean hasAlternative = !states.get(best).rank.isBelow(Rank.READY);
-    states.forEach(
-        (node, state) -> {
-          // New connections to the best node must finish, to show whether it is still refused.
-          boolean isRefused = state.refusal != null && node != best;
-          node.isAbandoned = isRefused || (state.isFailing && hasAlternative);
-        });
+    states.forEach((node, state) -> {
+      // New connections to the best node must finish, to show whether it is still refused.
+      boolean isRefused = state.refusal != null && node != best;
+      node.isAbandoned = isRefused || (state.isFailing && hasAlternative);
+    });
   }
 
   /** A node keeps its last identity while it is down or starting. */

@@ -75,18 +75,17 @@ final class Owners {
     var lowest = new HashMap<Counter, Long>();
     for (var question : asked) lowest.merge(question.counter, question.cursor, Math::min);
     return askTogether(new Request(lowest, client.deadline(), caller))
-        .handle(
-            (replies, error) -> {
-              Answer failure = error == null ? null : Answer.failed(error);
-              for (var question : asked) {
-                Answer reply = error == null ? replies.get(question.counter) : failure;
-                if (reply.error == null && question.cursor > Math.max(reply.upTo, reply.latest))
-                  continue;
-                long upTo = Math.max(question.cursor, reply.upTo);
-                answers.put(question, new Answer(upTo, reply.latest, reply.heard, reply.error));
-              }
-              return rest;
-            })
+        .handle((replies, error) -> {
+          Answer failure = error == null ? null : Answer.failed(error);
+          for (var question : asked) {
+            Answer reply = error == null ? replies.get(question.counter) : failure;
+            if (reply.error == null && question.cursor > Math.max(reply.upTo, reply.latest))
+              continue;
+            long upTo = Math.max(question.cursor, reply.upTo);
+            answers.put(question, new Answer(upTo, reply.latest, reply.heard, reply.error));
+          }
+          return rest;
+        })
         .thenCompose(left -> askRest(left, answers, caller));
   }
 

@@ -32,15 +32,13 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   /** Does only the raise of {@link #run}, after {@link #noteAnswer}. Call it on the event loop. */
   CompletableFuture<Void> raiseOnce() {
     var raised = new CompletableFuture<Void>();
-    ended.whenComplete(
-        (page, error) -> {
-          if (error != null) raised.completeExceptionally(error);
-        });
-    raise(
-        () -> {
-          leaveMark();
-          raised.complete(null);
-        });
+    ended.whenComplete((page, error) -> {
+      if (error != null) raised.completeExceptionally(error);
+    });
+    raise(() -> {
+      leaveMark();
+      raised.complete(null);
+    });
     return raised;
   }
 

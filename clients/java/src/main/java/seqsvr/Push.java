@@ -87,11 +87,10 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   void onEnd(Throwable error) {
     unsent = null;
     sampleTimer.cancel(false);
-    delivery.thenRun(
-        () -> {
-          slot.complete(null);
-          if (error != null) runtime.call(() -> onEnd.accept(errorOf(error)));
-        });
+    delivery.thenRun(() -> {
+      slot.complete(null);
+      if (error != null) runtime.call(() -> onEnd.accept(errorOf(error)));
+    });
   }
 
   private void begin() {

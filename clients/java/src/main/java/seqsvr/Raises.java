@@ -85,10 +85,9 @@ final class Raises {
               batch.stream()
                   .map(it -> "[" + it.sharingKey.key() + ",\"" + it.request + "\"]")
                   .toList());
-      runtime.loop.execute(
-          () -> {
-            for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);
-          });
+      runtime.loop.execute(() -> {
+        for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);
+      });
       return null;
     } catch (RuntimeException error) {
       if (batch.size() == 1)

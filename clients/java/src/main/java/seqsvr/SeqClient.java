@@ -470,11 +470,10 @@ public final class SeqClient implements AutoCloseable {
   public <Failure extends Exception> void scope(VoidWork<Failure> work)
       throws Failure, InterruptedException {
     Objects.requireNonNull(work, NO_CALLBACK);
-    scope(
-        () -> {
-          work.run();
-          return null;
-        });
+    scope(() -> {
+      work.run();
+      return null;
+    });
   }
 
   /** Does {@link #reserveMany} for one counter. */

@@ -105,15 +105,14 @@ final class Spring {
    */
   static boolean isTemplateTheBegin() {
     return StackWalker.getInstance()
-        .walk(
-            frames ->
-                frames
-                    .map(StackFrame::getClassName)
-                    .dropWhile(it -> !it.equals(HOOKS))
-                    .dropWhile(TEMPLATE::contains)
-                    .findFirst()
-                    .filter(Transaction.class.getName()::equals)
-                    .isPresent());
+        .walk(frames ->
+            frames
+                .map(StackFrame::getClassName)
+                .dropWhile(it -> !it.equals(HOOKS))
+                .dropWhile(TEMPLATE::contains)
+                .findFirst()
+                .filter(Transaction.class.getName()::equals)
+                .isPresent());
   }
 
   static boolean isInListener() {
@@ -123,12 +122,11 @@ final class Spring {
   /** Returns the running methods of CALLERS, innermost first. */
   private static List<String> callers() {
     return StackWalker.getInstance()
-        .walk(
-            frames ->
-                frames
-                    .filter(it -> CALLERS.contains(it.getClassName()))
-                    .map(StackFrame::getMethodName)
-                    .toList());
+        .walk(frames ->
+            frames
+                .filter(it -> CALLERS.contains(it.getClassName()))
+                .map(StackFrame::getMethodName)
+                .toList());
   }
 
   private static boolean isPresent() {

@@ -45,11 +45,10 @@ final class Transaction<Tx, Result, Failure extends Exception> {
 
   Result run(Begin<Tx, Failure> begin) throws Failure, InterruptedException {
     try {
-      outer.within(
-          () -> {
-            begin.around(this::runWork);
-            return null;
-          });
+      outer.within(() -> {
+        begin.around(this::runWork);
+        return null;
+      });
     } catch (Throwable error) {
       throw fail(provesRollback(error) ? Outcome.ROLLED_BACK : Outcome.FAILED, error);
     }

@@ -130,9 +130,8 @@ class FeedTest extends ClientFixture {
     assertEquals("5", feed.sync("a", 0).cursor());
     gateway.script("SEQ.STABLE", Collections.nCopies(1_000, absent).toArray(String[]::new));
     var poll =
-        inThread(
-            () ->
-                assertThrows(RedisException.class, () -> feed.sync("a", 5, Duration.ofMinutes(1))));
+        inThread(() ->
+            assertThrows(RedisException.class, () -> feed.sync("a", 5, Duration.ofMinutes(1))));
     until(() -> count("SEQ.STABLE") > 4);
     feed.close();
     assertEquals("CLOSED", SeqError.codeOf(poll.get()));

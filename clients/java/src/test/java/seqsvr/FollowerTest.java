@@ -45,11 +45,10 @@ class FollowerTest extends ClientFixture {
   @MethodSource("policies")
   void allReadersContinueAfterThePoolWasFull(RejectedExecutionHandler policy) throws Exception {
     var rejected = new CompletableFuture<Void>();
-    pool.setRejectedExecutionHandler(
-        (task, executor) -> {
-          rejected.complete(null);
-          policy.rejectedExecution(task, executor);
-        });
+    pool.setRejectedExecutionHandler((task, executor) -> {
+      rejected.complete(null);
+      policy.rejectedExecution(task, executor);
+    });
     for (int at = 0; at < 3; at++) pool.execute(rejected::join);
     for (int uid = 0; uid < 200; uid++) follow(Counter.uid(uid));
     for (int at = 0; at < 200; at++) assertEquals(1, cursors.take());

@@ -57,15 +57,14 @@ class LastCommitTest extends ClientFixture {
   void waitsForBeginWhateverItPasses(String argument) throws Exception {
     Begin<Object, Exception> begin =
         run -> {
-          template.executeWithoutResult(
-              status ->
-                  run.accept(
-                      switch (argument) {
-                        case "handle" -> new Object();
-                        case "connection" -> foreign;
-                        case "status" -> status;
-                        default -> null;
-                      }));
+          template.executeWithoutResult(status ->
+              run.accept(
+                  switch (argument) {
+                    case "handle" -> new Object();
+                    case "connection" -> foreign;
+                    case "status" -> status;
+                    default -> null;
+                  }));
           commitForeign();
         };
     assertSettlesLast(begin, () -> {});

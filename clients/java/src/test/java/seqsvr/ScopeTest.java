@@ -28,15 +28,14 @@ class ScopeTest extends ClientFixture {
   @Test
   void writesSettleAfterTheOutermostScope() throws Exception {
     String result =
-        client.scope(
-            () -> {
-              client.scope(() -> client.writeMany(List.of(A, B), stored::addAll));
-              client.withTimeout(Duration.ofMinutes(1)).write(A, stored::add);
-              client.reserve(A).settle();
-              assertEnded(0, 0);
-              nowMs.set(700);
-              return "order";
-            });
+        client.scope(() -> {
+          client.scope(() -> client.writeMany(List.of(A, B), stored::addAll));
+          client.withTimeout(Duration.ofMinutes(1)).write(A, stored::add);
+          client.reserve(A).settle();
+          assertEnded(0, 0);
+          nowMs.set(700);
+          return "order";
+        });
     assertEquals("order", result);
     assertEquals("701", gateway.calls("SEQ.SETTLE").get(0).get(1));
     write();
@@ -48,12 +47,11 @@ class ScopeTest extends ClientFixture {
     assertThrows(
         IOException.class,
         () ->
-            client.scope(
-                () -> {
-                  write();
-                  client.scope(this::write);
-                  loseCommit();
-                }));
+            client.scope(() -> {
+              write();
+              client.scope(this::write);
+              loseCommit();
+            }));
     assertEnded(0, 0);
     write();
     assertEnded(1, 0);
@@ -61,31 +59,28 @@ class ScopeTest extends ClientFixture {
 
   @Test
   void failedStoreOrScopeExpiresAlthoughItsErrorIsCaught() throws Exception {
-    client.scope(
-        () -> {
-          assertThrows(IOException.class, () -> client.write(A, seq -> loseCommit()));
-          failInnerScope();
-          write();
-        });
+    client.scope(() -> {
+      assertThrows(IOException.class, () -> client.write(A, seq -> loseCommit()));
+      failInnerScope();
+      write();
+    });
     assertEnded(1, 0);
   }
 
   @Test
   void rolledBackCancelsOnlyOnceTheOutermostScopeEnds() throws Exception {
-    client.scope(
-        () -> {
-          assertThrows(RolledBack.class, () -> client.write(A, seq -> rollBack()));
-          assertThrows(
-              RolledBack.class,
-              () ->
-                  client.scope(
-                      () -> {
-                        write();
-                        rollBack();
-                      }));
-          write();
-          assertEnded(0, 0);
-        });
+    client.scope(() -> {
+      assertThrows(RolledBack.class, () -> client.write(A, seq -> rollBack()));
+      assertThrows(
+          RolledBack.class,
+          () ->
+              client.scope(() -> {
+                write();
+                rollBack();
+              }));
+      write();
+      assertEnded(0, 0);
+    });
     assertEnded(1, 2);
   }
 
@@ -94,24 +89,21 @@ class ScopeTest extends ClientFixture {
     assertThrows(
         RolledBack.class,
         () ->
-            client.scope(
-                () -> {
-                  write();
-                  client.scope(
-                      () -> {
-                        write();
-                        rollBack();
-                      });
-                }));
+            client.scope(() -> {
+              write();
+              client.scope(() -> {
+                write();
+                rollBack();
+              });
+            }));
     assertEnded(0, 1);
     assertThrows(
         RolledBack.class,
         () ->
-            client.scope(
-                () -> {
-                  write();
-                  client.independent().write(A, seq -> rollBack());
-                }));
+            client.scope(() -> {
+              write();
+              client.independent().write(A, seq -> rollBack());
+            }));
     assertEnded(0, 2);
   }
 
@@ -120,13 +112,12 @@ class ScopeTest extends ClientFixture {
     assertThrows(
         RolledBack.class,
         () ->
-            client.scope(
-                () -> {
-                  client.scope(this::write);
-                  assertThrows(IOException.class, () -> client.write(A, seq -> loseCommit()));
-                  failInnerScope();
-                  rollBack();
-                }));
+            client.scope(() -> {
+              client.scope(this::write);
+              assertThrows(IOException.class, () -> client.write(A, seq -> loseCommit()));
+              failInnerScope();
+              rollBack();
+            }));
     assertEnded(0, 2);
   }
 
@@ -138,20 +129,17 @@ class ScopeTest extends ClientFixture {
     var task = new CompletableFuture<FutureTask<?>>();
     Executable parent =
         () ->
-            client.scope(
-                () -> {
-                  var scoped = client.withCurrentScope();
-                  task.complete(
-                      inThread(
-                          () ->
-                              scoped.scope(
-                                  () -> {
-                                    scoped.write(A, stored::add);
-                                    return commit.get();
-                                  })));
-                  until(() -> commit.getNumberOfDependents() > 0);
-                  if (isParentFailing) loseCommit();
-                });
+            client.scope(() -> {
+              var scoped = client.withCurrentScope();
+              task.complete(
+                  inThread(() ->
+                      scoped.scope(() -> {
+                        scoped.write(A, stored::add);
+                        return commit.get();
+                      })));
+              until(() -> commit.getNumberOfDependents() > 0);
+              if (isParentFailing) loseCommit();
+            });
     if (isParentFailing) assertThrows(IOException.class, parent);
     else assertDoesNotThrow(parent);
     assertEnded(0, 0);
@@ -175,13 +163,12 @@ class ScopeTest extends ClientFixture {
   void writeThatStillRunsAfterItsScopeExpires() throws Exception {
     var saved = new CompletableFuture<Void>();
     var tasks =
-        client.scope(
-            () -> {
-              var scoped = client.withCurrentScope();
-              var task = inThread(() -> scoped.write(A, seq -> saved.get()));
-              until(() -> saved.getNumberOfDependents() > 0);
-              return List.of(task);
-            });
+        client.scope(() -> {
+          var scoped = client.withCurrentScope();
+          var task = inThread(() -> scoped.write(A, seq -> saved.get()));
+          until(() -> saved.getNumberOfDependents() > 0);
+          return List.of(task);
+        });
     saved.complete(null);
     tasks.get(0).get();
     assertEnded(0, 0);
@@ -195,11 +182,10 @@ class ScopeTest extends ClientFixture {
             new CompletableFuture<>(),
             new FutureTask<>(() -> 1),
             CompletableFuture.failedStage(new IOException())))
-      client.scope(
-          () -> {
-            write();
-            return result;
-          });
+      client.scope(() -> {
+        write();
+        return result;
+      });
     assertEnded(0, 0);
     assertWarned("returned a future");
     client.scope(() -> CompletableFuture.completedStage(write()));
@@ -209,30 +195,27 @@ class ScopeTest extends ClientFixture {
   @Test
   void explicitScopeOverridesThatOfTheThread() throws Exception {
     assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", client::withCurrentScope);
-    client.scope(
-        () -> {
-          var scoped = client.withCurrentScope();
-          inThread(() -> scoped.write(A, stored::add)).get();
-          inThread(() -> client.scope(() -> scoped.write(A, stored::add))).get();
-          assertEnded(0, 0);
-        });
+    client.scope(() -> {
+      var scoped = client.withCurrentScope();
+      inThread(() -> scoped.write(A, stored::add)).get();
+      inThread(() -> client.scope(() -> scoped.write(A, stored::add))).get();
+      assertEnded(0, 0);
+    });
     assertEnded(2, 0);
   }
 
   @Test
   void independentWriteOrScopeIgnoresTheScopeAroundIt() throws Exception {
     var independent = client.independent();
-    client.scope(
-        () -> {
-          independent.write(A, stored::add);
-          independent.scope(
-              () -> {
-                write();
-                independent.write(A, stored::add);
-                assertEnded(1, 0);
-              });
-          assertEnded(3, 0);
-        });
+    client.scope(() -> {
+      independent.write(A, stored::add);
+      independent.scope(() -> {
+        write();
+        independent.write(A, stored::add);
+        assertEnded(1, 0);
+      });
+      assertEnded(3, 0);
+    });
   }
 
   @Test
@@ -247,11 +230,10 @@ class ScopeTest extends ClientFixture {
   @Test
   void writeInAScopeDoesNotWaitForAPermit() throws Exception {
     saturateLimiter();
-    client.scope(
-        () -> {
-          write();
-          client.independent().write(A, stored::add);
-        });
+    client.scope(() -> {
+      write();
+      client.independent().write(A, stored::add);
+    });
     assertEquals(2, stored.size());
   }
 
@@ -262,11 +244,10 @@ class ScopeTest extends ClientFixture {
         assertThrows(
             LateCommitException.class,
             () ->
-                client.scope(
-                    () -> {
-                      client.writeMany(List.of(A, B), stored::addAll);
-                      return write();
-                    }));
+                client.scope(() -> {
+                  client.writeMany(List.of(A, B), stored::addAll);
+                  return write();
+                }));
     assertEnded(2, 0);
     assertEquals(List.of(new Numbered(B, 2)), error.late());
     assertEquals(3L, error.result());
@@ -281,34 +262,31 @@ class ScopeTest extends ClientFixture {
     assertThrows(
         LateCommitException.class,
         () ->
-            client.scope(
-                () -> {
-                  write();
-                  nowMs.set(LASTS_MS);
-                }));
+            client.scope(() -> {
+              write();
+              nowMs.set(LASTS_MS);
+            }));
   }
 
   @Test
   void writeBeyondTheLimitFailsBeforeItReserves() throws Exception {
     var group = LongStream.range(0, Scope.RESERVATIONS_MAX / 10).mapToObj(Counter::uid).toList();
-    client.scope(
-        () -> {
-          for (int at = 0; at < 10; at++) client.scope(() -> client.writeMany(group, seqs -> {}));
-          assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", this::write);
-          assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", () -> client.reserve(A));
-        });
+    client.scope(() -> {
+      for (int at = 0; at < 10; at++) client.scope(() -> client.writeMany(group, seqs -> {}));
+      assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", this::write);
+      assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", () -> client.reserve(A));
+    });
     assertEquals(10, count("SEQ.RESERVE"));
     assertEnded(10, 0);
   }
 
   @Test
   void closeLeavesAnOpenScopeToSettleAtItsEnd() throws Exception {
-    client.scope(
-        () -> {
-          write();
-          client.close();
-          assertEnded(0, 0);
-        });
+    client.scope(() -> {
+      write();
+      client.close();
+      assertEnded(0, 0);
+    });
     assertEnded(1, 0);
   }
 
@@ -328,11 +306,10 @@ class ScopeTest extends ClientFixture {
     assertThrows(
         IOException.class,
         () ->
-            client.scope(
-                () -> {
-                  write();
-                  loseCommit();
-                }));
+            client.scope(() -> {
+              write();
+              loseCommit();
+            }));
   }
 
   private static void loseCommit() throws IOException {

@@ -49,11 +49,10 @@ class SeqClientTest extends ClientFixture {
     client.withCluster(null).next(A);
     var other = new FakeGateway();
     new SeqClient(redis, new RedisURI(), gateway.address(), other.address()).next(A);
-    until(
-        () -> {
-          System.gc();
-          return gateway.openCount() + other.openCount() <= 1;
-        });
+    until(() -> {
+      System.gc();
+      return gateway.openCount() + other.openCount() <= 1;
+    });
     other.stop();
     int checkCount = count("INFO");
     client.next(A);

@@ -38,22 +38,20 @@ class SharedReadTest extends ClientFixture {
   @Test
   void connectionInAThreadLocalLeaksWithEachRead() throws Exception {
     ThreadLocal<Connection> kept = new ThreadLocal<>();
-    syncRepeatedly(
-        (id, after, limit) -> {
-          if (kept.get() == null) kept.set(pool.getConnection());
-          return select(kept.get(), after);
-        });
+    syncRepeatedly((id, after, limit) -> {
+      if (kept.get() == null) kept.set(pool.getConnection());
+      return select(kept.get(), after);
+    });
     assertEquals(SYNC_COUNT, pool.getActiveConnections());
   }
 
   @Test
   void connectionInTryWithResourcesReturnsToItsPool() throws Exception {
-    syncRepeatedly(
-        (id, after, limit) -> {
-          try (var connection = pool.getConnection()) {
-            return select(connection, after);
-          }
-        });
+    syncRepeatedly((id, after, limit) -> {
+      try (var connection = pool.getConnection()) {
+        return select(connection, after);
+      }
+    });
     assertEquals(0, pool.getActiveConnections());
   }
 

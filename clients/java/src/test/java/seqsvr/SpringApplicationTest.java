@@ -114,14 +114,13 @@ class SpringApplicationTest extends ClientFixture {
   @ParameterizedTest
   @EnumSource
   void writeThatJoinsAFinishedTransactionIsNeverSettled(Hook hook) throws Throwable {
-    service.required(
-        () ->
-            after(
-                hook,
-                () -> {
-                  service.required(() -> refusedUnderJpa(this::write));
-                  service.required(this::reserveAndSettle);
-                }));
+    service.required(() ->
+        after(
+            hook,
+            () -> {
+              service.required(() -> refusedUnderJpa(this::write));
+              service.required(this::reserveAndSettle);
+            }));
     assertEnded(0, 0);
     assertWarned("REQUIRES_NEW");
   }
@@ -129,13 +128,12 @@ class SpringApplicationTest extends ClientFixture {
   @ParameterizedTest
   @EnumSource
   void writeAfterAnotherTransactionalCallInAHookIsNeverSettled(Hook hook) throws Throwable {
-    service.required(
-        () -> {
-          after(hook, () -> service.requiresNew(() -> {}));
-          after(hook, () -> refusedUnderJpa(this::write));
-          after(hook, () -> service.required(() -> {}));
-          after(hook, () -> refusedUnderJpa(() -> client.scope(() -> client.write(A, this::save))));
-        });
+    service.required(() -> {
+      after(hook, () -> service.requiresNew(() -> {}));
+      after(hook, () -> refusedUnderJpa(this::write));
+      after(hook, () -> service.required(() -> {}));
+      after(hook, () -> refusedUnderJpa(() -> client.scope(() -> client.write(A, this::save))));
+    });
     assertEnded(0, 0);
     client.write(A, this::insert);
     assertEnded(1, 0);
@@ -145,19 +143,17 @@ class SpringApplicationTest extends ClientFixture {
   @EnumSource
   void newTransactionInAHookSettlesAfterItsOwnCommit(Hook hook) throws Throwable {
     client = client.withVisibilityCheck(this::isVisible);
-    service.required(
-        () ->
-            after(
-                hook,
-                () -> {
-                  service.requiresNew(
-                      () -> {
-                        write();
-                        reserveAndSettle();
-                        assertEnded(0, 0);
-                      });
-                  assertEnded(2, 0);
-                }));
+    service.required(() ->
+        after(
+            hook,
+            () -> {
+              service.requiresNew(() -> {
+                write();
+                reserveAndSettle();
+                assertEnded(0, 0);
+              });
+              assertEnded(2, 0);
+            }));
     assertEquals(List.of(), warnings);
   }
 
@@ -165,11 +161,10 @@ class SpringApplicationTest extends ClientFixture {
   void lateCommitOfANewTransactionInAListenerThrows() throws Throwable {
     Executable lateWrite =
         () ->
-            service.requiresNew(
-                () -> {
-                  write();
-                  context.publishEvent(new BeforeCommit(() -> nowMs.set(LASTS_MS)));
-                });
+            service.requiresNew(() -> {
+              write();
+              context.publishEvent(new BeforeCommit(() -> nowMs.set(LASTS_MS)));
+            });
     service.required(
         () -> after(Hook.LISTENER, () -> assertThrows(LateCommitException.class, lateWrite)));
     assertEnded(1, 0);
@@ -191,22 +186,20 @@ class SpringApplicationTest extends ClientFixture {
 
   @Test
   void settleWaitsForTheCommitUnlessItIsIndependent() throws Throwable {
-    service.required(
-        () -> {
-          reserveAndSettle();
-          assertEnded(0, 0);
-          client.independent().reserve(A).settle();
-          assertEnded(1, 0);
-        });
+    service.required(() -> {
+      reserveAndSettle();
+      assertEnded(0, 0);
+      client.independent().reserve(A).settle();
+      assertEnded(1, 0);
+    });
     assertEnded(2, 0);
     assertThrows(
         RolledBack.class,
         () ->
-            service.required(
-                () -> {
-                  reserveAndSettle();
-                  rollBack();
-                }));
+            service.required(() -> {
+              reserveAndSettle();
+              rollBack();
+            }));
     assertEnded(2, 0);
   }
 
@@ -238,26 +231,23 @@ class SpringApplicationTest extends ClientFixture {
   void scopeInsideATransactionWaitsForItsEnd() throws Throwable {
     Executable rolledBack =
         () ->
-            client.scope(
-                () -> {
-                  write();
-                  rollBack();
-                });
-    service.required(
-        () -> {
-          client.scope(this::write);
-          assertThrows(RolledBack.class, rolledBack);
-          assertEnded(0, 0);
-        });
+            client.scope(() -> {
+              write();
+              rollBack();
+            });
+    service.required(() -> {
+      client.scope(this::write);
+      assertThrows(RolledBack.class, rolledBack);
+      assertEnded(0, 0);
+    });
     assertEnded(1, 1);
     assertThrows(
         RolledBack.class,
         () ->
-            service.required(
-                () -> {
-                  write();
-                  rolledBack.execute();
-                }));
+            service.required(() -> {
+              write();
+              rolledBack.execute();
+            }));
     assertEnded(1, 2);
   }
 
@@ -267,12 +257,11 @@ class SpringApplicationTest extends ClientFixture {
     assertThrows(
         IllegalArgumentException.class,
         () ->
-            service.required(
-                () -> {
-                  write();
-                  client.write(A, seq -> {});
-                  after(Hook.AFTER_COMMIT, () -> assertTrue(isVisible(A, 1)));
-                }));
+            service.required(() -> {
+              write();
+              client.write(A, seq -> {});
+              after(Hook.AFTER_COMMIT, () -> assertTrue(isVisible(A, 1)));
+            }));
     assertEnded(0, 0);
   }
 

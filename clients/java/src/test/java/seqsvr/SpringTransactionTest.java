@@ -151,10 +151,9 @@ class SpringTransactionTest extends ClientFixture {
   @Test
   void hookThatThrowsDoesNotPreventTheSettle() throws Exception {
     var transaction = begin(PROPAGATION_REQUIRED);
-    onCommit(
-        () -> {
-          throw new IllegalStateException();
-        });
+    onCommit(() -> {
+      throw new IllegalStateException();
+    });
     client.write(A, this::insert);
     assertThrows(IllegalStateException.class, () -> manager.commit(transaction));
     assertEquals(1, count("SEQ.SETTLE"));
@@ -171,11 +170,10 @@ class SpringTransactionTest extends ClientFixture {
 
   @Test
   void transactionSettlesBeforeASlowHook() throws Exception {
-    transactionWithHook(
-        () -> {
-          assertEnded(1, 0);
-          nowMs.set(2 * LASTS_MS);
-        });
+    transactionWithHook(() -> {
+      assertEnded(1, 0);
+      nowMs.set(2 * LASTS_MS);
+    });
     assertEnded(1, 0);
     assertEquals(List.of(), warnings);
   }
@@ -218,11 +216,10 @@ class SpringTransactionTest extends ClientFixture {
     var outer = new TransactionTemplate(manager);
     SeqClient.Begin<TransactionStatus, RuntimeException> both =
         run ->
-            outer.executeWithoutResult(
-                status -> {
-                  inner.executeWithoutResult(run);
-                  assertEnded(0, 0);
-                });
+            outer.executeWithoutResult(status -> {
+              inner.executeWithoutResult(run);
+              assertEnded(0, 0);
+            });
     client.transaction(both, status -> client.write(A, this::insert));
     assertEnded(1, 0);
     assertEquals(List.of(), warnings);

@@ -26,11 +26,10 @@ class VisibilityTest extends ClientFixture {
             () -> checked.writeMany(List.of(A, B), stored::addAll),
             () -> checked.reserve(B).settle(),
             () ->
-                checked.scope(
-                    () -> {
-                      checked.write(A, stored::add);
-                      checked.write(B, stored::add);
-                    }))) {
+                checked.scope(() -> {
+                  checked.write(A, stored::add);
+                  checked.write(B, stored::add);
+                }))) {
       String message = assertThrows(IllegalArgumentException.class, call).getMessage();
       assertTrue(
           message.matches("number \\d of key \"b\" .*outside client.transaction.*"), message);
@@ -42,11 +41,10 @@ class VisibilityTest extends ClientFixture {
   void checkRunsAfterTheScopeOnAnotherThreadAndDoesNotCountAsElapsed() throws Exception {
     Thread writer = Thread.currentThread();
     var checked =
-        client.withVisibilityCheck(
-            (counter, seq) -> {
-              nowMs.addAndGet(LASTS_MS);
-              return stored.contains(seq) && Thread.currentThread() != writer;
-            });
+        client.withVisibilityCheck((counter, seq) -> {
+          nowMs.addAndGet(LASTS_MS);
+          return stored.contains(seq) && Thread.currentThread() != writer;
+        });
     checked.write(A, stored::add);
     checked.scope(() -> stored.add(checked.write(A, seq -> {})));
     assertEquals(
@@ -56,18 +54,16 @@ class VisibilityTest extends ClientFixture {
   @Test
   void checkThatThrowsOrHangsSettlesNothing() {
     var failing =
-        client.withVisibilityCheck(
-            (counter, seq) -> {
-              throw new IOException();
-            });
+        client.withVisibilityCheck((counter, seq) -> {
+          throw new IOException();
+        });
     assertFails(RedisException.class, "UNAVAILABLE", () -> failing.write(A, stored::add));
     var started = new AtomicInteger();
     var hanging =
-        client.withVisibilityCheck(
-            (counter, seq) -> {
-              started.incrementAndGet();
-              return new CompletableFuture<Boolean>().get();
-            });
+        client.withVisibilityCheck((counter, seq) -> {
+          started.incrementAndGet();
+          return new CompletableFuture<Boolean>().get();
+        });
     var group = LongStream.range(0, 100).mapToObj(Counter::uid).toList();
     assertFails(RedisException.class, "TIMEOUT", () -> hanging.writeMany(group, stored::addAll));
     assertTrue(started.get() <= Visibility.RUNNING_MAX);

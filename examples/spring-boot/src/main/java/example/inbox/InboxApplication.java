@@ -35,11 +35,10 @@ public class InboxApplication {
         nodes.isEmpty() ? new SeqClient(redis) : new SeqClient(redis, RedisURI.create(url), nodes);
     if (!environment.matchesProfiles("dev")) return client;
     // The check can share the pool, because a scope ends after its connection is returned.
-    return client.withVisibilityCheck(
-        (counter, seq) -> {
-          String inbox = counter.name().substring(InboxService.KEY_PREFIX.length());
-          return messages.existsByInboxAndSeqGreaterThanEqual(inbox, seq);
-        });
+    return client.withVisibilityCheck((counter, seq) -> {
+      String inbox = counter.name().substring(InboxService.KEY_PREFIX.length());
+      return messages.existsByInboxAndSeqGreaterThanEqual(inbox, seq);
+    });
   }
 
   @Bean
