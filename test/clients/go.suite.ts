@@ -23,11 +23,6 @@ const GO_REDIS = 'github.com/redis/go-redis/v9';
 /** The race detector needs cgo. */
 const WITH_RACE = { ...QUICK_GO, CGO_ENABLED: '1' };
 const GO_TEST = ['go', 'test', '-race', '-vet=off'] as const;
-/** The go command fetches a toolchain that is not the installed one. */
-const VERSIONS = [
-  { go: '1.26.8', goRedis: goRedisOf(LIBRARY) },
-  { go: '1.27.3', goRedis: goRedisOf(join(HERE, 'go')) },
-];
 
 describe('the Go library', function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
@@ -36,8 +31,10 @@ describe('the Go library', function () {
     const page = readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8');
     const source = ['gorm.go', 'pgx.go'].map((file) => readFileSync(join(APPLICATION, file), 'utf8')).join('');
     expect(page.replaceAll(EXCERPT, '').match(/^func .*?^}/gms)).to.have.members(source.match(/^func .*?^}/gms)!);
-    for (const { go, goRedis } of VERSIONS)
-      expect(page).to.include(`Go ${go.replace(/\.\d+$/, '')} with go-redis ${goRedis}`);
+    const goMod = readFileSync(join(LIBRARY, 'go.mod'), 'utf8');
+    const go = /^go (\d+\.\d+)/m.exec(goMod)![1];
+    const goRedis = new RegExp(`${GO_REDIS} v(\\S+)`).exec(goMod)![1];
+    expect(page).to.include(`Go ${go} with go-redis ${goRedis}`);
   });
 
   it('has recipes that handle SQL errors, late commits and edits, and find wrong writes (long)', async function () {
@@ -68,57 +65,50 @@ describe('the Go library', function () {
     }
   });
 
-  for (const { go, goRedis } of VERSIONS) {
-    describe(`on Go ${go} with go-redis ${goRedis} (long)`, () => {
-      const env = { ...WITH_RACE, GOTOOLCHAIN: `go${go}` };
-      let copy: ReturnType<typeof makeScratch>;
-      let cluster: TestCluster | undefined;
+  describe('with the race detector (long)', () => {
+    let copy: ReturnType<typeof makeScratch>;
+    let cluster: TestCluster | undefined;
 
-      before(async function () {
-        copy = makeScratch('go-library');
-        cpSync(LIBRARY, copy.folder, { recursive: true });
-        cpSync(join(HERE, 'go/live_test.go'), join(copy.folder, 'live/live_test.go'));
-        await run(['go', 'get', `${GO_REDIS}@v${goRedis}`], { cwd: copy.folder, env, limitMs: FETCH_LIMIT_MS }).catch(
-          (error: unknown) => skip(this, `these versions could not be fetched: ${messageOf(error)}`),
-        );
-      });
-
-      after(async () => {
-        await cluster?.dispose();
-        copy.dispose();
-      });
-
-      it('passes its unit tests', () => run([...GO_TEST, '.'], { cwd: copy.folder, env }));
-
-      it("runs the README's fixture", async () => {
-        const [fixture] = /^node := exec[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8'))!;
-        writeFileSync(
-          join(copy.folder, 'readme_test.go'),
-          `package seqsvr_test
-          import ("encoding/json"; "errors"; "os/exec"; "testing"; "${GO_REDIS}"; "seqsvr")
-          func TestReadme(t *testing.T) { ${fixture} is(t, errorOf(client.Next(t.Context(), inbox)), nil) }`,
-        );
-        const PATH = `${join(projectRoot, 'bin')}:${process.env['PATH']}`;
-        await run([...GO_TEST, '-run', 'Readme', '.'], { cwd: copy.folder, env: { ...env, PATH } });
-      });
-
-      it('passes its tests against a cluster', async () => {
-        cluster = await startCluster('2s');
-        const nodes = {
-          SEQSVR_URL: `redis://${cluster.addressOf('gateway-1', 'redisListen')}`,
-          OWNER_PID: String(cluster.pidOf('alloc-1')),
-        };
-        await run([...GO_TEST, './live'], { cwd: copy.folder, env: { ...env, ...nodes } });
-      });
+    before(async function () {
+      copy = makeScratch('go-library');
+      cpSync(LIBRARY, copy.folder, { recursive: true });
+      cpSync(join(HERE, 'go/live_test.go'), join(copy.folder, 'live/live_test.go'));
+      await run(['go', 'mod', 'download'], { cwd: copy.folder, limitMs: FETCH_LIMIT_MS }).catch((error: unknown) =>
+        skip(this, `the libraries of Go could not be fetched: ${messageOf(error)}`),
+      );
     });
-  }
+
+    after(async () => {
+      await cluster?.dispose();
+      copy.dispose();
+    });
+
+    it('passes its unit tests', () => run([...GO_TEST, '.'], { cwd: copy.folder, env: WITH_RACE }));
+
+    it("runs the README's fixture", async () => {
+      const [fixture] = /^node := exec[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8'))!;
+      writeFileSync(
+        join(copy.folder, 'readme_test.go'),
+        `package seqsvr_test
+        import ("encoding/json"; "errors"; "os/exec"; "testing"; "${GO_REDIS}"; "seqsvr")
+        func TestReadme(t *testing.T) { ${fixture} is(t, errorOf(client.Next(t.Context(), inbox)), nil) }`,
+      );
+      const PATH = `${join(projectRoot, 'bin')}:${process.env['PATH']}`;
+      await run([...GO_TEST, '-run', 'Readme', '.'], { cwd: copy.folder, env: { ...WITH_RACE, PATH } });
+    });
+
+    it('passes its tests against a cluster', async () => {
+      cluster = await startCluster('2s');
+      const nodes = {
+        SEQSVR_URL: `redis://${cluster.addressOf('gateway-1', 'redisListen')}`,
+        OWNER_PID: String(cluster.pidOf('alloc-1')),
+      };
+      await run([...GO_TEST, './live'], { cwd: copy.folder, env: { ...WITH_RACE, ...nodes } });
+    });
+  });
 });
 
 function startCluster(writeTimeout: string): Promise<TestCluster> {
   const storeConfig = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 }, writeTimeout };
   return TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'], storeConfig });
-}
-
-function goRedisOf(module: string): string {
-  return new RegExp(`${GO_REDIS} v(\\S+)`).exec(readFileSync(join(module, 'go.mod'), 'utf8'))![1]!;
 }

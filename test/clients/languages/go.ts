@@ -18,7 +18,7 @@ export function go(): Language {
     burst: join(HERE, 'go/burst'),
     example: join(EXAMPLES, 'go'),
   };
-  const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat')];
+  const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat'), join(LIBRARIES, 'go')];
   const sources = [programs.driver, programs.example, join(LIBRARIES, 'go')].flatMap((folder) => [
     join(folder, 'go.mod'),
     ...filesIn(folder, '.go'),
@@ -35,11 +35,9 @@ export function go(): Language {
           await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
       }),
     lint: async () => {
-      const difference = await run(['gofmt', '-d', ...modules, join(LIBRARIES, 'go'), join(HERE, '../compat')]);
+      const difference = await run(['gofmt', '-d', ...modules, join(HERE, '../compat')]);
       if (difference !== '') throw new Error(`gofmt would change:\n${difference}`);
       for (const cwd of modules) await run(['go', 'vet', './...'], { cwd, env: QUICK_GO });
-      // In its own folder, the library would compile a second version of go-redis.
-      await run(['go', 'vet', 'seqsvr'], { cwd: programs.driver, env: QUICK_GO });
     },
     drivers: { 'go-redis': [binary('driver')] },
     library: [binary('library')],
