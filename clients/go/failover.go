@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"net"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -51,7 +49,7 @@ func (config Config) NewFailover(options *redis.Options, addresses ...string) (*
 	for _, it := range c.nodes.listed {
 		checked := optionsFor(it.address, *options)
 		c.nodes.checkOnConnect(it, checked)
-		rdb, checker := redis.NewClient(checked), newChecker(c.follower.ctx, optionsFor(it.address, *options))
+		rdb, checker := redis.NewClient(checked), newChecker(optionsFor(it.address, *options))
 		skipMaintenanceHandshake(rdb)
 		skipMaintenanceHandshake(checker)
 		it.connectThrough(rdb)
@@ -101,36 +99,16 @@ func optionsFor(address string, options redis.Options) *redis.Options {
 	}
 	options.Addr = address
 	options.DialerRetries = cmp.Or(options.DialerRetries, 1) // The next attempt may go to another node.
-	// Newer versions of go-redis would open further connections for pipelines. Version 9.20 lacks this field.
-	if size := reflect.ValueOf(&options).Elem().FieldByName("PipelinePoolSize"); size.CanInt() && size.Int() == 0 {
-		size.SetInt(-1)
-	}
+	// By default, go-redis opens further connections for pipelines.
+	options.PipelinePoolSize = cmp.Or(options.PipelinePoolSize, -1)
 	return &options
 }
 
 // newChecker gives health checks a connection of their own, so that a busy pool does not look like a frozen node.
-func newChecker(lifetime context.Context, options *redis.Options) *redis.Client {
+func newChecker(options *redis.Options) *redis.Client {
 	options.PoolSize, options.MinIdleConns, options.MaxRetries, options.Limiter = 1, 0, -1, nil
 	options.ContextTimeoutEnabled, options.ReadTimeout, options.WriteTimeout = true, checkLimitMax, checkLimitMax
 	options.DialTimeout = checkLimitMax
-	dial := options.Dialer
-	if dial == nil {
-		dial = options.NewDialer()
-	}
-	// go-redis 9.20 leaves the socket of a failed handshake open, so a wrong token would leak one with each check.
-	var closePrevious atomic.Pointer[context.CancelFunc]
-	options.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
-		socket, err := dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		inUse, end := context.WithCancel(lifetime)
-		context.AfterFunc(inUse, func() { socket.Close() })
-		if previous := closePrevious.Swap(&end); previous != nil {
-			(*previous)()
-		}
-		return socket, nil
-	}
 	return redis.NewClient(options)
 }
 

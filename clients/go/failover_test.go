@@ -136,7 +136,6 @@ func TestFailoverMovesCallsAndFollowersOffAFrozenOrCutOffNodeWithin3Seconds(t *t
 		for _, verbs := range [][]string{{"HELLO"}, {"SEQ.NEXT", "SUBSCRIBE"}} {
 			testCluster(t, []rule{primary, standby}, func(t *testing.T, c cluster, client *seqsvr.Client) {
 				synctest.Wait()
-				defer c.nodes[0].hangUp() // go-redis 9.20 leaves the socket of a failed handshake open.
 				c.report(fault)
 				for _, verb := range verbs {
 					c.nodes[0].on(verb, frozen)
@@ -208,7 +207,6 @@ func TestFailoverTimesOutWhileAllNodesAreDownAndThenRecovers(t *testing.T) {
 
 func TestFailoverReportsAWrongTokenAndAClosedClientWithoutRetrying(t *testing.T) {
 	testCluster(t, []rule{frozen, wrongToken}, func(t *testing.T, c cluster, client *seqsvr.Client) {
-		defer c.nodes[1].hangUp() // go-redis 9.20 leaves the socket of a failed handshake open.
 		c.nodes[1].on("SEQ.NEXT", wrongToken)
 		equal(t, seqsvr.Code(errorOf(client.Next(within(t, time.Second), inbox))), "UNAUTHENTICATED")
 		closed := c.connect()

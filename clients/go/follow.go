@@ -231,7 +231,7 @@ func (f *follower) join(name string) (joined *channel, leave func()) {
 	f.lock.Lock()
 	defer f.lock.Unlock()
 	if f.channels[name] == nil {
-		f.channels[name] = &channel{name: name, state: state{outdated: make(chan struct{})}}
+		f.channels[name] = &channel{name: name, outdated: make(chan struct{})}
 		f.noteChange(name)
 	}
 	joined = f.channels[name]
@@ -322,12 +322,7 @@ func (f *follower) serve(nodes *nodes, route route) error {
 	// This connects once. Otherwise the sender and the receiver would each wait for a frozen node in turn.
 	connected := make(chan error, 1)
 	go func() {
-		// A node that keeps failing is checked on the pool, because go-redis 9.20 leaks the socket of a failed handshake.
-		err := nodes.confirm(ctx, route, route.node.redis.WithTimeout(silenceMax))
-		if err == nil {
-			err = pubsub.Ping(ctx)
-		}
-		connected <- err
+		connected <- pubsub.Ping(ctx)
 		<-ctx.Done()
 		pubsub.Close() // This ends a read, but could not have ended the handshake.
 	}()

@@ -3,6 +3,7 @@ package seqsvr_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/auth"
 	"seqsvr"
 )
 
@@ -67,9 +69,7 @@ type crowd struct {
 func testCrowd(t *testing.T, options redis.Options, firstRules map[uint64]rule, body func(*testing.T, *crowd)) {
 	testWith(t, options, func(t *testing.T, g *gateway) {
 		c := &crowd{gateway: g, t: t, firstRules: map[uint64]rule{}}
-		for uid, it := range firstRules {
-			c.firstRules[uid] = it
-		}
+		maps.Copy(c.firstRules, firstRules)
 		expectNext(t, g.client, "")
 		time.Sleep(time.Second)
 		g.rdb.AddHook(&c.sends)
@@ -133,9 +133,20 @@ const tick = 10 * time.Millisecond
 
 var oneConnection, slow = redis.Options{PoolSize: 1}, rule{delay: tick}
 
+// streamedToken is a source of streaming credentials that never change.
+type streamedToken struct{}
+
+func (streamedToken) Subscribe(auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+	return auth.NewBasicCredentials("", "token"), func() error { return nil }, nil
+}
+
 func TestOnlyCallsThatWouldWaitForAConnectionShareOne(t *testing.T) {
 	// With MaxActiveConns, each pipeline has its own INFO.
-	for _, options := range []redis.Options{{PoolSize: 2}, {PoolSize: 2, MaxActiveConns: 2}} {
+	for _, options := range []redis.Options{
+		{PoolSize: 2},
+		{PoolSize: 2, MaxActiveConns: 2},
+		{PoolSize: 2, StreamingCredentialsProvider: streamedToken{}},
+	} {
 		testCrowd(t, options, map[uint64]rule{1: slow, 2: {delay: 2 * tick}}, func(t *testing.T, c *crowd) {
 			c.next(tick, 1)
 			c.next(2*tick, 2)

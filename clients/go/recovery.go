@@ -2,7 +2,6 @@ package seqsvr
 
 import (
 	"context"
-	"reflect"
 	"sync"
 	"time"
 
@@ -73,13 +72,13 @@ func (r *recovery) closeIdle(rdb *redis.Client) {
 	}
 }
 
-// idleCount looks up PipelineStats by name, because go-redis 9.20 has neither that field nor a pool for pipelines.
-func idleCount(rdb *redis.Client, isPipelined bool) uint64 {
-	stats := reflect.ValueOf(*rdb.PoolStats())
-	if isPipelined {
-		if stats = reflect.Indirect(stats.FieldByName("PipelineStats")); !stats.IsValid() {
-			return 0
-		}
+func idleCount(rdb *redis.Client, isPipelined bool) uint32 {
+	stats := rdb.PoolStats()
+	if !isPipelined {
+		return stats.IdleConns
 	}
-	return stats.FieldByName("IdleConns").Uint()
+	if stats.PipelineStats == nil {
+		return 0
+	}
+	return stats.PipelineStats.IdleConns
 }

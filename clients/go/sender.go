@@ -114,10 +114,8 @@ type senderConnection struct {
 
 func connectionFor(route route) senderConnection {
 	pool := route.node.redis
-	// At MaxActiveConns, the application's commands fail instead of waiting. In go-redis 9.20, a Conn cannot use
-	// streaming credentials.
-	options := pool.Options()
-	if !route.isPoolUnchecked || options.MaxActiveConns != 0 || options.StreamingCredentialsProvider != nil {
+	// At MaxActiveConns, the application's commands fail instead of waiting.
+	if !route.isPoolUnchecked || pool.Options().MaxActiveConns != 0 {
 		return senderConnection{via: pool}
 	}
 	kept := pool.Conn()
