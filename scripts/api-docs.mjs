@@ -91,9 +91,6 @@ function generateJava() {
     'Java',
     stderr.split('\n').filter((line) => line.includes('warning:') && !MISSING_TAG.test(line)),
   );
-  // The style sheet of JDK 17 imports this file, but javadoc does not write it.
-  mkdirSync(join(out, 'resources', 'fonts'), { recursive: true });
-  writeFileSync(join(out, 'resources', 'fonts', 'dejavu.css'), '', { flag: 'a' });
   return join(out, 'index.html');
 }
 

@@ -20,9 +20,9 @@ import {
 /** These programs are short-lived, so a quick start counts for more than fast code. */
 export const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];
 const MAVEN_ENV = { MAVEN_OPTS: `${process.env['MAVEN_OPTS'] ?? ''} ${QUICK_JVM.join(' ')}` };
-export const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+export const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath';
 const MAVEN_LIMIT_MS = 600_000;
-const JAVA_VERSION_MIN = 17;
+const JAVA_VERSION_MIN = 25;
 const PROJECTS = join(WORK, 'maven');
 const SPRING_JAR = join(PROJECTS, 'spring-boot/target/spring-inbox-0.jar');
 const FORGETFUL_SPRING = 'forgetful-spring';

@@ -7,7 +7,7 @@ import { editedPrograms, withUpgradeSteps } from '../breaks.js';
 const PROGRAMS = join(projectRoot, 'test', 'compat', 'programs');
 /** The version that an application had installed at the time of release 0.4.0. */
 const REDIS_PY = 'redis==8.2.1';
-const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath';
 /** These programs are short-lived, so a quick build and start count for more than fast code. */
 const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];
 const QUICK_GO = { GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`, CGO_ENABLED: '0' };

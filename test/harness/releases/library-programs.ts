@@ -8,7 +8,7 @@ export const BEFORE_PIPELINES = '0.9.0';
 
 const PROGRAMS = join(projectRoot, 'test', 'clients');
 
-const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath';
 
 export interface LibraryBuild {
   /** The checkout whose library the program uses. */
