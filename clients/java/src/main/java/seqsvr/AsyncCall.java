@@ -69,7 +69,7 @@ final class AsyncCall {
       return;
     }
     var due = loop.completeAt(end.atMostMs(Node.ABANDON_POLL_MS), new CompletableFuture<>());
-    future.whenCompleteAsync((value, error) -> due.complete(null), loop);
+    future.whenCompleteAsync((_, _) -> due.complete(null), loop);
     due.thenRun(() -> after(future, end, step));
   }
 

@@ -31,7 +31,7 @@ final class Attempt {
     writeError.set(null);
     while (true) {
       // A nested transaction awaits its own writes, which may be waiting for the locks of this one.
-      var awaited = running.stream().filter(it -> it.attempts.get(0) == this).findAny();
+      var awaited = running.stream().filter(it -> it.attempts.getFirst() == this).findAny();
       if (writeError.get() != null) throw writeError.get();
       Reservation urgent = mostUrgent.get();
       if (spareMsOf(urgent) <= 0) throw new ExpiredException(urgent);
@@ -87,7 +87,7 @@ final class Attempt {
 
     /** The error is null after a success. */
     void end(Throwable error) {
-      if (!attempts.isEmpty()) attempts.get(0).writeError.compareAndSet(null, error);
+      if (!attempts.isEmpty()) attempts.getFirst().writeError.compareAndSet(null, error);
       for (Attempt attempt : attempts) attempt.running.remove(this);
       ended.complete(null);
     }

@@ -142,7 +142,7 @@ final class BatchPoll<Id, Row> {
     }
     if (polls.isEmpty() || !answers.values().stream().allMatch(BatchPoll::isOutage))
       return withNews;
-    if (movable.isEmpty() && uncertain.isEmpty()) throw answers.get(questions.get(0)).error();
+    if (movable.isEmpty() && uncertain.isEmpty()) throw answers.get(questions.getFirst()).error();
     return null;
   }
 
@@ -241,7 +241,7 @@ final class BatchPoll<Id, Row> {
   }
 
   private void endWithCall(CompletableFuture<?> step) {
-    ended.whenComplete((none, error) -> step.completeExceptionally(error));
+    ended.whenComplete((_, error) -> step.completeExceptionally(error));
   }
 
   private void checkOpen() {

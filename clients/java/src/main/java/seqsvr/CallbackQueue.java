@@ -96,7 +96,7 @@ final class CallbackQueue<Request, Answer> {
       return exhausted(
           "%d calls of %s have timed out and still not returned"
               .formatted(abandoned.usedCount, limits.callback));
-    var jobs = waiting.computeIfAbsent(sharingKey.key, unused -> new LinkedHashMap<>());
+    var jobs = waiting.computeIfAbsent(sharingKey.key, _ -> new LinkedHashMap<>());
     var job = jobs.computeIfAbsent(sharingKey, this::newJob);
     job.request = job.callerCount++ == 0 ? request : merge.apply(job.request, request);
     var answer = job.answer.copy();

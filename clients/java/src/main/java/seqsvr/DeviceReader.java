@@ -97,7 +97,7 @@ abstract class DeviceReader<Id, Row> {
   final void start(Reading reading, Runnable firstStep) {
     this.reading = reading;
     if (!isShared) queryInContext = reading.context.apply(() -> query.run());
-    runtime.loop.execute(() -> await(completedFuture(null), none -> firstStep.run()));
+    runtime.loop.execute(() -> await(completedFuture(null), _ -> firstStep.run()));
     ended.whenCompleteAsync((page, error) -> leave(error), runtime.loop);
   }
 
@@ -196,7 +196,7 @@ abstract class DeviceReader<Id, Row> {
   final void awaitDue(Deadline until, Runnable next) {
     if (until != null) runtime.loop.completeAt(until, due);
     if (gapDue != null) runtime.loop.completeAt(gapDue, due);
-    await(due, none -> next.run());
+    await(due, _ -> next.run());
   }
 
   final boolean expectsEarlyRows() {

@@ -34,10 +34,10 @@ final class EventLoop implements Executor {
     return thread.schedule(() -> guard(step), time.leftNs(), NANOSECONDS);
   }
 
-  /** Completes a future at the deadline. Java 17's own timers outlive a cancelled future. */
+  /** Completes a future at the deadline. Unlike completeOnTimeout, it does so on this loop. */
   CompletableFuture<Void> completeAt(Deadline time, CompletableFuture<Void> future) {
     Future<?> timer = at(time, () -> future.complete(null));
-    future.whenComplete((none, error) -> timer.cancel(false));
+    future.whenComplete((_, _) -> timer.cancel(false));
     return future;
   }
 

@@ -370,11 +370,13 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   /** Returns an id as the mark's procedure reads it. */
   static String toJson(Object id) {
-    if (id instanceof byte[] bytes) return "{\"hex\":\"" + HexFormat.of().formatHex(bytes) + "\"}";
-    boolean isInteger = id instanceof Integer || id instanceof Long || id instanceof BigInteger;
-    if (!isInteger && !(id instanceof String) && !(id instanceof UUID))
-      throw Errors.withArgument(
-          "id", Errors.invalid("an id must be a String, an integer, a UUID or bytes, got " + id));
-    return Texts.toJson(id.toString());
+    return switch (id) {
+      case byte[] bytes -> "{\"hex\":\"" + HexFormat.of().formatHex(bytes) + "\"}";
+      case String _, Integer _, Long _, BigInteger _, UUID _ -> Texts.toJson(id.toString());
+      case null, default ->
+          throw Errors.withArgument(
+              "id",
+              Errors.invalid("an id must be a String, an integer, a UUID or bytes, got " + id));
+    };
   }
 }

@@ -67,7 +67,7 @@ final class FeedRuntime<Row> {
             loop,
             new CallbackQueue.Limits("read", concurrency, 1, timeoutMs, "TIMEOUT"),
             only -> {
-              var job = only.get(0);
+              var job = only.getFirst();
               client.delays.noteSlotWait(job.sharingKey.key(), job.waitedMs());
               return job.request.get();
             });
@@ -76,8 +76,8 @@ final class FeedRuntime<Row> {
             loop,
             new CallbackQueue.Limits("deliver", DELIVERIES_MAX, 1, timeoutMs, null),
             only -> {
-              only.get(0).answer.complete(null);
-              return only.get(0).request;
+              only.getFirst().answer.complete(null);
+              return only.getFirst().request;
             });
     marks =
         raiseMarks == null
@@ -99,7 +99,7 @@ final class FeedRuntime<Row> {
 
   /** Runs the application's code on a worker. The result completes on the event loop. */
   CompletableFuture<Void> call(Runnable callback) {
-    return CompletableFuture.runAsync(callback, workers).handleAsync((none, error) -> null, loop);
+    return CompletableFuture.runAsync(callback, workers).handleAsync((_, _) -> null, loop);
   }
 
   /** Returns the exception that the caller gets for a failed future or callback. */

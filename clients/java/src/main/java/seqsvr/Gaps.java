@@ -3,7 +3,7 @@ package seqsvr;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Map;
+import java.util.SequencedMap;
 import java.util.Set;
 import seqsvr.Stability.Recent;
 
@@ -55,7 +55,7 @@ final class Gaps {
   }
 
   /** Least recently read first. */
-  private final Map<Counter, CounterGaps> counters = new LinkedHashMap<>();
+  private final SequencedMap<Counter, CounterGaps> counters = new LinkedHashMap<>();
 
   /** Returns the numbers that are recent now, in order. */
   List<Recent> recentAt(Counter counter, Stability heard, long nowMs) {
@@ -103,7 +103,7 @@ final class Gaps {
       gaps.lastFoundAtMs = nowMs;
     }
     counters.put(counter, gaps);
-    if (counters.size() > COUNTERS_MAX) counters.remove(counters.keySet().iterator().next());
+    if (counters.size() > COUNTERS_MAX) counters.pollFirstEntry();
     // This begins the wait for the numbers of the answer.
     if (known == null) recentAt(counter, heard, nowMs);
     long pauseMs = Math.max(PAUSE_MIN_MS, PAUSE_FACTOR * (nowMs - gaps.lastFoundAtMs));
@@ -132,7 +132,7 @@ final class Gaps {
 
     /** Each answer stays true whatever happens to its owner, so no later one restarts a wait. */
     void observe(List<Recent> named, long latest, long nowMs) {
-      oldUpTo = Math.max(oldUpTo, named.get(0).first() - 1);
+      oldUpTo = Math.max(oldUpTo, named.getFirst().first() - 1);
       long dueMs = nowMs + named.stream().mapToLong(Recent::leftMs).max().orElseThrow();
       if (waits.stream().noneMatch(it -> it.latest >= latest && it.dueMs <= dueMs)) {
         waits.removeIf(it -> it.latest <= latest && it.dueMs >= dueMs);

@@ -43,7 +43,7 @@ record Identity(List<History> sets) {
   }
 
   History own() {
-    return sets.get(0);
+    return sets.getFirst();
   }
 
   /** Returns whether a node belongs to one of these sets, to a successor or to a linked set. */

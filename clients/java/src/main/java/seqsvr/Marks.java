@@ -102,7 +102,7 @@ final class Marks {
   long note(String key, long upTo, long mark, Runnable onChange, Consumer<Throwable> report) {
     if (mark >= upTo && !busyCounters.containsKey(key)) return upTo;
     if (busyCounters.isEmpty()) retrySoon();
-    Busy busy = busyCounters.computeIfAbsent(key, unused -> new Busy(key, report));
+    Busy busy = busyCounters.computeIfAbsent(key, _ -> new Busy(key, report));
     busy.observe(mark);
     if (busy.mark >= upTo) return upTo;
     if (busy.mark >= busy.upTo) busy.heldSinceMs = nowMs();
@@ -166,7 +166,7 @@ final class Marks {
 
   /** A timeout doubles the next wait, and short transactions shrink it again. */
   private static void pause(Busy busy, long lengthMs, boolean hasMoved) {
-    busy.waitMs = Math.min(Math.max(2 * lengthMs, WAIT_MIN_MS), WAIT_MAX_MS);
+    busy.waitMs = Math.clamp(2 * lengthMs, WAIT_MIN_MS, WAIT_MAX_MS);
     if (!hasMoved)
       busy.pauseMs = Math.min(PAUSE_FACTOR * Math.max(lengthMs, busy.pauseMs), PAUSE_MAX_MS);
     double share = ThreadLocalRandom.current().nextDouble(PAUSE_SHARE_MIN, 1);

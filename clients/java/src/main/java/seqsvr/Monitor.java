@@ -93,7 +93,7 @@ final class Monitor {
           long startNs = System.nanoTime();
           note(node, check(limitMs));
           long tookMs = NANOSECONDS.toMillis(System.nanoTime() - startNs);
-          limitMs = Math.min(Math.max(2 * tookMs, CHECK_LIMIT_MIN_MS), CHECK_LIMIT_MAX_MS);
+          limitMs = Math.clamp(2 * tookMs, CHECK_LIMIT_MIN_MS, CHECK_LIMIT_MAX_MS);
           Thread.sleep(CHECK_EVERY_MS);
         }
       } catch (InterruptedException stopped) {

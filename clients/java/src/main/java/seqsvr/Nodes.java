@@ -44,7 +44,7 @@ final class Nodes {
     for (Node node : listed) states.put(node, new State());
     preferred = new ArrayList<>(listed);
     Collections.shuffle(preferred);
-    current = preferred.get(0);
+    current = preferred.getFirst();
   }
 
   Node current() {

@@ -70,7 +70,7 @@ final class Owners {
       List<Question> questions, Map<Question, Answer> answers, Future<?> caller) {
     var rest = questions.stream().filter(it -> !answers.containsKey(it)).toList();
     if (rest.isEmpty() || caller.isDone()) return completedFuture(answers);
-    boolean isUid = rest.get(0).counter.isUid();
+    boolean isUid = rest.getFirst().counter.isUid();
     var asked = rest.stream().filter(it -> it.counter.isUid() == isUid).toList();
     var lowest = new HashMap<Counter, Long>();
     for (var question : asked) lowest.merge(question.counter, question.cursor, Math::min);
@@ -125,8 +125,7 @@ final class Owners {
   private Answer answerOf(List<?> row, long cursor) {
     try {
       long upTo = Math.max(cursor, StableRows.upToOf(row));
-      if (!(row.get(row.size() - 1) instanceof List<?> ranges))
-        return Answer.failed(Errors.noRecent(null));
+      if (!(row.getLast() instanceof List<?> ranges)) return Answer.failed(Errors.noRecent(null));
       var words = new ArrayList<Object>(row.subList(1, 3));
       for (Object range : ranges) words.addAll((List<?>) range);
       var heard = Stability.parse(words, client.clock.now().monotonicMs());

@@ -75,9 +75,9 @@ final class Pin {
 
   private void elect() {
     var leaders = largestGroups(List.copyOf(votes.values()));
-    int count = leaders.size() == 1 ? leaders.get(0).size() : 0;
+    int count = leaders.size() == 1 ? leaders.getFirst().size() : 0;
     if (count < votes.size() && 2 * count <= listedCount) conflict = disagreement();
-    else pinned = leaders.get(0).stream().reduce(Identity::learnFrom).orElseThrow();
+    else pinned = leaders.getFirst().stream().reduce(Identity::learnFrom).orElseThrow();
   }
 
   private void review() {
@@ -85,8 +85,8 @@ final class Pin {
     var others = votes.values().stream().filter(it -> !pinned.hasVoteOf(it)).toList();
     int ownCount = votes.size() - others.size();
     var rivals = largestGroups(others);
-    if (rivals.isEmpty() || rivals.get(0).size() <= ownCount) return;
-    Identity rival = rivals.get(0).get(0);
+    if (rivals.isEmpty() || rivals.getFirst().size() <= ownCount) return;
+    Identity rival = rivals.getFirst().getFirst();
     Node node = votes.keySet().stream().filter(it -> votes.get(it) == rival).findFirst().get();
     // A single address has no health checks to end a conflict, so each connection decides.
     if (listedCount > 1) conflict = ownCount == 0 ? mismatch(node, rival) + ADVICE : disagreement();

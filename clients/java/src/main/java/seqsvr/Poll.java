@@ -130,9 +130,7 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   private void finish(Feed.Page<Row> page) {
     if (!page.more() || isProgress(page)) ended.complete(page);
     else
-      await(
-          runtime.loop.completeAt(holdEnd, new CompletableFuture<>()),
-          none -> ended.complete(page));
+      await(runtime.loop.completeAt(holdEnd, new CompletableFuture<>()), _ -> ended.complete(page));
   }
 
   private void awaitNews() {

@@ -53,7 +53,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
       throw error;
     }
     feed.client.follows.add(this);
-    ended.whenComplete((none, error) -> feed.client.follows.remove(this));
+    ended.whenComplete((_, _) -> feed.client.follows.remove(this));
   }
 
   void endWithClient() {
@@ -79,7 +79,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
     mustRead = true;
     await(
         runtime.call(() -> feed.report(id, error)),
-        none -> await(runtime.loop.completeAt(retry, new CompletableFuture<>()), it -> step()));
+        _ -> await(runtime.loop.completeAt(retry, new CompletableFuture<>()), _ -> step()));
   }
 
   /** The application gets the error only after a running call of deliver has returned. */
@@ -143,7 +143,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
     slot = new CompletableFuture<>();
     await(
         runtime.deliveries.run(new CallbackQueue.SharingKey(key, this, true), slot),
-        none -> next.run());
+        _ -> next.run());
   }
 
   private void readNews(Runnable next) {
@@ -166,7 +166,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
     Feed.Page<Row> page = unsent;
     unsent = null;
     delivery = runtime.call(() -> deliverUnlessEnded(page));
-    await(delivery.copy(), none -> awaitNews());
+    await(delivery.copy(), _ -> awaitNews());
   }
 
   private void deliverUnlessEnded(Feed.Page<Row> page) {

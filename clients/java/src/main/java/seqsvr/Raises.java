@@ -34,7 +34,7 @@ final class Raises {
         new CallbackQueue<>(
             runtime.loop,
             new CallbackQueue.Limits("raiseMarks", 1, 1, timeoutMs + Marks.WAIT_MAX_MS, "TIMEOUT"),
-            only -> supplyAsync(() -> call(List.of(only.get(0).request))[0], runtime.threads));
+            only -> supplyAsync(() -> call(List.of(only.getFirst().request))[0], runtime.threads));
   }
 
   /** Returns the counter's mark. Waiting raises of one counter become the highest of them. */
@@ -91,7 +91,7 @@ final class Raises {
       return null;
     } catch (RuntimeException error) {
       if (batch.size() == 1)
-        runtime.loop.execute(() -> batch.get(0).answer.completeExceptionally(error));
+        runtime.loop.execute(() -> batch.getFirst().answer.completeExceptionally(error));
       return error;
     }
   }

@@ -42,7 +42,7 @@ public final class Reservation {
 
   /** Returns the number of the first counter. */
   public long seq() {
-    return seqs.get(0);
+    return seqs.getFirst();
   }
 
   /** Returns a number for each counter, in the order of the request. */

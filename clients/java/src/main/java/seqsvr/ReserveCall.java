@@ -55,7 +55,7 @@ final class ReserveCall {
   private Reservation attempt() {
     if (words == null) {
       askedAt = client.clock.now();
-      words = new ArrayList<>(List.of("ID", newId(), counters.get(0).kind()));
+      words = new ArrayList<>(List.of("ID", newId(), counters.getFirst().kind()));
       for (Counter counter : counters) words.add(counter.name());
     }
     List<?> reply;

@@ -89,7 +89,7 @@ final class Scan<Row> {
         leftOut = seq;
         return true;
       }
-      groups.computeIfAbsent(seq, unused -> new ArrayList<>()).add(result.rows.get(at));
+      groups.computeIfAbsent(seq, _ -> new ArrayList<>()).add(result.rows.get(at));
       after = seq;
     }
     rowCount += result.seqs.length;

@@ -71,7 +71,7 @@ public final class SeqClient implements AutoCloseable {
         "%s must be committed within %d ms, and too little time is left; repeat the transaction";
 
     ExpiredException(Reservation reservation) {
-      super(TEXT.formatted(reservation.numbers().get(0), reservation.lastsMs), null);
+      super(TEXT.formatted(reservation.numbers().getFirst(), reservation.lastsMs), null);
     }
   }
 
@@ -375,8 +375,8 @@ public final class SeqClient implements AutoCloseable {
   public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> store)
       throws Failure, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
-    return new Write<Failure>(this, groupOf(List.of(counter)), seqs -> store.store(seqs.get(0)))
-        .run(seqs -> seqs.get(0));
+    return new Write<Failure>(this, groupOf(List.of(counter)), seqs -> store.store(seqs.getFirst()))
+        .run(seqs -> seqs.getFirst());
   }
 
   /**
@@ -408,8 +408,8 @@ public final class SeqClient implements AutoCloseable {
       throws ExecutionException, InterruptedException {
     Objects.requireNonNull(store, NO_CALLBACK);
     Write.Store<ExecutionException> blocking =
-        seqs -> StoreResult.await(store.apply(seqs.get(0)), timeoutMs);
-    return new Write<>(this, groupOf(List.of(counter)), blocking).run(seqs -> seqs.get(0));
+        seqs -> StoreResult.await(store.apply(seqs.getFirst()), timeoutMs);
+    return new Write<>(this, groupOf(List.of(counter)), blocking).run(seqs -> seqs.getFirst());
   }
 
   /**
@@ -526,7 +526,7 @@ public final class SeqClient implements AutoCloseable {
             "BLOCK", Long.toString(blockMs), counter.kind(), counter.name(), Long.toString(after));
     try {
       List<?> rows = gateway.sendOnce(Command.STABLE, words, deadline, blockMs);
-      return rows.isEmpty() ? after : StableRows.upToOf((List<?>) rows.get(0));
+      return rows.isEmpty() ? after : StableRows.upToOf((List<?>) rows.getFirst());
     } catch (Errors.Refused error) {
       throw Follower.CursorAheadException.ifOutOfRange(error);
     }
@@ -542,7 +542,7 @@ public final class SeqClient implements AutoCloseable {
     counter.requireWellFormed();
     var words = new ArrayList<>(List.of(counter.kind(), counter.name()));
     words.addAll(List.of(rest));
-    return Long.parseLong((String) gateway.send(command, words, deadline()).get(0));
+    return Long.parseLong((String) gateway.send(command, words, deadline()).getFirst());
   }
 
   private List<Counter> groupOf(List<Counter> counters) {

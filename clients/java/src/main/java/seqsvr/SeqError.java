@@ -19,10 +19,12 @@ public interface SeqError {
    * otherwise null. An INVALID_ARGUMENT without one is the application's own mistake.
    */
   static String argumentOf(Throwable error) {
-    Throwable cause = FeedRuntime.causeOf(error);
-    if (cause instanceof Follower.CursorAheadException ahead) return ahead.argument;
-    if (cause instanceof Errors.Refused refused) return refused.argument;
-    return cause instanceof Errors.Invalid invalid ? invalid.argument : null;
+    return switch (FeedRuntime.causeOf(error)) {
+      case Follower.CursorAheadException ahead -> ahead.argument;
+      case Errors.Refused refused -> refused.argument;
+      case Errors.Invalid invalid -> invalid.argument;
+      case null, default -> null;
+    };
   }
 
   /**

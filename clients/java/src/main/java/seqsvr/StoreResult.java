@@ -104,8 +104,8 @@ final class StoreResult {
     // The rollback of one future says nothing about the others, so it must not cancel the numbers.
     if (failures.size() == running.size()
         && failures.stream().allMatch(it -> it.getCause() instanceof RolledBack))
-      throw (RolledBack) failures.get(0).getCause();
-    if (failures.get(0) instanceof ExecutionException error) throw error;
-    throw (RuntimeException) failures.get(0);
+      throw (RolledBack) failures.getFirst().getCause();
+    if (failures.getFirst() instanceof ExecutionException error) throw error;
+    throw (RuntimeException) failures.getFirst();
   }
 }

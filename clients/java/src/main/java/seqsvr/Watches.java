@@ -36,7 +36,7 @@ final class Watches {
     idleTimer.cancel(false);
     if (follower == null) follower = new Follower(client, loop);
     Counter counter = device.counter;
-    Watch watch = watches.computeIfAbsent(counter, unused -> new Watch());
+    Watch watch = watches.computeIfAbsent(counter, _ -> new Watch());
     watch.devices.add(device);
     if (watch.last != null) device.onNews(watch.last);
     if (watch.reader == null)

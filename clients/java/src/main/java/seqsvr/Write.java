@@ -67,7 +67,7 @@ final class Write<Failure extends Exception> {
       throw new LateCommitException(first.numbersOf(late), resultOf.apply(seqsInOrder()));
     for (int round = 1; !late.isEmpty(); round++) {
       if (round == ROUNDS_MAX) throw new LateException(late + " was late five times", null);
-      client.delays.noteLateRecord(late.get(0));
+      client.delays.noteLateRecord(late.getFirst());
       try {
         late = settle(reserveAndStore(late, true));
       } catch (Exception error) {
