@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -17,6 +17,8 @@ const START_LIMIT_MS = 240_000;
 const FETCH_LIMIT_MS = 600_000;
 const CASSANDRA_FOLDER = join(WORK, 'cassandra');
 const CASSANDRA_PORT = 9042;
+/** Cassandra 5 installs a security manager, which Java 25 refuses, so it runs on Debian's Java 17. */
+const CASSANDRA_JAVA = `/usr/lib/jvm/java-17-openjdk-${process.arch.replace('x64', 'amd64')}/bin/java`;
 /** Cassandra reaches into these packages of the JDK. */
 const OPENED_PACKAGES = [
   ...['io', 'nio', 'net', 'math', 'lang', 'lang.module', 'lang.reflect'].map((name) => `java.base/java.${name}`),
@@ -68,7 +70,7 @@ export class StoreServers {
         ring_delay_ms: 1_000,
         skip_wait_for_gossip_to_settle: 0,
       };
-      this.#launch(`cassandra-${at}`, 'java', [
+      this.#launch(`cassandra-${at}`, CASSANDRA_JAVA, [
         ...(isTuned ? ['-Xms2g', '-Xmx2g', '-XX:+UseParallelGC'] : ['-Xmx600m', ...QUICK_JVM]),
         `-javaagent:${classPath.split(':').find((jar) => /\/jamm-[^/]*$/.test(jar))}`,
         ...OPENED_PACKAGES.map((name) => `--add-opens=${name}=ALL-UNNAMED`),
@@ -172,10 +174,11 @@ export class StoreServers {
   }
 }
 
-/** Downloads Cassandra's jars. Throws if Maven or its registry is absent. */
-export function fetchCassandra(): Promise<void> {
+/** Downloads Cassandra's jars. Throws if its Java, Maven or the registry is absent. */
+export async function fetchCassandra(): Promise<void> {
+  if (!existsSync(CASSANDRA_JAVA)) throw new Error('openjdk-17-jre-headless is not installed');
   const pom = join(HERE, 'stores/pom.xml');
-  return installOnce(CASSANDRA_FOLDER, [pom], async () => {
+  await installOnce(CASSANDRA_FOLDER, [pom], async () => {
     const output = `-Dmdep.outputFile=${join(CASSANDRA_FOLDER, 'class-path')}`;
     await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, output], { limitMs: FETCH_LIMIT_MS });
   });
