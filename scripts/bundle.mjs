@@ -40,7 +40,6 @@ export async function bundleProgram(dist) {
     metafile: true,
     logLevel: 'error',
   });
-  // On Windows, cpSync of Node 22 crashes in a path with accented letters.
   await cp(join(dist, 'src', 'console', 'page'), join(folder, 'chunks', 'page'), { recursive: true });
   const notices = [...packagesIn(metafile.inputs)].map(([path, files]) => noticeOf(path, files));
   writeFileSync(join(folder, 'LICENSES.txt'), notices.join('\n'));
