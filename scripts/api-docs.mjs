@@ -1,6 +1,6 @@
 // `npm run docs:api` generates the API references in dist/api: Node's at the top, and the others in their folders.
 // It fails on a public type, function or method without a comment, and on a comment's link to a missing name.
-import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
 import { goReference } from './site/go-reference.mjs';
 import { run, runNpm, runPython } from './site/tools.mjs';
@@ -91,14 +91,7 @@ function generateJava() {
     'Java',
     stderr.split('\n').filter((line) => line.includes('warning:') && !MISSING_TAG.test(line)),
   );
-  for (const page of globSync(join(out, 'seqsvr', '*.html'))) anchorTypeParameters(page);
   return join(out, 'index.html');
-}
-
-/** If a record documents its components, javadoc 25 links to its type parameters but leaves out their anchors. */
-function anchorTypeParameters(page) {
-  const withAnchors = (names) => names.replaceAll(/\b[A-Z]\w*/g, '<span id="type-param-$&">$&</span>');
-  writeFileSync(page, readFileSync(page, 'utf8').replace(/(?<=&lt;)(\w+,<wbr>)*\w+(?=&gt;<\/h1>)/, withAnchors));
 }
 
 function requireNone(library, problems) {

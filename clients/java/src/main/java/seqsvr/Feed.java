@@ -44,6 +44,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * A device replaces its rows by id, and saves them together with the resume.
    *
+   * @param <Row> the type of the feed's rows
    * @param rows ordered by number. Those above the cursor are early, and come again when it passes
    *     them.
    * @param cursor the device has all rows up to this decimal number

@@ -6,6 +6,8 @@ import java.util.Objects;
 /**
  * What {@link Feed#syncMany} returns. It is ready for a JSON library such as Jackson.
  *
+ * @param <Id> the type of the feed's ids
+ * @param <Row> the type of the feed's rows
  * @param pages a page for each id that has rows or a new cursor, in no particular order. All other
  *     ids keep their cursors.
  * @param more whether the device should save the pages, and ask again immediately with all its ids
