@@ -166,16 +166,17 @@ export async function buildMigrations(): Promise<Command> {
 /** Installs Cassandra's driver, and returns the program of stores.suite.ts. */
 export async function buildCassandraInboxes(mode: 'blocking' | 'asyncio'): Promise<Command> {
   const packages = join(WORK, 'python-stores');
-  await installRequirements(packages, join(HERE, 'python/stores.txt'));
+  // The driver has no wheel for Python 3.15, and an optimized build takes minutes.
+  await installRequirements(packages, join(HERE, 'python/stores.txt'), { CFLAGS: '-O0' });
   const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
   return ['env', path, 'python3', '-B', join(HERE, 'python/cassandra_inboxes.py'), mode];
 }
 
-function installRequirements(target: string, file: string): Promise<void> {
-  return installOnce(target, [file], () => pip(target, ['-r', file]));
+function installRequirements(target: string, file: string, env: Record<string, string> = {}): Promise<void> {
+  return installOnce(target, [file], () => pip(target, ['-r', file], env));
 }
 
-async function pip(target: string, args: readonly string[]): Promise<void> {
+async function pip(target: string, args: readonly string[], env: Record<string, string> = {}): Promise<void> {
   const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', target];
-  await run(['python3', '-m', 'pip', 'install', ...flags, ...args], { limitMs: FETCH_LIMIT_MS });
+  await run(['python3', '-m', 'pip', 'install', ...flags, ...args], { env, limitMs: FETCH_LIMIT_MS });
 }
