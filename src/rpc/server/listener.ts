@@ -324,6 +324,7 @@ export class Listener {
   #admit(connection: Connection): void {
     if (connection.socket.destroyed) return;
     if (!this.#abuse.isAllowed(connection.from)) return this.#closeFaulty(connection);
+    joinBufferedChunks(connection.socket);
     if (this.#tls === undefined) this.#serve(connection, connection.socket);
     else this.#tls.accept(connection.socket);
   }
@@ -398,6 +399,14 @@ export class Listener {
 function drain({ socket, served }: Connection, cause: 'expired' | 'closing'): void {
   if (served === undefined) socket.destroy();
   else served.drain(cause);
+}
+
+/**
+ * Node feeds the buffered chunks of a socket to a new HTTP/2 session one by one. If one of them ends the session, the
+ * next throws an uncaught exception.
+ */
+function joinBufferedChunks(socket: Socket): void {
+  if (socket.readableLength > 0) socket.unshift(socket.read(socket.readableLength));
 }
 
 /** The protocol goes first, so that it discards the data that it has already buffered. */

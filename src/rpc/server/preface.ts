@@ -43,7 +43,7 @@ export function awaitPreface(
     report(received.length === 0 ? 'silent' : 'partial');
   };
   const onReadable = (): void => {
-    const chunk = socket.read() as Buffer | null;
+    const chunk = socket.read(socket.readableLength) as Buffer | null;
     if (chunk === null) return;
     received = Buffer.concat([received, chunk]);
     const isValid = received.subarray(0, expected.length).equals(expected.subarray(0, received.length));
