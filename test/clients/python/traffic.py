@@ -2,11 +2,13 @@
 
 import asyncio
 import bisect
+import inspect
 import json
 import os
 import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 import redis.asyncio
 
@@ -16,6 +18,10 @@ WRITERS_PER_INBOX = 3
 POLL_EVERY_S = 0.02
 
 client = seqsvr.asyncio.Client(redis.asyncio.Redis(), nodes=os.environ["SEQSVR_NODES"])
+# The older library has no such option, and always repeats a late write.
+options: dict[str, Any] = (
+    {"repeatable": True} if "repeatable" in inspect.signature(client.write).parameters else {}
+)
 counts: Counter[str] = Counter()
 over = asyncio.Event()
 
@@ -51,7 +57,7 @@ class Inbox:
         async def store(seq: int) -> None:
             bisect.insort(self.numbers["Stored"], seq)
 
-        return await client.write(self.uid, store, repeatable=True)
+        return await client.write(self.uid, store, **options)
 
 
 async def read(uid: int, after: int, limit: int) -> list[dict[str, int]]:
