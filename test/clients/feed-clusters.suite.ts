@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
-import { type Backend, type Cursors, outcomeOf, Scene } from '../harness/feed/scene.js';
+import { type Backend, type Cursors, namesOf, outcomeOf, Scene } from '../harness/feed/scene.js';
 import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.js';
 import { PREVIOUS_RELEASE, releasedOrSkip } from '../harness/releases/released.js';
 import { scaled } from '../harness/slowdown.js';
@@ -11,9 +11,9 @@ import { violation } from '../harness/violation.js';
 import { buildFeedDrivers, startBackends } from './feed/backends.js';
 
 const LIMIT_MS = 900_000;
-/** The takeover must take longer than a gateway and a client wait for an owner. */
-const LONG_LEASE = '15s';
-const TAKEOVER_LIMIT_MS = scaled(60_000);
+/** The takeover must outlast several calls, in each of which a gateway or a client waits for the owner. */
+const LONG_LEASE = '25s';
+const TAKEOVER_LIMIT_MS = scaled(90_000);
 const ONE_NODE: ClusterOptions = { stores: 1, allocs: 1, combined: true, extraPorts: ['redisListen'] };
 /** Random traffic takes long, and depends on nothing that differs between these clusters. */
 const SCENARIOS = Object.entries(SYNC_MANY_SCENARIOS).filter(([title]) => !title.includes('keeps all copies equal'));
@@ -68,21 +68,27 @@ describe('syncMany', function () {
     for (const [name, backend] of backendsOf(started, 'gateway-1')) {
       const { open, write } = new Scene(backend);
       const cursors: Cursors = { [up!]: await write(up!, 'old'), [down!]: await write(down!, 'old') };
-      await Promise.all([write(up!, 'new'), write(down!, 'new')]);
-      devices.push({ name, cursors, feed: await open({ mapsIds: true }) });
+      const [, newSeq] = await Promise.all([write(up!, 'new'), write(down!, 'new')]);
+      devices.push({ name, cursors, newSeq, feed: await open({ mapsIds: true }) });
     }
     await started.kill(started.allocNames[1]!);
     await Promise.all(
-      devices.map(async ({ name, cursors, feed }) => {
+      devices.map(async ({ name, cursors, newSeq, feed }) => {
         const first = await feed.syncMany(cursors);
         const errors = first.errors.map(({ id, argument }) => [id, argument]);
         expect(rowsById(first), name).to.deep.equal({ [up!]: 'new' });
         expect(errors, name).to.deep.equal(name === 'Node' ? [[down, undefined]] : []);
-        const later = await until('the owner is replaced', TAKEOVER_LIMIT_MS, async () => {
-          const result = await feed.syncMany(cursorsAfter(cursors, first));
-          return result.errors.length === 0 ? result : undefined;
+        // An id whose owner is down may be in neither list, so the device polls until its cursor passes the row.
+        let saved = cursorsAfter(cursors, first);
+        const received = new Set<string>();
+        await until(`the cursor of ${name} passes the row`, TAKEOVER_LIMIT_MS, async () => {
+          const result = await feed.syncMany(saved);
+          saved = cursorsAfter(saved, result);
+          for (const page of result.pages.filter(({ id }) => id === down))
+            for (const row of namesOf(page)) received.add(row);
+          return BigInt(saved[down!]!) >= BigInt(newSeq) ? true : undefined;
         });
-        expect(rowsById(later), violation(`${name} missed a row`)).to.deep.equal({ [down!]: 'new' });
+        expect([...received], violation(`${name} missed a row`)).to.deep.equal(['new']);
       }),
     );
   });
