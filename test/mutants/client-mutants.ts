@@ -560,7 +560,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/feed/marks.ts',
     from: 'return busy.mark;',
     to: 'return raise.upTo;',
-    test: ['client/feed/feed.test.ts', 'seeds, half of them with readMany'],
+    test: ['client/feed/feed.test.ts', 'moves the cursor of a device that polls without waiting'],
   }),
   mutant('feed-splits-a-number', {
     rule: 'a page ends between two numbers',
@@ -610,7 +610,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: 'jobs.get(sharingKey);',
     to: `jobs.get(sharingKey) ?? [...this.#running].flatMap((batch) => batch.get(request.key) ?? [])
       .find((job) => job.sharingKey === sharingKey && job.callers.size > 0);`,
-    test: ['client/feed/feed.test.ts', 'seeds, half of them with readMany'],
+    test: ['client/feed/feed.test.ts', 'never lets a device join a read that has begun'],
   }),
   mutant('feed-shares-across-cursors', {
     rule: 'only requests with the same cursor share a read',

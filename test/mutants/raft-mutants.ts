@@ -262,7 +262,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/follower.ts',
     from: 'if (index <= log.commitIndex) return false;',
     to: '',
-    test: ['raft/snapshot.test.ts', 'is not beyond its commit index'],
+    test: ['raft/snapshot.test.ts', 'from before the start of its log'],
   }),
   mutant('append-with-a-hole', {
     rule: 'hazard 17: entries with a hole, or of terms that no log can have, are dropped',

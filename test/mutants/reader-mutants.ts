@@ -157,7 +157,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     to: 'writeTimeoutMs <',
     test: [
       'store/api/placement-service.test.ts',
-      'raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress',
+      'raiseWriteTimeout lowers only with allowLower, and getArbiter shows the progress',
     ],
   }),
 ];

@@ -295,6 +295,12 @@ describe('snapshots (Raft 7)', () => {
       });
     }
 
+    it('ignores a snapshot from before the start of its log', () => {
+      const node = following({ start: { index: 11, term: 1 }, terms: [1], hardState: { commitIndex: 12 } });
+      node.hear(install(5, { term: 1 }));
+      expect([node.core.log.lastIndex, node.core.log.commitIndex, node.disk.installs]).to.deep.equal([12, 12, []]);
+    });
+
     it('fails if a snapshot or an append contradicts what it has committed', () => {
       const append: Heard = {
         from: 2,

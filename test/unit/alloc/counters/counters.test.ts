@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { SLOTS_PER_PAGE } from '../../../../src/alloc/counters/page.js';
+import { SLOTS_PER_PAGE, SPARSE_UID_PAGES } from '../../../../src/alloc/counters/page.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 
@@ -256,6 +256,9 @@ describe('SectionCounters', () => {
         digestOf(5n, 3000, 2),
         digestOf(5n, 3000, 1025),
         digestOf(5n, 3000, 1, 1025),
+        // These differ only in the index of their sparse page.
+        digestOf(5n, 300_000, 1),
+        digestOf(5n, 300_000, SPARSE_UID_PAGES.slotsPerPage + 1),
       ];
       expect(new Set(digests).size).to.equal(digests.length);
     });

@@ -344,7 +344,7 @@ describe('the handoff', () => {
       const digest = digestOf({ defaultSeq: 0n as Seq, uidCount: 3000, hashes: [[0, hashPage(bytes)]] });
       return {
         ...chunk,
-        pages: chunk.pages.map((page) => ({ ...page, bytes })),
+        pages: chunk.pages.map((page) => ({ ...page, bytes, isSparse: false })),
         sealed: chunk.sealed.map((seal) => ({ ...seal, digest })),
       };
     };

@@ -127,8 +127,9 @@ describe('writers and readers on the Redis port', () => {
 
   it('generates ticket ids without a common prefix', async () => {
     const redis = await open();
-    const ids = [await reserve(redis, 'KEY t'), await reserve(redis, 'KEY t')].map(([text]) => parseTicket(text).id);
-    expect(new Set(ids.map((id) => id.slice(0, 8))).size).to.equal(2);
+    // A client's own ids share a prefix only within a millisecond, so these commands go in one pipeline.
+    const replies = await Promise.all(Array.from({ length: 20 }, () => reserve(redis, 'KEY t')));
+    expect(new Set(replies.map(([text]) => parseTicket(text).id.slice(0, 8))).size).to.equal(replies.length);
   });
 
   it('keeps a reservation open when the cancelled ticket has a different number', async () => {
