@@ -202,8 +202,10 @@ describe('mayHaveLostEntries', () => {
       const store = storeAfter([], 0);
       restart(store);
       expect(mayHaveLostEntries(store.state)).to.equal(true);
-      // A restore by release 0.1.0 records no lineage.
+      // A restore by release 0.1.0 records neither a lineage nor how far it lifted the counters.
       store.state.setLineage([]);
+      const { age } = store.state;
+      if (age !== undefined) store.state.setAge({ ...age, liftedBy: 0n });
       flood(store);
       expect(mayHaveLostEntries(store.state)).to.equal(true);
     }
