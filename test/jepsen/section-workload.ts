@@ -2,8 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.js';
 import { findStaleRead } from '../harness/history/routing-reads.js';
-import { search } from '../harness/history/search.js';
-import { NEW_SECTION, sectionRecord, withGrants } from '../harness/history/section-record.js';
+import { checkSection } from '../harness/history/section-record.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { pause, until } from '../harness/until.js';
 import { type Change, type Ownership, SectionCalls } from './section-calls.js';
@@ -85,8 +84,7 @@ export class SectionWorkload implements Workload {
   check(): Findings {
     const [violations, invalid] = [[] as string[], [...this.#workerErrors]];
     for (const [section, recorded] of this.#calls.histories.entries()) {
-      const calls = withGrants(recorded, BigInt(RAISE_BY));
-      const verdict = search(sectionRecord(NEW_SECTION), calls);
+      const { calls, verdict } = checkSection(recorded, BigInt(RAISE_BY));
       if (verdict.type === 'illegal')
         violations.push(`section ${section} is not linearizable: stuck at ${jsonOf(calls[verdict.stuckAt])}`);
       if (verdict.type === 'unknown') invalid.push(`the search of section ${section} took ${verdict.why}`);

@@ -1,5 +1,6 @@
 import { unreachable } from '../../../src/base/assert.js';
 import type { Call, Model } from './model.js';
+import { search, type Verdict } from './search.js';
 
 /**
  * The committed record of one section. An epoch has one owner, so it also stands for the owner and its incarnation.
@@ -29,7 +30,7 @@ export type SectionOutput =
 export type SectionCall = Call<SectionInput, SectionOutput>;
 
 /** The record of a section that has never had an owner. */
-export const NEW_SECTION: SectionRecord = { epoch: 0, base: 0n, maxSeq: 0n, isOwned: false };
+const NEW_SECTION: SectionRecord = { epoch: 0, base: 0n, maxSeq: 0n, isOwned: false };
 
 /** Models the raises, releases, grants and reads of one section. The state is the record as text. */
 export function sectionRecord(initial: SectionRecord): Model<string, SectionInput, SectionOutput> {
@@ -55,7 +56,7 @@ export function sectionRecord(initial: SectionRecord): Model<string, SectionInpu
  * Adds a grant for each epoch up to the highest that was read. A grant has an unknown outcome, and begins with the last
  * call that saw an earlier epoch, because it cannot have taken effect before that call.
  */
-export function withGrants(calls: readonly SectionCall[], raiseBy: bigint): SectionCall[] {
+function withGrants(calls: readonly SectionCall[], raiseBy: bigint): SectionCall[] {
   const lastSeenAt: (number | undefined)[] = [];
   for (const call of calls) {
     const epoch = epochSeenBy(call);
@@ -67,6 +68,32 @@ export function withGrants(calls: readonly SectionCall[], raiseBy: bigint): Sect
     grants.push({ input: { type: 'grant', epoch, raiseBy }, output: undefined, invokedAt, returnedAt: invokedAt });
   }
   return [...calls, ...grants];
+}
+
+/**
+ * Checks the history of a new section. An outage leaves many calls with unknown outcomes, and each one doubles the
+ * search. They need not have happened, so it first looks for an order without those whose value no answer shows.
+ */
+export function checkSection(
+  calls: readonly SectionCall[],
+  raiseBy: bigint,
+): { calls: SectionCall[]; verdict: Verdict } {
+  const check = (chosen: readonly SectionCall[]) => {
+    const all = withGrants(chosen, raiseBy);
+    return { calls: all, verdict: search(sectionRecord(NEW_SECTION), all) };
+  };
+  const seen = new Set(calls.flatMap(valuesSeenBy));
+  const isLikely = ({ input, output }: SectionCall): boolean =>
+    output !== undefined ||
+    (input.type === 'raise' && seen.has(input.to)) ||
+    (input.type === 'release' && seen.has(input.trueMax));
+  const likely = check(calls.filter(isLikely));
+  return likely.verdict.type === 'ok' ? likely : check(calls);
+}
+
+function valuesSeenBy({ output }: SectionCall): bigint[] {
+  if (output?.type === 'record') return [output.record.base, output.record.maxSeq];
+  return output?.type === 'raised' ? [output.maxSeq] : [];
 }
 
 function epochSeenBy({ input, output }: SectionCall): number | undefined {

@@ -3,12 +3,11 @@ import type { Call } from '../../harness/history/model.js';
 import { findStaleRead } from '../../harness/history/routing-reads.js';
 import { search } from '../../harness/history/search.js';
 import {
-  NEW_SECTION,
+  checkSection,
   type SectionInput,
   type SectionOutput,
   type SectionRecord,
   sectionRecord,
-  withGrants,
 } from '../../harness/history/section-record.js';
 import {
   type VersionedInput,
@@ -69,12 +68,22 @@ describe('sectionRecord', () => {
 
   describe('with the grants that a history implies', () => {
     const implied = (...steps: readonly Step<SectionInput, SectionOutput>[]) =>
-      search(sectionRecord(NEW_SECTION), withGrants(inTurn(steps), 50n)).type;
+      checkSection(inTurn(steps), 50n).verdict.type;
     const first = record({ epoch: 1, base: 0n, maxSeq: 50n });
     const third = record({ epoch: 3, base: 130n, maxSeq: 180n });
 
     it('accepts epochs that no call saw', () => {
       expect(implied([read, first], [raise(1, 80n), raised(80n)], [read, third])).to.equal('ok');
+    });
+
+    it('accepts a call with an unknown outcome that only a later grant shows', () => {
+      expect(implied([read, first], [raise(1, 80n), undefined], [read, third])).to.equal('ok');
+    });
+
+    it('does not search the calls with unknown outcomes that left no trace', () => {
+      const lost = Array.from({ length: 100 }, (_, at) => [raise(1, 100n + BigInt(at)), undefined] as const);
+      const found = checkSection(inTurn([[read, first], ...lost, [raise(1, 80n), raised(80n)]]), 50n);
+      expect(found.verdict).to.include({ type: 'ok' }).and.to.have.property('steps').below(lost.length);
     });
 
     it('flags a grant below an acknowledged raise', () => {
