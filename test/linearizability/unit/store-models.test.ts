@@ -82,7 +82,10 @@ describe('sectionRecord', () => {
 
     it('does not search the calls with unknown outcomes that left no trace', () => {
       const lost = Array.from({ length: 100 }, (_, at) => [raise(1, 100n + BigInt(at)), undefined] as const);
-      const found = checkSection(inTurn([[read, first], ...lost, [raise(1, 80n), raised(80n)]]), 50n);
+      const found = checkSection(
+        inTurn<SectionInput, SectionOutput>([[read, first], ...lost, [raise(1, 80n), raised(80n)]]),
+        50n,
+      );
       expect(found.verdict).to.include({ type: 'ok' }).and.to.have.property('steps').below(lost.length);
     });
 
