@@ -1,6 +1,8 @@
 import { randomUUID } from 'node:crypto';
+import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
 import { times } from '../../harness/feed/scene.js';
 import { RespClient, type Value } from '../../harness/interfaces/resp.js';
+import { until } from '../../harness/until.js';
 import type { Target } from '../servers/server.js';
 import type { Stage } from '../stage.js';
 import type { Generator } from './generators.js';
@@ -33,9 +35,11 @@ export async function pipelinedCommands(
   const commandOf = (key: string): string =>
     load === 'INCR' ? `INCR ${key}` : `SEQ.STABLE EARLY key ${key} ${cursors.get(key)} 0`;
 
-  if (load === 'poll')
+  if (load === 'poll') {
     for (let first = 0; first < KEY_COUNT; first += PIPELINE_LENGTH)
       await write(connections[0]!, keys.slice(first, first + PIPELINE_LENGTH));
+    await untilStable(connections[0]!, keys);
+  }
   const run = async (seconds: number): Promise<number> => {
     const endMs = performance.now() + 1_000 * seconds;
     let callCount = 0;
@@ -49,6 +53,15 @@ export async function pipelinedCommands(
     return callCount;
   };
   return { run, pids: [] };
+}
+
+/** A new owner knows no stable numbers for a write timeout. Until then a poll is not idle, and costs twice as much. */
+async function untilStable(connection: RespClient, keys: readonly string[]): Promise<void> {
+  const commands = keys.map((key) => `SEQ.STABLE key ${key} 0`);
+  await until('all keys have stable numbers', 3 * DEFAULT_WRITE_TIMEOUT_MS, async () => {
+    const replies = (await send(connection, commands)) as Value[][];
+    return replies.every((rows) => rows.length > 0) || undefined;
+  });
 }
 
 /** Throws if a command fails. */
