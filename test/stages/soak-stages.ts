@@ -114,7 +114,7 @@ const STAGES: readonly Stage[] = [
       'redis,http': 4,
       'go,asyncio,pipelines --rounds 7 --seconds 1': 5,
       growth: 5.5,
-      'online-turns': 26,
+      'online-turns': 17,
     }),
   },
   {
